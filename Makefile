@@ -1,45 +1,47 @@
-# Everything a person or the CI does with this repository. Needs rustup (or nix); the rest is
-# installed by the targets that need it.
+# Development and CI tasks. Requires rustup or nix; each target installs the other tools it needs.
 
 CARGO ?= cargo
-# As many as CI has time for: about three minutes on two cores.
+# The number of seeds that `make sim` runs.
 SEEDS ?= 600
-# `make demo PROFILE=dev` builds next to nothing after `make test`.
-PROFILE ?= release
+# The demo shares its artifacts with `make test`. `make demo PROFILE=release` runs faster, but takes
+# much longer to build.
+PROFILE ?= dev
 
-# With the tests, crates of others have more features. A build without the tests would compile much once more.
+# `--workspace` selects the same dependency features in every build, so nothing is compiled twice.
 ALL_PROGRAMS = --workspace --bins --tests
-DEMO_PROGRAMS = $(if $(filter dev,$(PROFILE)),$(ALL_PROGRAMS),--workspace --bin aspen --bin aspen-demo)
+DEMO_PROGRAMS = --workspace --bin aspen --bin aspen-demo
 
-# cargo-nextest runs tests of several programs at a time; without it cargo runs one program after another.
+# cargo-nextest runs test binaries in parallel; `cargo test` runs them one at a time.
 TESTS = $(if $(shell $(CARGO) nextest --version 2>/dev/null),$(NEXTEST),$(CARGO) test --workspace --tests $(FLAGS))
 
-# Tests of clusters mostly wait, so the simulator is built meanwhile, at the lowest priority. With the list of its programs
-# nextest does not wait for that build. The pipe carries nothing: unlike `&` it lets Ctrl-C end both sides.
+# Cluster tests are mostly idle, so the simulator is built alongside them at the lowest priority.
+# Given the list of binaries, nextest does not wait for the build lock. The pipe carries no data:
+# unlike `&`, it lets Ctrl-C stop both sides.
 NEXTEST = $(CARGO) nextest list --workspace $(FLAGS) --list-type binaries-only --message-format json > target/tests.json \
   && nice -n 19 $(CARGO) sim-test --no-run > /dev/null 2>&1 | $(CARGO) nextest run --binaries-metadata target/tests.json
 
-# `CHECK=1` lints and documents our crates as they are compiled: in a clean clone sooner than `make check`.
+# `CHECK=1` runs Clippy and rustdoc during compilation, which is faster than `make check` in a
+# clean clone.
 FLAGS = $(if $(CHECK),--config "build.rustc-workspace-wrapper='.ci/checked'")
 
-# $(call timed,NAME,COMMAND) runs the command. Its seconds become a line of the file that STEPS names, if any.
+# $(call timed,NAME,COMMAND) runs the command and appends its duration to the file $STEPS, if set.
 timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s) - start)) $(1)" >> "$${STEPS:-/dev/null}"
 
 .NOTPARALLEL:
-.PHONY: demo test test-programs test-all format check bench package image book sim guest-toolchain language-toolchains monitoring-tools
+.PHONY: demo test test-programs test-all format spelling dependencies check bench package image book sim guest-toolchain language-toolchains monitoring-tools
 
-## demo: the main job on real input: three nodes, a function, 69,659 purchases, a killed leader
+## demo: process 69,659 real purchases with a function on three nodes, and kill the leader midway
 demo: guest-toolchain
 	@$(call timed,demo: build,$(CARGO) build $(FLAGS) --profile $(PROFILE) $(DEMO_PROGRAMS))
 	@$(call timed,demo: run,target/$(if $(filter dev,$(PROFILE)),debug,$(PROFILE))/aspen-demo)
 
-## test: every test; of the simulator's seeds and bugs a twelfth, with every commit another (`test-all`: all)
+## test: run all tests, and 1/12 of the simulator's seeds and injected bugs (rotating by commit)
 test: test-programs
-	@$(call timed,examples in comments,$(CARGO) test --workspace --doc $(FLAGS))
+	@$(call timed,doctests,$(CARGO) test --workspace --doc $(FLAGS))
 	@$(call timed,tests: run (while the simulator is built),$(TESTS))
 	@$(call timed,simulator: run,$(CARGO) sim-test -- --show-output --test-threads 2)
 
-# The programs of the tests, and the tools that they run.
+# Builds the test binaries and installs the tools that they run.
 test-programs: guest-toolchain
 	@mkdir -p target; \
 	( $(call timed,tools: install (while the tests are built),$(MAKE) --no-print-directory language-toolchains monitoring-tools) ) \
@@ -54,20 +56,26 @@ test-all: test
 format:
 	@$(call timed,format,$(CARGO) fmt --all --check)
 
-## check: formatting, lints, documentation
-check: format
+spelling:
+	@$(call timed,spelling,.ci/tool typos --format brief)
+
+dependencies:
+	@$(call timed,licenses and bans,.ci/tool cargo-deny --locked check licenses bans sources)
+
+## check: formatting, spelling, dependency policy, Clippy and rustdoc
+check: format spelling dependencies
 	@$(call timed,lints,$(CARGO) clippy --workspace --all-targets -- -D warnings)
 	@$(call timed,documentation,RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps)
 	@if [ -x "$$(command -v nix-instantiate)" ]; then nix-instantiate --parse flake.nix >/dev/null; fi
 
-## bench: every figure of docs/performance.md (built as for production, which takes long)
-## PARTS="cluster embedded" takes only these; BASE=<revision> compares their loads with that build's, in turns
+## bench: run the benchmarks with the production profile
+## PARTS="cluster embedded" selects benchmarks; BASE=<revision> compares with that revision
 bench: guest-toolchain
 ifdef BASE
 	rm -rf target/base/source && mkdir -p target/base/source
 	git archive $(BASE) | tar xm -C target/base/source
 	cd target/base/source && $(CARGO) build --target-dir .. --profile dist --workspace --bin aspen --bin aspen-bench
-	@# An earlier build may refuse the functions of today: it runs among its own examples.
+	@# An older build may reject the current examples, so it runs with its own.
 	mkdir -p target/base/source/target
 	printf '#!/bin/sh\ncd target/base/source && exec ../dist/aspen-bench "$$@"\n' > target/base/bench
 	chmod +x target/base/bench
@@ -75,37 +83,37 @@ endif
 	$(CARGO) build --profile dist --workspace --lib --bin aspen --bin aspen-bench
 	target/dist/aspen-bench $(if $(BASE),--base target/base/bench) $(PARTS)
 
-## package: a package for Debian and its like, with the program as for production, in target/
+## package: build a Debian package in target/
 package:
 	$(CARGO) build --profile dist --bin aspen
 	host/aspen/package/debian.sh target/dist/aspen target
 
-# What builds images: podman, buildah or docker.
+# The image builder: podman, buildah or docker.
 ENGINE ?= podman
 
-## image: the container image `aspen`, with the program as for production
+## image: build the container image `aspen`
 image:
 	$(CARGO) build --profile dist --bin aspen
 	install -D target/dist/aspen target/image/aspen
 	$(ENGINE) build --tag aspen --file host/aspen/package/Containerfile target/image
 
-## book: the documentation with a search, in target/book/html; needs mdBook (`cargo install mdbook --version 0.5.2`)
+## book: build searchable documentation in target/book/html; requires mdBook 0.5.2
 book:
 	rm -rf target/book && mkdir -p target/book/pages
 	git ls-files -z | xargs -0 cp --parents -t target/book/pages
 	sed -e 's#](#](docs/#' -e 's#](docs/\.\./#](#' docs/SUMMARY.md > target/book/pages/SUMMARY.md
 	cp docs/book.toml target/book && mdbook build target/book
 
-## sim: whole clusters in simulated time, a seed each; SEEDS=2000 for more, SEED=7 to replay one
+## sim: run the deterministic simulator; SEEDS=2000 runs more seeds, SEED=7 replays one
 sim: guest-toolchain
 	$(CARGO) sim $(if $(SEED),run $(SEED),sweep --seeds $(SEEDS))
 
-# What builds functions in C, JavaScript and Python, from Debian, npm and PyPI. Where they cannot be reached,
-# or there is no apt-get, npm or python3, this says so, and the tests leave those examples out.
+# Installs the C, JavaScript and Python toolchains from Debian, npm and PyPI. If one cannot be
+# installed, prints a warning, and its tests are skipped.
 language-toolchains:
-	@examples/bank-c/build.sh --install || echo "no clang for wasm32: C is left out"
-	@examples/bank-js/build.sh --install || echo "no componentize-js: JavaScript is left out"
-	@examples/bank-py/build.sh --install || echo "no componentize-py: Python is left out"
+	@examples/bank-c/build.sh --install || echo "no clang for wasm32: C is not tested"
+	@examples/bank-js/build.sh --install || echo "no componentize-js: JavaScript is not tested"
+	@examples/bank-py/build.sh --install || echo "no componentize-py: Python is not tested"
 	@test -x target/python-tools/bin/mypy || { python3 -m venv target/python-tools \
 	  && target/python-tools/bin/pip install --quiet --disable-pip-version-check mypy==2.4.1 fastapi==0.168.3 \
 	       uvicorn==0.58.0; } \
@@ -114,16 +122,16 @@ language-toolchains:
 	       --loglevel error typescript@5.9.3 @types/node@20.19.43 express@5.3.0 @types/express@5.0.6 pyright@1.1.414 \
 	|| echo "no tsc, express or pyright: types and services in JavaScript are not tested"
 
-# The programs that read a node's figures in production, from Debian. Without them the tests leave their part out.
+# Installs Debian's monitoring tools. Without them, the tests that use them are skipped.
 monitoring-tools:
 	@command -v promtool >/dev/null && command -v prometheus-node-exporter >/dev/null && command -v systemd-analyze >/dev/null \
 	&& command -v tmux >/dev/null \
 	|| { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
 	       prometheus prometheus-node-exporter systemd tmux >/dev/null 2>&1; } \
-	|| echo "no promtool, node_exporter, systemd-analyze or tmux: what they read is not tested"
+	|| echo "no promtool, node_exporter, systemd-analyze or tmux: monitoring is not tested"
 
 # Functions are built for wasm32-unknown-unknown. Where rustup cannot add that target, Debian's
-# packages can build it from source (see host/aspen/src/build.rs).
+# packages can build it from source (see host/toolchain/src/build.rs).
 guest-toolchain:
 	@rustup target list --installed 2>/dev/null | grep -q wasm32-unknown-unknown \
 	|| dpkg -s rustc-web rust-web-src cargo-web lld-22 >/dev/null 2>&1 \

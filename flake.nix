@@ -28,7 +28,7 @@
             inherit system;
             overlays = [ rust-overlay.overlays.default ];
           };
-          # The host toolchain of rust-toolchain.toml, and the target that functions are built for.
+          # The toolchain from rust-toolchain.toml, plus the WebAssembly target for functions.
           rust = (pkgs.rust-bin.fromRustupToolchainFile ./rust-toolchain.toml).override {
             targets = [ "wasm32-unknown-unknown" ];
           };

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Runs a command as on a machine of half the speed: `benches/half_speed.py .ci/run`.
+"""Runs a command at half CPU speed: `benches/half_speed.py .ci/run`.
 
-A real-time process on each core takes nearly half of every 4 ms, all at the same moment. Disks and sleeps keep their speed.
-Needs Linux and the right to schedule in real time, which root has. Exits as the command does.
+A real-time process on each core consumes nearly half of every 4 ms. Disks and timers are
+unaffected. Requires Linux and real-time scheduling privileges. Returns the command's exit code.
 """
 
 import os
@@ -11,7 +11,7 @@ import sys
 import time
 
 PERIOD_NS = 4_000_000
-# Less than half, for the switches cost too: with this, md5sum on all cores takes twice as long.
+# under half, to allow for context switches; calibrated with md5sum
 TAKEN_NS = 1_850_000
 
 

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Runs a bench under perf, and prints after each of its loads the shares of CPU time by crate, over nodes and client.
+# Runs a benchmark under perf and prints CPU time by crate for the last two seconds of each
+# workload, including both nodes and client.
 # Usage: benches/profile.sh target/release/aspen-bench --seconds 4 cluster embedded
-# Needs perf (Debian: linux-perf) and the right to sample all cores. Takes the last two seconds of each load.
+# Requires perf (Debian: linux-perf) and permission to sample all cores.
 set -euo pipefail
 data=target/perf.data
 perf record --quiet -a -F 2000 -k CLOCK_BOOTTIME -o "$data" -- "$@" | while read -r line; do
@@ -9,7 +10,8 @@ perf record --quiet -a -F 2000 -k CLOCK_BOOTTIME -o "$data" -- "$@" | while read
 done > target/loads
 while read -r end line; do
   echo "$line"
-  perf report -i "$data" --time "$(awk "BEGIN { printf \"%.2f\", $end - 2 }"),$end" --sort comm,dso,sym -n -q -t ';' --stdio 2>/dev/null \
+  perf report -i "$data" --time "$(awk "BEGIN { printf \"%.2f\", $end - 2 }"),$end" \
+    --sort comm,dso,sym -n -q -t ';' --stdio 2>/dev/null \
     | awk -F';' 'NF < 5 || $3 ~ /swapper/ { next }
       { name = $5; sub(/^ *\[.\] [<&]*/, "", name); sub(/[:_ ].*/, "", name) }
       name ~ /^(core|alloc|std|hashbrown|bytes|futures)$/ { name = "std" }
@@ -17,6 +19,7 @@ while read -r end line; do
       $4 ~ /libc/ { name = "libc" }
       $4 ~ /kernel/ { name = "kernel" }
       { samples[name] += $2; all += $2 }
-      END { for (name in samples) if (samples[name] > all / 67) printf "%.0f%% %s\n", 100 * samples[name] / all, name }' \
+      END { for (name in samples) if (samples[name] > all / 67)
+        printf "%.0f%% %s\n", 100 * samples[name] / all, name }' \
     | sort -rn | paste -sd ' '
 done < target/loads

@@ -1,8 +1,8 @@
-# What the run.sh of every example does: build, upload, call, compare. Read by them, not run.
+# Helpers sourced by each example's run.sh to build, upload and call a function.
 #
-# Needs a running cluster: `aspen dev --nodes 3` in this directory, or ASPEN_CONNECT, and `aspen` on the
-# search path, or its path in ASPEN. Each run uses a tag of its own, so it can be run again.
-# Ends with an error at the first result that is not the expected one.
+# Requires a running cluster: run `aspen dev --nodes 3` in this directory, or set ASPEN_CONNECT.
+# `aspen` must be on PATH, or set ASPEN. Each run uses a unique tag, so scripts can be rerun. The
+# script fails on the first unexpected result.
 set -eu
 
 ASPEN=${ASPEN:-aspen}
@@ -19,7 +19,7 @@ else
 fi
 "$ASPEN" upload "$component" --name "$name"
 
-# expect RESULT FUNCTION ARGUMENT...: the call succeeds with this result, in which a time is TIME.
+# expect RESULT FUNCTION ARGUMENT...: the call must return RESULT. TIME matches any timestamp.
 expect() {
     compare 0 "$@"
 }
@@ -31,7 +31,7 @@ refuse() {
     compare 6 "aspen: the function returned an error: $error" "$@"
 }
 
-# fail CAUSE FUNCTION ARGUMENT...: the function does not end by itself, for this cause.
+# fail CAUSE FUNCTION ARGUMENT...: the call must fault with CAUSE.
 fail() {
     cause=$1
     shift
@@ -49,7 +49,8 @@ compare() {
     case "$wanted" in *"code fault"*) [ "$code" = 0 ] || code=fault ;; esac
     result="exit code $code: $(printf '%s' "$text" | sed -E 's/\b1[0-9]{12}\b/TIME/g')"
     if [ "$result" != "$wanted" ]; then
-        printf '%s is not as expected:\n  got    %s\n  wanted %s\n' "$name" "$result" "$wanted" >&2
+        printf 'unexpected result from %s:\n  actual   %s\n  expected %s\n' \
+            "$name" "$result" "$wanted" >&2
         exit 1
     fi
 }

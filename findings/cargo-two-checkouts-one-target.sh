@@ -1,14 +1,14 @@
 #!/bin/sh
-# cargo 1.95.0: two checkouts of one workspace that share a target folder run each other's code.
+# cargo 1.95.0: two checkouts that share a target directory run each other's code.
 #
-# Cargo names what it compiles of a workspace by the place of a crate inside the workspace, and takes it for up to date
-# if no source file is newer. So after a build in one checkout, a build in another one whose files are older (a worktree
-# that was made before, an earlier release) compiles nothing and gives the program of the first one. If only some crates
-# have newer files, the others are taken from the first checkout: then the errors are those of code that nobody wrote.
-# Expected: another source folder is another program. The remedy is a target folder for each checkout.
+# Cargo identifies an artifact by the crate's path within the workspace and considers it fresh if no
+# source file is newer. After a build in one checkout, building another with older files compiles
+# nothing and yields the first checkout's binary. If only some crates are newer, the build mixes
+# both.
+# Expected: each source directory gets its own artifacts.
+# Workaround: use one target directory per checkout.
 #
-# Makes two checkouts of a workspace with one crate each in a temporary folder and runs the program of both. Exits with 0
-# if that ends as described here. Needs rustup.
+# Exits with 0 if the problem reproduces. Requires rustup.
 set -eu
 
 folder=$(mktemp -d)

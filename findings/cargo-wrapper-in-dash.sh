@@ -1,16 +1,15 @@
 #!/bin/sh
-# cargo 1.95.0 and dash 0.5.12: with a compiler wrapper that is a shell script, tests of a program whose name has a `-`
-# do not compile.
+# cargo 1.95.0 and dash 0.5.12: with a shell script as the compiler wrapper, tests for a binary with
+# `-` in its name do not compile.
 #
-# Cargo tells an integration test the path of each program in a variable with the program's name: CARGO_BIN_EXE_my-tool.
-# That is no name of a shell variable. dash, which is Debian's and Ubuntu's /bin/sh, drops such variables from the
-# environment of the programs that it starts; bash passes them on. So a wrapper (RUSTC_WRAPPER, build.rustc-wrapper) of
-# one line, `exec "$@"`, takes the variable from rustc:
+# Cargo passes the binary's path in CARGO_BIN_EXE_my-tool, which is not a valid shell variable name.
+# dash (/bin/sh on Debian and Ubuntu) drops such variables; bash preserves them. Even a
+# RUSTC_WRAPPER that only runs `exec "$@"` therefore fails:
 #   error: environment variable `CARGO_BIN_EXE_my-tool` not defined at compile time
-# Expected: a wrapper that does nothing changes nothing. The remedy is `#!/usr/bin/env bash`, or a name with `_`.
+# Expected: a pass-through wrapper has no effect.
+# Workaround: use `#!/usr/bin/env bash`, or `_` in the name.
 #
-# Makes a crate with a program and a test in a temporary folder, and compiles the test with both shells. Exits with 0 if
-# that ends as described here. Needs rustup, bash and Debian's apt-get, for its package of dash.
+# Exits with 0 if the problem reproduces. Requires rustup, bash and apt-get (to fetch dash).
 set -eu
 
 folder=$(mktemp -d)

@@ -1,13 +1,12 @@
 #!/bin/sh
-# componentize-js 0.23.0: a string argument that begins with U+FEFF reaches the function without that character.
+# componentize-js 0.23.0: a leading U+FEFF is dropped from string arguments.
 #
-# Seen with Node.js 20.20.2, and wasmtime 50.0.1 for Python as the host: "\ufeffa" arrives as "a", also inside a list, so
-# two different WIT strings become one. U+FEFF at a later position is kept, and so is a leading one in a result.
-# Expected: the same scalar values. A WIT string has no byte order mark; the generated bindings decode arguments with a
-# TextDecoder that strips one.
+# Observed with Node.js 20.20.2 and wasmtime 50.0.1 for Python: "\ufeffa" arrives as "a", including
+# inside lists. U+FEFF is preserved at other positions and in results. The generated bindings use a
+# TextDecoder that strips a byte order mark.
+# Expected: the string is unchanged, because WIT strings have no byte order mark.
 #
-# Installs both packages in a temporary directory, builds a component and calls it. Exits with 0 if the output is still
-# as described here, else with 1 and the difference. Needs Node.js 20 or later and Python 3.10 or later.
+# Exits with 0 if the problem reproduces. Requires Node.js 20+ and Python 3.10+.
 set -eu
 
 directory=$(mktemp -d)

@@ -1,14 +1,14 @@
 #!/bin/sh
-# componentize-js 0.23.0: integers change on their way through a component in JavaScript, without an error.
+# componentize-js 0.23.0: integers are silently corrupted at the component boundary.
 #
-# Seen with Node.js 20.20.2, and wasmtime 50.0.1 for Python as the host:
-# - a function that returns its u32 argument gives 0 for 2147483648, 3221225472 for 3000000000 and 4292870144 for
-#   4294967295. Up to 2147483647 the result is right, and so is option<u32>, which goes through memory.
-# - a negative s64 arrives in the function as a BigInt that is 2^64 more: -5 as 18446744073709551611n.
-# Expected: the same numbers, as the component model defines u32 and s64.
+# Observed with Node.js 20.20.2 and wasmtime 50.0.1 for Python:
+# - A function that echoes a u32 returns 0 for 2147483648, 3221225472 for 3000000000 and 4292870144
+#   for 4294967295. Values up to 2147483647 are correct, as is option<u32>, which is passed in
+#   memory.
+# - A negative s64 argument is offset by 2^64: -5 arrives as 18446744073709551611n.
+# Expected: the values are unchanged, as the component model specifies.
 #
-# Installs both packages in a temporary folder, builds a component and calls it. Exits with 0 if the output is still
-# as described here, else with 1 and the difference. Needs Node.js 20 or later and Python 3.10 or later.
+# Exits with 0 if the problem reproduces. Requires Node.js 20+ and Python 3.10+.
 set -eu
 
 folder=$(mktemp -d)

@@ -1,13 +1,12 @@
 #!/bin/sh
-# componentize-py 0.25.1: the Python files that `componentize-py bindings` writes cannot be imported by Python 3.10.
+# componentize-py 0.25.1: Python 3.10 cannot import the output of `componentize-py bindings`.
 #
-# The README asks for "Python 3.10 or later", and installing, `bindings` and `componentize` work with 3.10. The written
-# module imports `Self` from `typing`, which is there from 3.11 on, whatever is in the world. So an editor, mypy or a unit
-# test that runs on the same 3.10 fails: ImportError: cannot import name 'Self' from 'typing'.
-# Seen with Python 3.10.13. With Python 3.11.7 the import works.
+# The README requires "Python 3.10 or later", and the tool itself runs on 3.10. However, the
+# generated module always imports `typing.Self`, which was added in 3.11, so editors, mypy and tests
+# fail with: ImportError: cannot import name 'Self' from 'typing'. Observed with Python 3.10.13;
+# 3.11.7 works.
 #
-# Installs the package in a temporary folder with Python 3.10 (PYTHON names it), writes the bindings and imports them. Exits
-# with 0 if that fails as described here, else with 1.
+# Exits with 0 if the problem reproduces. Set PYTHON to a Python 3.10 interpreter.
 set -eu
 
 python=${PYTHON:-python3.10}

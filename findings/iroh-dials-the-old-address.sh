@@ -1,14 +1,14 @@
 #!/bin/sh
-# iroh 1.4.1: a peer that has moved is dialled at its old address, although the dial names the new one.
+# iroh 1.4.1: a peer that has moved is dialed at its old address, even if the new one is given.
 #
-# Seen with Rust 1.95.0, without relays. A peer connects from a first socket, then with the same key from a second one, as
-# after a quick restart. The first connection ends. Now a dial of the second socket ends with a timeout error, while the
-# connection from that very socket works. When that connection has ended too, the same dial succeeds. iroh sends dials to the
-# path that it selected for the key, and does not select anew when the connection with that path ends. Expected: a dial
-# reaches the address that it names. Remedy: after such an error, close the peer's connections.
+# Observed with Rust 1.95.0, without relays. A peer connects from one socket, then from another with
+# the same key, as after a quick restart. Once the first connection closes, dialing the second
+# socket times out until the second connection also closes. iroh keeps using the path that it
+# selected for the key after that path's connection has closed.
+# Expected: a dial uses the given address.
+# Workaround: close all connections to the peer after such a timeout.
 #
-# Installs iroh in a temporary folder. Exits with 0 if the output is still as described here, else with 1 and the
-# difference. Needs cargo.
+# Exits with 0 if the problem reproduces. Requires cargo.
 set -eu
 
 folder=$(mktemp -d)
@@ -36,7 +36,7 @@ use iroh::{Endpoint, EndpointAddr, RelayMode, SecretKey};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// An endpoint that keeps each connection until the other side ends it.
+/// An endpoint that keeps each connection open until the peer closes it.
 async fn endpoint(key: u8) -> Endpoint {
     let quic = QuicTransportConfig::builder().max_idle_timeout(Some((3 * SECOND).try_into().unwrap()));
     let builder = Endpoint::builder(presets::Minimal).relay_mode(RelayMode::Disabled).clear_ip_transports();

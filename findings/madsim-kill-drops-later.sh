@@ -1,14 +1,13 @@
 #!/bin/sh
-# madsim 0.2.34: after `restart`, the new node may open a file before the killed node has closed the same file.
+# madsim 0.2.34: after `restart`, the new node may open a file before the killed node has closed it.
 #
-# Seen with Rust 1.95.0: `Handle::kill` and `Handle::restart` return while the values of the old node's tasks are still
-# alive; they are dropped when the executor takes up each task again, in an order that the seed decides. Expected: what
-# the end of a process does, whose files are closed before the next process starts. A node with a real database (here a
-# value that tells of its drop) may so be open twice, and a test that changes the files of a killed node changes them
-# under a living database. Remedy: sleep for a moment of simulated time after `kill`, then change files or restart.
+# Observed with Rust 1.95.0: `Handle::kill` and `Handle::restart` return before the old node's tasks
+# are dropped. The executor drops them later, in a seed-dependent order. A real database can
+# therefore be open twice, or still be open while a test modifies its files.
+# Expected: files are closed before the next process starts, as with a real process.
+# Workaround: sleep briefly in simulated time after `kill`.
 #
-# Installs madsim in a temporary folder and restarts a node with 20 seeds. Exits with 0 if the output is still as
-# described here, else with 1 and the difference. Needs cargo.
+# Tries 20 seeds and exits with 0 if the problem reproduces. Requires cargo.
 set -eu
 
 folder=$(mktemp -d)
@@ -33,7 +32,7 @@ use madsim::time::sleep;
 
 type Events = Arc<Mutex<Vec<&'static str>>>;
 
-/// Stands for an open file.
+/// Represents an open file.
 struct File(Events);
 
 impl Drop for File {

@@ -1,14 +1,14 @@
 #!/bin/sh
-# openraft 0.10.0-alpha.37: a leader that hands the lead to a node which is down takes no request any more.
+# openraft 0.10.0-alpha.37: a leadership transfer to an unavailable node never times out.
 #
-# Seen with Rust 1.95.0: three nodes, one of them down. The leader commits writes with the third node. After
-# `trigger().transfer_leader(down)` it refuses every write, for as long as no other node stands for election, though it
-# still has its majority. Expected: Ongaro's dissertation, section 3.10, lets a leader give up the transfer after about
-# an election timeout and take requests again. Remedy: hand the lead only to a node that has answered lately, and let the
-# other nodes elect (here the third one must not, so that the old leader's silence can be seen).
+# Observed with Rust 1.95.0 and three nodes, one of them down. After
+# `trigger().transfer_leader(down)`, the leader rejects every write until another node starts an
+# election, although it still has a quorum. Elections are disabled on the third node to expose this.
+# Expected: the transfer is aborted after about one election timeout (Ongaro's dissertation, section
+# 3.10).
+# Workaround: transfer only to a node that has responded recently, and keep elections enabled.
 #
-# Installs openraft and its store in memory in a temporary folder and runs three nodes in one process. Exits with 0 if
-# the output is still as described here, else with 1 and the difference. Needs cargo.
+# Exits with 0 if the problem reproduces. Requires cargo.
 set -eu
 
 folder=$(mktemp -d)
@@ -42,11 +42,11 @@ use openraft_memstore::{ClientRequest, IntoMemClientRequest, MemStateMachine, Ty
 type Node = Raft<TypeConfig, Arc<MemStateMachine>>;
 type Lost = RPCError<TypeConfig>;
 
-/// The nodes that run, by id: those that are down are not here.
+/// The running nodes, by ID.
 #[derive(Clone, Default)]
 struct Nodes(Arc<Mutex<BTreeMap<u64, Node>>>);
 
-/// The way to one node.
+/// A connection to one node.
 struct Link(Nodes, u64);
 
 impl Link {

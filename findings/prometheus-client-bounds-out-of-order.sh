@@ -1,12 +1,12 @@
 #!/bin/sh
-# prometheus-client 0.26.0: a histogram takes its bounds in any order, and then counts an observation where it is not.
+# prometheus-client 0.26.0: a histogram accepts unsorted bounds and then reports wrong counts.
 #
-# The bounds are searched for the first one that is not below the observation, in the order in which they were given. The
-# buckets are summed up in the same order when they are written. So with the bounds 5, 1, 2 an observation of 1.5 is said to
-# be at most 1. Nothing is refused, and no quantile that is made of the buckets is right.
-# Expected: sorted bounds, or an error. Bounds that are computed, or merged from two lists, must be sorted before.
+# Buckets are searched and accumulated in the order given. With bounds 5, 1, 2, an observation of
+# 1.5 is reported as at most 1, so quantiles are silently wrong.
+# Expected: the bounds are sorted or rejected.
+# Workaround: sort the bounds first.
 #
-# Builds a small program in a temporary folder. Exits with 0 if that ends as described here. Needs rustup.
+# Exits with 0 if the problem reproduces. Requires rustup.
 set -eu
 
 folder=$(mktemp -d)

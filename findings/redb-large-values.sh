@@ -1,13 +1,12 @@
 #!/bin/sh
-# redb 4.6.0: a value of exactly a power of two takes twice its size in the file.
+# redb 4.6.0: a value whose size is a power of two uses twice that much disk space.
 #
-# Seen with Rust 1.95.0: 32 values of 1 MiB take 64 MiB of pages, 32 values of 1 MiB less 1 KiB take 32 MiB. A large value
-# stands alone in a run of pages whose length is a power of two, together with its key and some bytes of redb's own, so
-# a value that fills such a run needs the next larger one. Expected: somewhat more than the size of the values, for
-# either size. Remedy: cut large values into pieces that leave room for the key.
+# Observed with Rust 1.95.0: 32 values of 1 MiB use 64 MiB, but 32 values of 1,023 KiB use 32 MiB. A
+# large value is stored with its key and a header in an allocation rounded up to a power of two.
+# Expected: a small overhead in both cases.
+# Workaround: split large values into chunks that leave space for the key.
 #
-# Installs redb in a temporary folder and fills two databases. Exits with 0 if the output is still as described here,
-# else with 1 and the difference. Needs cargo.
+# Exits with 0 if the problem reproduces. Requires cargo.
 set -eu
 
 folder=$(mktemp -d)

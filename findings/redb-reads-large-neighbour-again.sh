@@ -1,13 +1,12 @@
 #!/bin/sh
-# redb 4.6.0: once its cache is full, each search for a missing key reads the large value beside that key again.
+# redb 4.6.0: once the cache is full, each lookup of a missing key rereads the adjacent large value.
 #
-# Seen with Rust 1.95.0: a table has 32 values of nearly 1 MiB, and the cache has 8 MiB. 100 searches for one key behind the
-# last read 1 MiB of the file while the cache has room. After one pass over the table the same searches read 100 MiB,
-# although nothing else is read between them. Expected: the page that was used last stays in a cache of eight times its size.
-# Remedy: do not search a table of large values for keys that are known to be missing.
+# Observed with Rust 1.95.0, 32 values of nearly 1 MiB and an 8 MiB cache. Looking up a key past the
+# end 100 times initially reads 1 MiB. After a full table scan, the same lookups read 100 MiB.
+# Expected: the most recently used page remains cached.
+# Workaround: avoid looking up keys that are known to be missing.
 #
-# Installs redb in a temporary folder and counts the bytes that it reads. Exits with 0 if the output is still as described
-# here, else with 1 and the difference. Needs cargo.
+# Exits with 0 if the problem reproduces. Requires cargo.
 set -eu
 
 folder=$(mktemp -d)

@@ -1,12 +1,13 @@
 #!/bin/sh
-# tracing-subscriber 0.3.23: a line of the JSON log can have a key twice, and then says another level than the event has.
+# tracing-subscriber 0.3.23: a JSON log line can contain duplicate keys and report the wrong level.
 #
-# With `flatten_event(true)` the fields of an event stand beside `timestamp`, `level` and `target`. A field with one of these
-# names is written as well, so the object has the key twice. RFC 8259 leaves open which one counts; most readers take the
-# last. A log that is filtered by its level then loses the event.
-# Expected: the key once, or the field under another name. Without `flatten_event` the fields have an object of their own.
+# With `flatten_event(true)`, an event field named `timestamp`, `level` or `target` duplicates the
+# built-in key. RFC 8259 does not define which one wins; most parsers use the last, so filtering by
+# level can drop the event.
+# Expected: keys are unique.
+# Workaround: do not use `flatten_event`.
 #
-# Builds a small program in a temporary folder. Exits with 0 if that ends as described here. Needs rustup and python3.
+# Exits with 0 if the problem reproduces. Requires rustup and python3.
 set -eu
 
 folder=$(mktemp -d)

@@ -1,6 +1,8 @@
-"""Prints the records of a backup as `aspen scan --json` does: written from docs/backup-format.md alone.
+"""An independent backup reader, based only on the documented format.
 
-python3 backup_reader.py DIRECTORY [MILLISECONDS SINCE 1970]
+Prints records in the format of `aspen scan --json`.
+
+    python3 backup_reader.py DIRECTORY [UNIX_MILLISECONDS]
 """
 
 import gzip
@@ -16,7 +18,7 @@ CHANGE_SET = struct.Struct("<HQQI")
 
 
 def content(directory, part):
-    """Returns the bytes of a file, which must be those that the manifest tells of."""
+    """Reads a file and verifies it against the manifest."""
     data = gzip.decompress((directory / part["file"]).read_bytes())
     if len(data) != part["bytes"] or hashlib.sha256(data).hexdigest() != part["sha256"]:
         sys.exit(f"{part['file']} is corrupt")
@@ -24,7 +26,10 @@ def content(directory, part):
 
 
 def record(data, at):
-    """Returns a record and the place after it: key, (value, version, create revision, mod revision, lease)."""
+    """Decodes a record and also returns the offset of the next one.
+
+    A record is: key, (value, version, create revision, mod revision, lease).
+    """
     key_bytes, value_bytes, *numbers = RECORD.unpack_from(data, at)
     at += RECORD.size
     key, value = data[at : at + key_bytes], data[at + key_bytes : at + key_bytes + value_bytes]
@@ -32,7 +37,7 @@ def record(data, at):
 
 
 def base(directory, manifest):
-    """Returns the records of a whole backup, by key."""
+    """Returns the records in a full backup, by key."""
     found = {}
     for shard in manifest["content"].values():
         leases = {lease for lease, *_ in LEASE.iter_unpack(content(directory, shard["leases"]))}
@@ -49,7 +54,7 @@ def base(directory, manifest):
 
 
 def change(records, data, since, time):
-    """Applies the changes of a file that are later than a moment, up to another one."""
+    """Applies a file's changes that fall between two timestamps."""
     at = 0
     while at < len(data):
         _, _, changed, count = CHANGE_SET.unpack_from(data, at)
@@ -66,11 +71,11 @@ def change(records, data, since, time):
 
 
 def read(directory, time):
-    """Returns the records as of a moment; None: the moment of a backup that was not followed."""
+    """Returns the records as of a timestamp. Pass None for a backup that is not continuous."""
     manifests = [directory / "manifest.json", *directory.glob("base-*/manifest.json")]
     bases = [(json.loads(path.read_text()), path.parent) for path in manifests if path.exists()]
     if any(manifest["format"] != 1 for manifest, _ in bases):
-        sys.exit("this binary reads format 1")
+        sys.exit("only format version 1 is supported")
     bases = [(it["time"], it, path) for it, path in bases if time is None or it["time"] <= time]
     until, manifest, path = max(bases, key=lambda found: found[0])
     records = base(path, manifest)
@@ -89,7 +94,7 @@ def read(directory, time):
 
 
 def text(data):
-    """Returns text, and bytes that are no text as hex digits."""
+    """Formats bytes as text, or as hex if they are binary."""
     try:
         return data.decode()
     except UnicodeDecodeError:

@@ -1,14 +1,15 @@
 #!/usr/bin/env python3
-"""Plants a random sample of mutants of aspen-store and aspen-node, all in one build. Needs cargo-mutants 27.
+"""Mutation testing for aspen-store and aspen-node in a single build. Requires cargo-mutants 27.
 
-    tests/mutants.py plant [SEED]     changes the sources, builds them, and lists the mutants
-    tests/mutants.py test [FILTER]    runs for each mutant the shortest tests that call its function; FILTER is one of cargo-nextest
-    ASPEN_MUTANTS=7 cargo nextest run --workspace     with mutant 7; 7,12 for two at once. Likewise `cargo sim sweep`
-    tests/mutants.py remove           takes the mutants out of the sources
+    tests/mutants.py inject [SEED]   injects, builds and lists a random sample of mutants
+    tests/mutants.py test [FILTER]   runs the fastest tests covering each mutant (nextest filter)
+    tests/mutants.py remove          restores the sources
 
-cargo-mutants would compile both crates and their tests again for each mutant. Here each mutated function gets one more line,
-which chooses the mutated body at run time (Untch, Offutt and Harrold, "Mutation analysis using mutant schemata", ISSTA 1993).
-Leaves out mutants of constants, which cannot be chosen at run time.
+ASPEN_MUTANTS=7,12 enables mutants 7 and 12 in `cargo nextest run` or `cargo sim sweep`.
+
+cargo-mutants would recompile both crates for each mutant. Instead, each mutated function gets an
+extra line that selects the mutated body at run time (Untch, Offutt and Harrold, "Mutation analysis
+using mutant schemata", ISSTA 1993). Out of scope: constants, which cannot be selected at run time.
 """
 
 import json
@@ -27,7 +28,7 @@ SAMPLE = 60
 # Many mutants do not compile.
 DRAWN = 130
 TESTS_AT_ONCE = 12
-# Mutants that pass so many tests are tried together, by hand: all tests for each would take hours.
+# Running every test for each mutant would take hours; check survivors manually.
 TESTS_MAX = 36
 RESULT = re.compile(r"^ +(PASS|FAIL|TIMEOUT|SIG[A-Z]+) \[ *([\d.]+)s\] .* (\S+)$", re.MULTILINE)
 MARK = re.compile(r" // mutant (\w+)$")
@@ -39,7 +40,8 @@ fn mutant(number: usize) -> bool {
     *IS_ON[number].get_or_init(|| {
         if let (Ok(path), Ok(test)) = (var("ASPEN_REACHED"), var("NEXTEST_TEST_NAME")) {
             let file = std::fs::File::options().create(true).append(true).open(path);
-            let _ = file.and_then(|mut file| file.write_all(format!("{number} {test}\\n").as_bytes()));
+            let line = format!("{number} {test}\\n");
+            let _ = file.and_then(|mut file| file.write_all(line.as_bytes()));
         }
         var("ASPEN_MUTANTS").is_ok_and(|list| list.split(',').any(|on| on == number.to_string()))
     })
@@ -48,14 +50,16 @@ fn mutant(number: usize) -> bool {
 
 
 def draw(seed):
-    """Returns mutants of functions of the product, in random order."""
+    """Returns mutants of production functions, in random order."""
     command = "cargo mutants --list --json --package aspen-store --package aspen-node".split()
     mutants = json.loads(subprocess.check_output(command, cwd=ROOT))
-    return random.Random(seed).sample([it for it in mutants if it["function"] and "/sim_" not in it["file"]], DRAWN)
+    return random.Random(seed).sample(
+        [it for it in mutants if it["function"] and "/sim_" not in it["file"]], DRAWN
+    )
 
 
 def mutated_body(mutant):
-    """Returns the number of the line that opens the function's body, and the mutated body. Relies on rustfmt's layout."""
+    """Returns the body's first line number and the mutated body. Assumes rustfmt's layout."""
     lines = (ROOT / mutant["file"]).read_text().splitlines(keepends=True)
     text, function, span = "".join(lines), mutant["function"]["span"], mutant["span"]
 
@@ -63,13 +67,18 @@ def mutated_body(mutant):
         return len("".join(lines[: line - 1])) + column - 1
 
     opens = re.compile(" " * (function["end"]["column"] - 2) + r"([^ /].*)?\{\n")
-    first = next(at for at in range(function["start"]["line"], len(lines)) if opens.fullmatch(lines[at - 1]))
-    before, after = text[offset(first + 1, 1) : offset(**span["start"])], text[offset(**span["end"]) : offset(**function["end"])]
+    first = next(
+        at for at in range(function["start"]["line"], len(lines)) if opens.fullmatch(lines[at - 1])
+    )
+    before, after = (
+        text[offset(first + 1, 1) : offset(**span["start"])],
+        text[offset(**span["end"]) : offset(**function["end"])],
+    )
     return first, "{" + before + mutant["replacement"] + after
 
 
 def remove(is_removed):
-    """Removes the injected lines whose mark passes the test."""
+    """Removes the injected lines whose marker matches the predicate."""
     for file in (file for crate in CRATES for file in crate.rglob("*.rs")):
         lines = file.read_text().splitlines(keepends=True)
         kept = [line for line in lines if not any(map(is_removed, MARK.findall(line)))]
@@ -78,7 +87,7 @@ def remove(is_removed):
 
 
 def unviable():
-    """Builds, and returns the marks of the mutants that errors name."""
+    """Builds the workspace and returns the markers of mutants that do not compile."""
     command = "cargo build --workspace --bins --tests --message-format json".split()
     built = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
     messages = (json.loads(line).get("message") for line in built.stdout.splitlines())
@@ -89,16 +98,21 @@ def unviable():
     return marks
 
 
-def plant(seed):
+def inject(seed):
     mutants = dict(enumerate(draw(seed)))
     DIRECTORY.mkdir(parents=True, exist_ok=True)
     (DIRECTORY / "switch.rs").write_text(SWITCH.replace("DRAWN", str(DRAWN)))
-    # From the bottom up, so that the numbers of lines stay right.
-    for (line, body), number in sorted(((mutated_body(it), number) for number, it in mutants.items()), reverse=True):
+    # Insert from the bottom up to keep line numbers valid.
+    for (line, body), number in sorted(
+        ((mutated_body(it), number) for number, it in mutants.items()), reverse=True
+    ):
         (DIRECTORY / f"{number}.rs").write_text(body)
         file = ROOT / mutants[number]["file"]
         lines = file.read_text().splitlines(keepends=True)
-        lines.insert(line, f'if crate::mutant({number}) {{ return include!("{DIRECTORY}/{number}.rs"); }} // mutant {number}\n')
+        lines.insert(
+            line,
+            f'if crate::mutant({number}) {{ return include!("{DIRECTORY}/{number}.rs"); }} // mutant {number}\n',
+        )
         file.write_text("".join(lines))
     for crate in CRATES:
         with open(crate / "lib.rs", "a") as root:
@@ -112,15 +126,22 @@ def plant(seed):
 
 
 def nextest(expression, options=(), **env):
-    """Runs tests of the injected build. Returns the result, the seconds and the name of each test that ended."""
-    listed = ["--binaries-metadata", DIRECTORY / "binaries.json", "--cargo-metadata", DIRECTORY / "cargo.json"]
+    """Runs tests and returns the result, duration and name of each one that finished."""
+    listed = [
+        "--binaries-metadata",
+        DIRECTORY / "binaries.json",
+        "--cargo-metadata",
+        DIRECTORY / "cargo.json",
+    ]
     command = ["cargo", "nextest", "run", *listed, "--color", "never", "-E", expression, *options]
-    told = subprocess.run(command, cwd=ROOT, env=os.environ | env, capture_output=True, text=True).stderr
-    return [(result, float(seconds), name) for result, seconds, name in RESULT.findall(told)]
+    output = subprocess.run(
+        command, cwd=ROOT, env=os.environ | env, capture_output=True, text=True
+    ).stderr
+    return [(result, float(seconds), name) for result, seconds, name in RESULT.findall(output)]
 
 
 def judge(number, seconds):
-    """Returns the first test that fails with a mutant, or `None`. `seconds` has the times of the tests to try."""
+    """Returns the first test that kills a mutant, or `None`. `seconds` maps tests to durations."""
     left = sorted(seconds, key=seconds.get)[:TESTS_MAX]
     # Most mutants fail one of the shortest tests.
     while left:
@@ -129,33 +150,49 @@ def judge(number, seconds):
         hung = f'period = "{int(20 + 4 * seconds[names[-1]])}s", terminate-after = 1, grace-period = "0s"'
         config.write_text(f"[profile.default]\nslow-timeout = {{ {hung} }}\n")
         options = ["--config-file", config, "--max-fail", "1:immediate"]
-        ended = nextest(" | ".join(f"test(={name})" for name in names), options, ASPEN_MUTANTS=number)
+        ended = nextest(
+            " | ".join(f"test(={name})" for name in names), options, ASPEN_MUTANTS=number
+        )
         if failed := [f"{name} ({result})" for result, _, name in ended if result != "PASS"]:
             return failed[0]
 
 
 def test(expression):
-    lists = {"binaries": "nextest list --workspace --list-type binaries-only --message-format json", "cargo": "metadata --format-version 1"}
+    lists = {
+        "binaries": "nextest list --workspace --list-type binaries-only --message-format json",
+        "cargo": "metadata --format-version 1",
+    }
     for name, command in lists.items():
-        (DIRECTORY / f"{name}.json").write_bytes(subprocess.check_output(["cargo", *command.split()], cwd=ROOT))
+        (DIRECTORY / f"{name}.json").write_bytes(
+            subprocess.check_output(["cargo", *command.split()], cwd=ROOT)
+        )
     reached = DIRECTORY / "reached"
     reached.write_text("")
-    seconds = {name: seconds for result, seconds, name in nextest(expression, ASPEN_REACHED=str(reached)) if result == "PASS"}
+    seconds = {
+        name: seconds
+        for result, seconds, name in nextest(expression, ASPEN_REACHED=str(reached))
+        if result == "PASS"
+    }
     calls = [line.split() for line in reached.read_text().splitlines()]
 
     def verdict(line):
         number = line.split()[0]
-        tests = {name: seconds[name] for mutant, name in calls if mutant == number and name in seconds}
-        print(f"{line}\n    {judge(number, tests) or f'MISSED by {min(len(tests), TESTS_MAX)} of {len(tests)} tests'}", flush=True)
+        tests = {
+            name: seconds[name] for mutant, name in calls if mutant == number and name in seconds
+        }
+        print(
+            f"{line}\n    {judge(number, tests) or f'MISSED by {min(len(tests), TESTS_MAX)} of {len(tests)} tests'}",
+            flush=True,
+        )
 
     with ThreadPoolExecutor(2) as pool:
         list(pool.map(verdict, (DIRECTORY / "sample").read_text().splitlines()))
 
 
-if sys.argv[1:2] not in (["plant"], ["test"], ["remove"]):
+if sys.argv[1:2] not in (["inject"], ["test"], ["remove"]):
     sys.exit(__doc__)
 if sys.argv[1] == "test":
     sys.exit(test(sys.argv[2] if sys.argv[2:] else "all()"))
 remove(lambda mark: True)
-if sys.argv[1] == "plant":
-    plant(int(sys.argv[2]) if sys.argv[2:] else 1)
+if sys.argv[1] == "inject":
+    inject(int(sys.argv[2]) if sys.argv[2:] else 1)

@@ -1,4 +1,4 @@
-// Keeps 256 operations in flight, and prints how many a second were done: load.mjs TICKET SECONDS put|call
+// Measures throughput with 256 operations in flight: load.mjs TICKET SECONDS put|call
 import { connect } from 'aspen';
 
 const [ticket, seconds, what] = process.argv.slice(2);

@@ -1,4 +1,4 @@
-"""Keeps 256 operations in flight over asyncio, and prints how many a second were done: load.py TICKET SECONDS put|call"""
+"""Measures throughput with 256 operations in flight: load.py TICKET SECONDS put|call"""
 
 import asyncio
 import sys

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use aspen_client::{Client, Key, QuotaLimit, ShardId, Transact, Value, WriteOp};
 use aspen_core::access::Grant;
-use aspen_core::authorize::authorize;
-use aspen_core::protocol::{Command, Request};
+use aspen_core::entry::Command;
+use aspen_protocol::Request;
+use aspen_protocol::authorize::authorize;
 
 use crate::cluster::Cluster;
 use crate::failure::Failure;
@@ -20,24 +21,24 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     println!("puts, 256 in flight: {THREE_NODES}");
     let directory = tempfile::tempdir_in("target")?;
     let cluster = Cluster::start(directory.path(), 3, 1)?;
-    cluster.run(&["access", "role", "writer", "write:key-*", "read:other-*", "call:bank"])?;
+    cluster.run(&["auth", "role", "writer", "write:key-*", "read:other-*", "call:bank"])?;
     let writer =
-        cluster.run(&["access", "add", "bench", "--role", "writer", "--budget", "100000000"])?;
+        cluster.run(&["auth", "add", "bench", "--role", "writer", "--budget", "100000000"])?;
     load::client_runtime()?.block_on(async {
         let (admin, writer) = (cluster.client().await?, Client::connect(&writer).await?);
         load::run(&admin, load::put, 256, time).await?;
-        in_turns(
-            "with a role and a budget, against an administrator",
+        alternate(
+            "role with a budget vs. administrator",
             (&writer, load::put),
             (&admin, load::put),
             time,
         )
         .await?;
         let limit = QuotaLimit { keys: Some(1 << 40), bytes: Some(1 << 50) };
-        admin.set_quota(&"lot-*".parse()?, Some(limit)).await?;
+        admin.admin().set_quota(&"lot-*".parse()?, Some(limit)).await?;
         load::run(&admin, put_under_quota, 256, 2 * time).await?;
-        in_turns(
-            "under a quota, against other keys",
+        alternate(
+            "keys with a quota vs. keys without",
             (&admin, put_under_quota),
             (&admin, load::put),
             time,
@@ -56,7 +57,7 @@ fn put_under_quota(client: Client, n: u64) -> Done {
 
 /// Prints the median ratio of two rates, measured over 10 x `time`. Runs are short, so a flush
 /// affects few of them.
-async fn in_turns(
+async fn alternate(
     what: &str,
     with: (&Client, Work),
     without: (&Client, Work),

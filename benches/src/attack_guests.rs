@@ -59,11 +59,15 @@ fn looped(name: &str, body: &str) -> String {
 fn host(body: &str, times: u32) -> String {
     let text = include_str!("../../host/functions/tests/guest/store.wat");
     let run = format!(
-        r#"(data (i32.const 0) "n/000007") (data (i32.const 16) "v/1") (data (i32.const 24) "\ff\ff")
+        r#"(data (i32.const 0) "n/000007") (data (i32.const 16) "v/1")
+        (data (i32.const 24) "\ff\ff")
         (func (export "run") (result i64) (local $n i32)
-            (loop (i32.store (i32.add (i32.const 0x100000) (i32.shl (local.get $n) (i32.const 3))) (i32.const 0))
-                (i32.store (i32.add (i32.const 0x100004) (i32.shl (local.get $n) (i32.const 3))) (i32.const 8))
-                (br_if 0 (i32.lt_u (local.tee $n (i32.add (local.get $n) (i32.const 1))) (i32.const 1100))))
+            (loop (i32.store (i32.add (i32.const 0x100000) (i32.shl (local.get $n) (i32.const 3)))
+                    (i32.const 0))
+                (i32.store (i32.add (i32.const 0x100004) (i32.shl (local.get $n) (i32.const 3)))
+                    (i32.const 8))
+                (br_if 0 (i32.lt_u (local.tee $n (i32.add (local.get $n) (i32.const 1)))
+                    (i32.const 1100))))
             (loop {} (br 0)) (i64.const 1))"#,
         body.repeat(times as usize)
     );
@@ -94,7 +98,8 @@ fn context(body: &str) -> String {
                 (import "c" "caller" (func $caller (param i32)))
                 (import "c" "log" (func $log (param i32 i32)))
                 (func (export "run") (loop {body} (br 0))))
-            (core instance $i (instantiate $m (with "c" (instance (export "revision" (func $revision))
+            (core instance $i (instantiate $m
+                (with "c" (instance (export "revision" (func $revision))
                 (export "caller" (func $caller)) (export "log" (func $log))))))
             (func (export "run") (canon lift (core func $i "run"))))"#
     )
@@ -106,7 +111,8 @@ fn echo(ty: &str) -> String {
         r#"(component
             (core module $m (memory (export "m") 256)
                 (func (export "realloc") (param i32 i32 i32 i32) (result i32) (i32.const 65536))
-                (func (export "run") (param i32 i32) (result i32) (i32.store (i32.const 0) (local.get 0))
+                (func (export "run") (param i32 i32) (result i32)
+                    (i32.store (i32.const 0) (local.get 0))
                     (i32.store (i32.const 4) (local.get 1)) (i32.const 0)))
             (core instance $i (instantiate $m))
             (func (export "run") (param "a" {ty}) (result {ty}) (canon lift (core func $i "run")
@@ -151,7 +157,7 @@ pub fn attacks() -> Vec<Attack> {
     let numbers = (0..60_000u64).map(|at| Val::U64(at << 56)).collect();
     add("60,000 numbers in and out", "(list u64)", Val::List(numbers));
     let texts = (0..60_000).map(|_| Val::from("")).collect();
-    add("60,000 empty texts in and out", "(list string)", Val::List(texts));
+    add("60,000 empty strings in and out", "(list string)", Val::List(texts));
     let bytes = Val::Bytes(Bytes::from(vec![1; 60_000]));
     add("60,000 bytes in and out", "(list u8)", bytes);
     all.extend(large());

@@ -44,7 +44,7 @@ impl AttackResult {
         self.us / (self.fuel as f64 / 1e6)
     }
 
-    fn is_too_much(&self) -> bool {
+    fn exceeds_goal(&self) -> bool {
         let is_over = self.per_million() > GOAL_US;
         is_over && (!self.name.starts_with("once: ") || self.us > ONCE_GOAL_US)
     }
@@ -52,7 +52,7 @@ impl AttackResult {
 
 /// Runs every attack at both optimization levels.
 pub fn measure() -> Result<(), Failure> {
-    println!("\nhostile calls: CPU per million fuel, and of the whole call");
+    println!("\nhostile calls: CPU time per million fuel and per call");
     for level in [Level::None, Level::Speed] {
         let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
         let run = move || run(level).map_err(|error| error.to_string());
@@ -64,9 +64,9 @@ pub fn measure() -> Result<(), Failure> {
 
 fn print(level: Level, mut got: Vec<AttackResult>) {
     got.sort_by(|a, b| b.per_million().total_cmp(&a.per_million()));
-    println!("  optimisation {level:?}");
+    println!("  optimization {level:?}");
     for one in &got {
-        let mark = if one.is_too_much() { '!' } else { ' ' };
+        let mark = if one.exceeds_goal() { '!' } else { ' ' };
         println!(
             "  {mark} {:<44} {:>9.0} us/M {:>8.2} ms  {}",
             one.name,
@@ -80,7 +80,7 @@ fn print(level: Level, mut got: Vec<AttackResult>) {
     }
     let spent = |one: &&AttackResult| one.fuel >= aspen_core::limits::CALL_FUEL_MAX / 2;
     if let Some(worst) = got.iter().find(spent) {
-        println!("    worst of those that spend their fuel: {}", worst.name);
+        println!("    slowest call that exhausts its fuel: {}", worst.name);
     }
 }
 

@@ -25,7 +25,7 @@ const BATCH: u64 = 500;
 const IN_FLIGHT: usize = 64;
 
 /// Number of runs with a backup, each between two baseline runs.
-const TURNS: usize = 11;
+const ROUNDS: usize = 11;
 
 /// Duration of the write load before and after a full backup.
 const AROUND: Duration = Duration::from_secs(40);
@@ -36,7 +36,7 @@ const FOLLOWED: Duration = Duration::from_secs(15);
 /// Measures on three nodes with eight shards.
 pub fn measure(time: Duration) -> Result<(), Failure> {
     println!(
-        "\nbackup of {KEYS} keys with 1,000 bytes, half of them random: {}",
+        "\nbackup of {KEYS} keys with 1,000-byte values (50% random data): {}",
         load::THREE_NODES
     );
     let directory = tempfile::tempdir_in("target")?;
@@ -53,7 +53,7 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
         "backup check              {}",
         speed(run(&connect, &["backup".as_ref(), "check".as_ref(), &saved])?)
     );
-    in_turns(directory.path(), &connect, &|| rate(time))?;
+    alternate(directory.path(), &connect, &|| rate(time))?;
     whole(&directory.path().join("whole"), &connect, &rate)?;
     follow(&directory.path().join("followed"), &connect, &rate)?;
     runtime.block_on(client.close());
@@ -62,7 +62,10 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     let data = directory.path().join("restored");
     println!(
         "restore                   {}",
-        speed(run(&connect, &["restore".as_ref(), &saved, "--data".as_ref(), &data])?)
+        speed(run(
+            &connect,
+            &["backup".as_ref(), "restore".as_ref(), &saved, "--data".as_ref(), &data]
+        )?)
     );
     let plain = directory.path().join("plain");
     std::fs::write(&plain, vec![7; (KEYS * 1_000) as usize])?;
@@ -72,22 +75,23 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
         .arg("cp \"$0\" \"$0.copy\" && sync \"$0.copy\"")
         .arg(&plain)
         .status()?;
-    match copied.success() {
-        true => println!("cp of as many bytes       {}", speed(begun.elapsed())),
-        false => return Err("cp fails".into()),
+    if copied.success() {
+        println!("cp of the same size       {}", speed(begun.elapsed()))
+    } else {
+        return Err("cp failed".into());
     }
     etcd(directory.path())
 }
 
 /// Reports a backup's impact on other clients. Each run covers the start of a backup, when it is
 /// least throttled.
-fn in_turns(
+fn alternate(
     directory: &Path,
     connect: &Path,
     rate: &impl Fn() -> Result<f64, Failure>,
 ) -> Result<(), Failure> {
     let (mut before, mut ratios) = (rate()?, vec![]);
-    for turn in 0..TURNS {
+    for turn in 0..ROUNDS {
         let mut backup = Command::new(aspen()?);
         let mut backup = backup
             .arg("--connect")
@@ -97,7 +101,7 @@ fn in_turns(
             .spawn()?;
         let beside = rate();
         if backup.try_wait()?.is_some() {
-            return Err("the backup ended before its turn did".into());
+            return Err("the backup finished before the measurement did".into());
         }
         backup.kill()?;
         backup.wait()?;
@@ -106,7 +110,9 @@ fn in_turns(
         before = after;
     }
     ratios.sort_by(f64::total_cmp);
-    println!("{IN_FLIGHT} puts in flight beside a backup, against without: {ratios:.2?}");
+    println!(
+        "put throughput during a backup relative to baseline, {IN_FLIGHT} in flight: {ratios:.2?}"
+    );
     Ok(())
 }
 
@@ -132,7 +138,7 @@ fn whole(
     let (took, after) = (speed(begun.elapsed()), rate(AROUND)?);
     let during = rates.iter().sum::<f64>() / rates.len() as f64;
     println!(
-        "backup, busy cluster      {took}; puts {:.2} of those without ({before:.0}, {during:.0}, \
+        "backup, busy cluster      {took}; puts {:.2}x baseline ({before:.0}, {during:.0}, \
          {after:.0}/s)",
         2.0 * during / (before + after)
     );
@@ -149,7 +155,7 @@ fn follow(
     let mut follow = Command::new(aspen()?);
     follow.arg("--connect").arg(connect).args(["backup", "follow", "--json"]).arg(directory);
     let mut process = follow.stdout(Stdio::piped()).spawn()?;
-    let lines = BufReader::new(process.stdout.take().ok_or("the process has an output")?).lines();
+    let lines = BufReader::new(process.stdout.take().ok_or("stdout is piped")?).lines();
     let (sender, behind) = channel();
     let reader = std::thread::spawn(move || {
         for line in lines.map_while(Result::ok) {
@@ -169,7 +175,7 @@ fn follow(
     // The lag keeps growing until the next recovery point is saved.
     let most = behind.iter().flatten().fold(0.0, f64::max) + 5.0;
     println!(
-        "backup follow             up to {most:.1} s behind; others did {:.0}% less",
+        "backup follow             max lag {most:.1} s; client throughput down {:.0}%",
         100.0 * (1.0 - busy / quiet)
     );
     Ok(())
@@ -193,9 +199,10 @@ fn etcd(directory: &Path) -> Result<(), Failure> {
         let begun = Instant::now();
         let mut control = Command::new("etcdctl");
         control.env("ETCDCTL_API", "3").args(["--endpoints", address]).args(args);
-        match control.output()?.status.success() {
-            true => Ok(begun.elapsed()),
-            false => Err(format!("etcdctl {args:?} fails").into()),
+        if control.output()?.status.success() {
+            Ok(begun.elapsed())
+        } else {
+            Err(format!("etcdctl {args:?} failed").into())
         }
     };
     // It writes the keys, and then fails if etcd took more memory than it should.
@@ -215,9 +222,10 @@ fn etcd(directory: &Path) -> Result<(), Failure> {
 fn run(connect: &Path, args: &[&Path]) -> Result<Duration, Failure> {
     let begun = Instant::now();
     let ended = Command::new(aspen()?).arg("--connect").arg(connect).args(args).output()?;
-    match ended.status.success() {
-        true => Ok(begun.elapsed()),
-        false => Err(String::from_utf8_lossy(&ended.stderr).into_owned().into()),
+    if ended.status.success() {
+        Ok(begun.elapsed())
+    } else {
+        Err(String::from_utf8_lossy(&ended.stderr).into_owned().into())
     }
 }
 
@@ -243,7 +251,7 @@ async fn fill(client: &Client) -> Result<(), Failure> {
             some = some.write(format!("{{{}}}/{batch:06}/{number:03}", batch % 64), value);
         }
         let (client, some) = (client.clone(), some.build()?);
-        writes.spawn(async move { client.write(some).await.map(drop) });
+        writes.spawn(async move { client.commit(some).await.map(drop) });
         while writes.len() > 16 {
             writes.join_next().await.ok_or("a write is in progress")???;
         }

@@ -106,21 +106,21 @@ fn run(bank: &Bytes, echo: &Bytes) -> Result<(), Failure> {
     let ([empty, transfer], [_, fuel]) = cost_of(&functions, &model, component, CALLS)?;
     let native = median(CALLS, |n| {
         for key in [account(n % ACCOUNTS)?, account((n * 7 + 1) % ACCOUNTS)?] {
-            let record = model.get(&key)?.ok_or("the account is there")?;
+            let record = model.get(&key)?.ok_or("the account exists")?;
             std::hint::black_box(Value::new(record.value.as_bytes().to_vec())?);
         }
         Ok(())
     })?;
     let us = |time: Duration| time.as_secs_f64() * 1e6;
-    println!("  function that does nothing       {:>6.1} us", us(empty));
+    println!("  no-op function                   {:>6.1} us", us(empty));
     println!("  two-key transfer                 {:>6.1} us, {fuel} fuel", us(transfer));
-    println!("  its reads and writes natively    {:>6.1} us", us(native));
-    println!("  overhead of the call             {:>6.1} us", us(transfer) - us(native));
+    println!("  same reads and writes, native    {:>6.1} us", us(native));
+    println!("  call overhead                    {:>6.1} us", us(transfer) - us(native));
     let [bare, small, large] = typed(echo)?;
-    println!("  gets and gives back a bool       {:>6.1} us", us(bare));
-    println!("  a record of 6 fields, 30 bytes   {:>6.1} us", us(small));
+    println!("  echo a bool                      {:>6.1} us", us(bare));
+    println!("  echo a 6-field, 30-byte record   {:>6.1} us", us(small));
     let more = us(large) / us(small);
-    println!("  the same with a text of 1 KiB    {:>6.1} us, {more:.2}x", us(large));
+    println!("  same record with a 1 KiB string  {:>6.1} us, {more:.2}x", us(large));
     Ok(())
 }
 
@@ -151,7 +151,7 @@ fn call(
     let result = functions.call(view, &input)?;
     match result.end {
         aspen_core::function::CallEnd::Returned(_) => Ok(result.fuel.get()),
-        end => Err(format!("{function} ended with {end:?}").into()),
+        end => Err(format!("{function} failed: {end:?}").into()),
     }
 }
 

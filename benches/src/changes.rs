@@ -19,7 +19,7 @@ use crate::load::{self, Work};
 const TURNS: usize = 40;
 
 /// Runs with watches, each 1/4 of the workload duration and between two baseline runs.
-const WATCH_TURNS: usize = 9;
+const WATCH_ROUNDS: usize = 9;
 
 const IN_FLIGHT: usize = 256;
 
@@ -32,7 +32,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     let directory = tempfile::tempdir_in("target")?;
     let start = |name| Cluster::start(&directory.path().join(name), 3, 1);
     let (cluster, without) = (start("with")?, start("without")?);
-    without.run(&["retention", "--time", "0"])?;
+    without.run(&["cluster", "retention", "--time", "0"])?;
     let runtime = load::client_runtime()?;
     runtime.block_on(compare([&cluster, &without], bank, time))?;
     without.stop()?;
@@ -70,16 +70,16 @@ async fn compare(clusters: [&Cluster; 2], bank: &[u8], time: Duration) -> Result
             counts[side] += turn.count as f64;
             rates[side] += turn.rate / TURNS as f64;
         }
-        print(&format!("{what}s a second"), rates);
+        print(&format!("{what}s per second"), rates);
         print(
-            &format!("CPU of all nodes for a {what}, us"),
+            &format!("cluster CPU time per {what}, us"),
             [0, 1].map(|side| (cpu(side) - before[side]) * 1e6 / counts[side]),
         );
     }
     let memory = |cluster: &Cluster| megabytes(cluster.process(1).ok()?, "VmHWM");
-    print("most memory of a node, MB", clusters.map(|it| memory(it).unwrap_or(f64::NAN)));
+    print("peak memory per node, MB", clusters.map(|it| memory(it).unwrap_or(f64::NAN)));
     print(
-        "disk of a node, MB",
+        "disk usage per node, MB",
         clusters.map(|it| disk::bytes(&it.directory().join("node-1")) as f64 / 1e6),
     );
     join_all(clients.iter().map(Client::close)).await;
@@ -103,10 +103,10 @@ async fn watch(
         Ok::<_, Failure>(median(rates))
     };
     let (mut before, mut ratios, mut reported) = (rate().await?, vec![], 0.0);
-    for turn in 1..=WATCH_TURNS {
+    for turn in 1..=WATCH_ROUNDS {
         let (clients, watches) = open(cluster, watchers).await?;
         let with = rate().await?;
-        if turn == WATCH_TURNS {
+        if turn == WATCH_ROUNDS {
             reported = until_reported(client, watches).await?;
         }
         join_all(clients.iter().map(Client::close)).await;
@@ -116,8 +116,8 @@ async fn watch(
     }
     ratios.sort_by(f64::total_cmp);
     println!(
-        "{watchers:>6} watch a key: puts of others {:.2} of the rate without {ratios:.2?}; from a \
-         put of the key to all of them {reported:.1} ms",
+        "{watchers:>6} watchers on one key: put throughput on other keys {:.2}x baseline \
+         {ratios:.2?}; delivery to all watchers in {reported:.1} ms",
         median(ratios.clone())
     );
     Ok(())
@@ -157,7 +157,7 @@ async fn all_delivered(watches: Vec<Watch>) -> Result<Vec<Watch>, Failure> {
     let mut tasks = JoinSet::new();
     for mut watch in watches {
         tasks.spawn(async move {
-            watch.next().await?;
+            watch.recv().await?;
             Ok::<_, Failure>(watch)
         });
     }

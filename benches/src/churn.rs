@@ -38,7 +38,7 @@ pub fn removal() -> Result<(), Failure> {
     let cluster = Cluster::start(directory.path(), 3, SHARDS)?;
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.client())?;
-    println!("\nremoval of {KEYS} keys of 100 bytes: {}", load::THREE_NODES);
+    println!("\nbulk deletion of {KEYS} keys with 100-byte values: {}", load::THREE_NODES);
     runtime.block_on(fill(&client, SHARDS))?;
     // Wait for the flushes and snapshots triggered by the load.
     std::thread::sleep(QUIET);
@@ -49,9 +49,9 @@ pub fn removal() -> Result<(), Failure> {
     let removed = runtime.block_on(client.delete_range(KeyRange::prefix("key-"), |_| {}))?;
     let took = begun.elapsed().as_secs_f64();
     let beside = small.finish(&runtime)?;
-    println!("longest write of each second, ms: {:?}", beside.longest_by_second());
-    beside.print("small writes beside the removal");
-    println!("{removed} keys removed in {took:.1} s");
+    println!("max write latency in each second, ms: {:?}", beside.longest_by_second());
+    beside.print("small writes during deletion");
+    println!("{removed} keys deleted in {took:.1} s");
     runtime.block_on(client.close());
     cluster.stop()
 }
@@ -85,7 +85,12 @@ pub fn measure() -> Result<(), Failure> {
             part * WRITES / PARTS
         );
     }
-    crate::plot::write("churn", "10 million writes", &series)?;
+    crate::plot::lines(
+        "target/plots/churn.svg",
+        "writes (millions)",
+        WRITES as f64 / 1e6,
+        &series,
+    )?;
     runtime.block_on(client.close());
     cluster.stop()
 }

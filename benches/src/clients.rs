@@ -18,7 +18,7 @@ use crate::load::{self, THREE_NODES, Work};
 const IN_FLIGHT: usize = 256;
 
 /// Runs per client; the median is reported.
-const TURNS: usize = 3;
+const ROUNDS: usize = 3;
 
 /// Each language's name, interpreter and load script.
 const LANGUAGES: [(&str, &str, &str); 2] =
@@ -26,13 +26,13 @@ const LANGUAGES: [(&str, &str, &str); 2] =
 
 /// Measures puts and calls.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
-    println!("\nclients in other languages, {IN_FLIGHT} in flight of one process ({THREE_NODES})");
+    println!("\nclient libraries, one process with {IN_FLIGHT} requests in flight ({THREE_NODES})");
     let (directory, packages) = (tempfile::tempdir_in("target")?, tempfile::tempdir_in("target")?);
     let built = dev::aspen()?.with_file_name("");
-    let mut put_together = Command::new("sh");
-    put_together.arg("host/clients/put-together.sh").arg(built).arg(packages.path());
-    if !put_together.status()?.success() {
-        return Err("the packages are not built: `cargo build --workspace --lib`".into());
+    let mut assemble = Command::new("sh");
+    assemble.arg("host/bindings/assemble.sh").arg(built).arg(packages.path());
+    if !assemble.status()?.success() {
+        return Err("the client packages are not built; run `cargo build --workspace --lib`".into());
     }
     // Node.js resolves packages relative to the script.
     std::fs::copy("benches/clients/load.mjs", packages.path().join("load.mjs"))?;
@@ -43,7 +43,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     for (what, work) in [("put", load::put as Work), ("call", load::transfer)] {
         let mut rust = vec![];
         let mut others = LANGUAGES.map(|_| vec![]);
-        for _ in 0..TURNS {
+        for _ in 0..ROUNDS {
             rust.push(runtime.block_on(load::run(&client, work, IN_FLIGHT, time))?.rate);
             for ((_, program, script), rates) in LANGUAGES.iter().zip(&mut others) {
                 rates.extend(run(program, script, packages.path(), &cluster, time, what)?);
@@ -52,12 +52,11 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
         let rust = middle(&mut rust);
         println!("  {what:<5} Rust    {rust:>8.0}/s");
         for ((language, ..), mut rates) in LANGUAGES.into_iter().zip(others) {
-            match rates.is_empty() {
-                true => println!("  {what:<5} {language:<7} left out: it is not installed"),
-                false => {
-                    let rate = middle(&mut rates);
-                    println!("  {what:<5} {language:<7} {rate:>8.0}/s  {:.2} of Rust", rate / rust);
-                }
+            if rates.is_empty() {
+                println!("  {what:<5} {language:<7} skipped: not installed")
+            } else {
+                let rate = middle(&mut rates);
+                println!("  {what:<5} {language:<7} {rate:>8.0}/s  {:.2} of Rust", rate / rust);
             }
         }
     }

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use aspen::dev::DevCluster;
 use aspen_client::{Client, ShardId};
 use aspen_node::Timing;
+use aspen_server::dev::DevCluster;
 use tokio::runtime::Runtime;
 use tokio_real as tokio;
 
@@ -56,10 +56,7 @@ impl Node {
         let mut line = String::new();
         output.read_line(&mut line)?;
         let node = Node { child, _output: output };
-        match line.starts_with("ready") {
-            true => Ok(node),
-            false => Err("a node did not become ready".into()),
-        }
+        if line.starts_with("ready") { Ok(node) } else { Err("a node did not become ready".into()) }
     }
 }
 
@@ -93,7 +90,7 @@ impl Cluster {
             .collect();
         // Wait for all nodes so that none is left running if another fails.
         for started in starts.into_iter().map(|start| start.join()).collect::<Vec<_>>() {
-            cluster.nodes.push(started.map_err(|_| "the start of a node failed")??);
+            cluster.nodes.push(started.map_err(|_| "a node failed to start")??);
         }
         Ok(cluster)
     }
@@ -122,9 +119,10 @@ impl Cluster {
     pub fn run(&self, args: &[&str]) -> Result<String, Failure> {
         let output =
             Command::new(aspen()?).arg("--connect").arg(&self.directory).args(args).output()?;
-        match output.status.success() {
-            true => Ok(String::from_utf8(output.stdout)?),
-            false => Err(String::from_utf8(output.stderr)?.into()),
+        if output.status.success() {
+            Ok(String::from_utf8(output.stdout)?)
+        } else {
+            Err(String::from_utf8(output.stderr)?.into())
         }
     }
 
@@ -163,7 +161,8 @@ impl Cluster {
 
     /// Returns the number of the node that leads the first shard.
     pub async fn leader(&self, client: &Client) -> Result<u16, Failure> {
-        let leader = client.leader(ShardId::new(0)).await?.ok_or("the shard has no leader")?;
+        let leader =
+            client.admin().leader(ShardId::new(0)).await?.ok_or("the shard has no leader")?;
         Ok(leader.get() as u16)
     }
 
@@ -176,7 +175,7 @@ impl Cluster {
     }
 
     /// Starts a node that was killed.
-    pub fn start_again(&mut self, node: u16) -> Result<(), Failure> {
+    pub fn restart(&mut self, node: u16) -> Result<(), Failure> {
         let directory = self.node_directory(node);
         let killed = self.nodes.get_mut(usize::from(node) - 1).ok_or("no such node")?;
         *killed = Node::start(&directory, None)?;
@@ -192,7 +191,7 @@ impl Cluster {
         for node in &mut self.nodes {
             while node.child.try_wait()?.is_none() {
                 if Instant::now() >= end {
-                    return Err("a node does not stop".into());
+                    return Err("a node did not stop".into());
                 }
                 std::thread::sleep(Duration::from_millis(20));
             }

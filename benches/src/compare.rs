@@ -7,10 +7,10 @@ use std::process::{Command, Stdio};
 use crate::failure::Failure;
 
 /// Number of runs per build.
-const TURNS: usize = 3;
+const ROUNDS: usize = 3;
 
 /// Text that precedes the results of `failover` and `scale`.
-const TIMES: [&str; 3] = ["no client has an answer for ", "one client for ", ": put "];
+const TIMES: [&str; 3] = ["total outage ", "longest client wait ", ": put "];
 
 /// One build's results for each run.
 #[derive(Default)]
@@ -25,16 +25,13 @@ struct Results {
 pub fn measure(base: &Path, arguments: &[String]) -> Result<(), Failure> {
     let own = std::env::current_exe()?;
     let (mut before, mut now) = (Results::default(), Results::default());
-    for turn in 1..=TURNS {
+    for turn in 1..=ROUNDS {
         for (program, results) in [(base, &mut before), (&own, &mut now)] {
-            println!("turn {turn} of {TURNS}: {}", program.display());
+            println!("round {turn} of {ROUNDS}: {}", program.display());
             run(program, arguments, results)?;
         }
     }
-    println!(
-        "\n{:<54} {:>10} {:>10} {:>7} {:>7}  p99",
-        "median of each", "before", "now", "ratio", "p50"
-    );
+    println!("\n{:<54} {:>10} {:>10} {:>7} {:>7}  p99", "median", "before", "now", "ratio", "p50");
     for (what, times) in now.times {
         let Some(times_before) = before.times.remove(&what) else { continue };
         let (time, time_before) = (median(times), median(times_before));
@@ -59,7 +56,7 @@ pub fn measure(base: &Path, arguments: &[String]) -> Result<(), Failure> {
     if bars.is_empty() {
         return Ok(());
     }
-    crate::plot::bars("base", "rate, as a multiple of the earlier build's", &bars)
+    crate::plot::bars("target/plots/base.svg", &[("throughput relative to the base build", bars)])
 }
 
 /// Runs a binary once and records its results.

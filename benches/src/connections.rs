@@ -13,12 +13,12 @@ const CLIENTS: usize = 256;
 
 /// Measures both cases in alternating runs.
 pub fn measure(time: Duration) -> Result<(), Failure> {
-    println!("\n{CLIENTS} clients start at once: {}", load::THREE_NODES);
+    println!("\n{CLIENTS} clients connecting concurrently: {}", load::THREE_NODES);
     let directory = tempfile::tempdir_in("target")?;
     let cluster = Cluster::start(directory.path(), 3, 1)?;
-    cluster.run(&["access", "role", "writer", "write:key-*"])?;
+    cluster.run(&["auth", "role", "writer", "write:key-*"])?;
     let add =
-        |number| cluster.run(&["access", "add", &format!("client{number}"), "--role", "writer"]);
+        |number| cluster.run(&["auth", "add", &format!("client{number}"), "--role", "writer"]);
     let own = (0..CLIENTS).map(add).collect::<Result<Vec<_>, _>>()?;
     let shared = vec![own[0].clone(); CLIENTS];
     for (what, tickets) in [("put, a ticket each", &own), ("put, one ticket", &shared)].repeat(2) {

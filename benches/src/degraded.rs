@@ -12,7 +12,7 @@ use crate::load;
 use crate::throttled::ThrottledWrites;
 
 const RATE: u64 = 2_000;
-const TURNS: usize = 3;
+const ROUNDS: usize = 3;
 
 /// A slow follower stalls for this long, then runs for 1/9 as long. To the leader, this looks like
 /// a slow disk.
@@ -23,13 +23,13 @@ const REST: Duration = Duration::from_secs(4);
 
 /// Measures each follower state in alternating runs.
 pub fn measure(time: Duration) -> Result<(), Failure> {
-    println!("\n{RATE} puts a second, {}", load::THREE_NODES);
+    println!("\n{RATE} puts per second, {}", load::THREE_NODES);
     let directory = tempfile::tempdir_in("target")?;
     let mut cluster = Cluster::start(directory.path(), 3, 1)?;
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.warm_clients(1))?.remove(0);
     let mut all = ["healthy", "slow", "stopped", "dead"].map(|state| (state, vec![]));
-    for _ in 0..TURNS {
+    for _ in 0..ROUNDS {
         for (state, p99s) in &mut all {
             sleep(REST);
             let follower = runtime.block_on(cluster.leader(&client))? % 3 + 1;
@@ -46,13 +46,13 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
             sleep(end.saturating_duration_since(Instant::now()));
             p99s.push(writes.finish(&runtime)?.print(&format!("a follower is {state}")));
             match *state {
-                "dead" => cluster.start_again(follower)?,
+                "dead" => cluster.restart(follower)?,
                 _ => kill_process(process, Signal::CONT)?,
             }
         }
     }
     let [(_, healthy), others @ ..] = all.map(|(state, p99s)| (state, median(p99s)));
-    println!("median p99 of {TURNS} turns: healthy {healthy:.1} ms");
+    println!("median p99 of {ROUNDS} rounds: healthy {healthy:.1} ms");
     for (state, p99) in others {
         println!("{state}: {p99:.1} ms, {:.2}x", p99 / healthy);
     }

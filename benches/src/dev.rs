@@ -65,7 +65,7 @@ impl Dev {
         let end = Instant::now() + STOP_WAIT;
         while self.child.try_wait()?.is_none() {
             if Instant::now() >= end {
-                return Err("the cluster does not stop".into());
+                return Err("the cluster did not stop".into());
             }
             std::thread::sleep(Duration::from_millis(20));
         }

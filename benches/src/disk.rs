@@ -18,10 +18,10 @@ const WRITES: u64 = 3_000;
 const KEYS: u64 = 10;
 const VALUE_BYTES: usize = 1 << 20;
 
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 const SHARDS: u16 = 8;
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time for the nodes to apply and flush the large writes after the last response.
 const TAIL: Duration = Duration::from_secs(5);
@@ -30,16 +30,16 @@ const TAIL: Duration = Duration::from_secs(5);
 const WARM_UP: Duration = Duration::from_secs(30);
 
 /// Space counts as reclaimed once a node's usage falls to this size, most of which may be logs.
-const BYTES_AT_REST: u64 = 400 << 20;
+const IDLE_BYTES_MAX: u64 = 400 << 20;
 
 /// Timeout for space reclamation.
-const RETURN_TIME_MAX: Duration = Duration::from_secs(300);
+const RECLAIM_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Measures disk usage and the impact of reclamation on `rate` small writes per second.
 pub fn measure(time: Duration, rate: u64) -> Result<(), Failure> {
     println!(
-        "\n{WRITES} writes of 1 MiB over {KEYS} keys, three nodes with {SHARDS} shards, the disk \
-         of one node"
+        "\n{WRITES} writes of 1 MiB over {KEYS} keys, three nodes with {SHARDS} shards, disk \
+         usage per node"
     );
     let directory = tempfile::tempdir_in("target")?;
     let cluster = Cluster::start(directory.path(), 3, SHARDS)?;
@@ -50,34 +50,34 @@ pub fn measure(time: Duration, rate: u64) -> Result<(), Failure> {
     std::thread::sleep(time);
     small.finish(&runtime)?.print_with_calm("small writes before");
     let node = directory.path().join("node-1");
-    let (stop, looks) = (Arc::new(AtomicBool::new(false)), stop_and_looks(&node));
+    let (stop, sampler) = (Arc::new(AtomicBool::new(false)), size_sampler(&node));
     let stops = stop.clone();
-    let looks = std::thread::spawn(move || looks(&stops));
+    let sampler = std::thread::spawn(move || sampler(&stops));
     let begun = Instant::now();
     runtime.block_on(write(&client))?;
-    println!("large writes: {:.0} a second", WRITES as f64 / begun.elapsed().as_secs_f64());
+    println!("large writes: {:.0} per second", WRITES as f64 / begun.elapsed().as_secs_f64());
     stop.store(true, Ordering::Relaxed);
-    let mut sizes = looks.join().map_err(|_| "the looks at the disk failed")?;
+    let mut sizes = sampler.join().map_err(|_| "disk usage sampling failed")?;
     sizes.sort_unstable();
     let small = ThrottledWrites::start(&runtime, &client, rate);
     std::thread::sleep(TAIL);
-    small.finish(&runtime)?.print_with_calm("small writes right after the large");
+    small.finish(&runtime)?.print_with_calm("small writes after large writes");
     let after_tail = bytes(&node);
     // The change log dominates the state; disabling it leaves space to reclaim in every kind of
     // file.
-    cluster.run(&["retention", "--time", "0"])?;
+    cluster.run(&["cluster", "retention", "--time", "0"])?;
     let small = ThrottledWrites::start(&runtime, &client, rate);
     let begun = Instant::now();
-    while bytes(&node) > BYTES_AT_REST && begun.elapsed() < RETURN_TIME_MAX {
-        std::thread::sleep(10 * LOOK_EVERY);
+    while bytes(&node) > IDLE_BYTES_MAX && begun.elapsed() < RECLAIM_TIMEOUT {
+        std::thread::sleep(10 * SAMPLE_INTERVAL);
     }
     let return_time = begun.elapsed();
     let delays = small.finish(&runtime)?;
-    println!("longest write of each second, ms: {:?}", delays.longest_by_second());
-    delays.print_with_calm("small writes while room comes back");
+    println!("max write latency in each second, ms: {:?}", delays.longest_by_second());
+    delays.print_with_calm("small writes during reclamation");
     println!(
-        "while writing: half of the time at most {} MiB, never more than {} MiB; then {} MiB, and \
-         {} s later {} MiB",
+        "disk usage while writing: median {} MiB, peak {} MiB; afterward: {} MiB; after {} s: {} \
+         MiB",
         mebibytes(sizes.get(sizes.len() / 2)),
         mebibytes(sizes.last()),
         mebibytes(Some(&after_tail)),
@@ -99,18 +99,18 @@ async fn write(client: &Client) -> Result<(), Failure> {
         let (client, value) = (client.clone(), value.clone());
         async move { client.put(format!("large-{}", n % KEYS), value).await.map(|_| ()) }
     });
-    writes.buffer_unordered(AT_ONCE).try_collect::<Vec<()>>().await?;
+    writes.buffer_unordered(CONCURRENCY).try_collect::<Vec<()>>().await?;
     Ok(())
 }
 
 /// Returns a closure that samples a directory's size until stopped.
-fn stop_and_looks(directory: &Path) -> impl FnOnce(&AtomicBool) -> Vec<u64> + Send + use<> {
+fn size_sampler(directory: &Path) -> impl FnOnce(&AtomicBool) -> Vec<u64> + Send + use<> {
     let directory = directory.to_path_buf();
     move |stop| {
         let mut sizes = vec![];
         while !stop.load(Ordering::Relaxed) {
             sizes.push(bytes(&directory));
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(SAMPLE_INTERVAL);
         }
         sizes
     }

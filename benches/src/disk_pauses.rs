@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{major, minor};
 
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
 
 const PAUSE_MIN: Duration = Duration::from_millis(30);
 
@@ -38,7 +38,7 @@ pub fn seconds(begun: Instant, stop: &AtomicBool) -> BTreeSet<u64> {
     let Some(mut last) = counters() else { return seconds };
     let mut since = begun.elapsed();
     while !stop.load(Ordering::Relaxed) {
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(SAMPLE_INTERVAL);
         let has_moved = |now: &Counters| now.bytes > last.bytes || now.waiting == 0;
         let Some(now) = counters().filter(has_moved) else { continue };
         let end = begun.elapsed();

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use aspen_client::{Client, KeyRange, ScanOptions, TransactionBuilder, after};
+use aspen_client::{Client, KeyRange, ScanOptions, TransactionBuilder};
 use tokio::task::JoinSet;
 use tokio_real as tokio;
 
@@ -13,7 +13,7 @@ use crate::load;
 /// The per-shard limit.
 const KEYS: u64 = 1_000_000;
 const KEYS_PER_WRITE: u64 = 500;
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 
 /// Time from the first write until all keys expire; longer than loading takes.
 const DUE_AFTER: Duration = Duration::from_secs(120);
@@ -24,8 +24,7 @@ pub fn measure() -> Result<(), Failure> {
     let (without, _) = fill_and_wait(false)?;
     let (with, gone) = fill_and_wait(true)?;
     println!(
-        "memory of a node: {without:.0} MB, and {:.0} MB more with times to live; all due at once \
-         leave at {:.0} a second",
+        "memory per node: {without:.0} MB, plus {:.0} MB with TTLs; expiration rate: {:.0} keys/s",
         with - without,
         KEYS as f64 / gone.as_secs_f64(),
     );
@@ -41,14 +40,14 @@ fn fill_and_wait(expires: bool) -> Result<(f64, Duration), Failure> {
     let due = Instant::now() + DUE_AFTER;
     runtime.block_on(fill(&client, expires.then_some(due)))?;
     if Instant::now() >= due {
-        return Err("the machine is too slow: keys were due before all were written".into());
+        return Err("this machine is too slow: keys began to expire before loading finished".into());
     }
     let memory = megabytes(dev.id(), "VmRSS").ok_or("no VmRSS")? / 3.0;
     let mut took = Duration::ZERO;
     if expires {
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
-        let one = ScanOptions { keys_only: true, limit: 1, ..Default::default() };
-        while !runtime.block_on(client.scan(KeyRange::all(), one))?.is_empty() {
+        let one = ScanOptions::default().keys_only(true).limit(1);
+        while !runtime.block_on(client.scan_all(KeyRange::all(), one))?.is_empty() {
             std::thread::sleep(Duration::from_millis(100));
         }
         took = due.elapsed();
@@ -65,15 +64,15 @@ async fn fill(client: &Client, due: Option<Instant>) -> Result<(), Failure> {
         let client = client.clone();
         tasks.spawn(async move {
             let left = due.map(|due| due.saturating_duration_since(Instant::now()));
-            let expiry = left.map_or_else(Default::default, after);
+            let expiry = left.map_or_else(Default::default, aspen_client::ttl);
             let keys = from..from + KEYS_PER_WRITE;
             let write = keys.fold(TransactionBuilder::new(), |txn, n| {
                 txn.write_expiring(format!("key-{n:012}"), [b'v'; 20], expiry)
             });
-            client.write(write.build()?).await?;
+            client.commit(write.build()?).await?;
             Ok::<(), Failure>(())
         });
-        if tasks.len() >= AT_ONCE {
+        if tasks.len() >= CONCURRENCY {
             tasks.join_next().await.transpose()?.transpose()?;
         }
     }

@@ -19,11 +19,11 @@ const CLIENTS: usize = 64;
 const REST: Duration = Duration::from_secs(5);
 
 /// One client's response timestamps and failed request count.
-type Answers = (Vec<Instant>, u64);
+type Responses = (Vec<Instant>, u64);
 
 /// Measures failover with one shard and with many, of which the killed node leads its share.
 pub fn measure() -> Result<(), Failure> {
-    println!("\nkill -9 of the leader under {CLIENTS} clients that put, {}", load::THREE_NODES);
+    println!("\nkill -9 of the leader with {CLIENTS} clients writing, {}", load::THREE_NODES);
     for shards in [1, 256] {
         let directory = tempfile::tempdir_in("target")?;
         let mut cluster = Cluster::start(directory.path(), 3, shards)?;
@@ -43,7 +43,7 @@ pub fn measure() -> Result<(), Failure> {
             silent.push(longest_gap(all, killed));
             let each = answers.into_iter().map(|(times, _)| longest_gap(times, killed));
             waited.push(each.max().unwrap_or_default());
-            cluster.start_again(leader)?;
+            cluster.restart(leader)?;
         }
         silent.sort();
         waited.sort();
@@ -52,8 +52,8 @@ pub fn measure() -> Result<(), Failure> {
             format!("{:.2} s (at most {:.2})", seconds(gaps[KILLS / 2]), seconds(gaps[KILLS - 1]))
         });
         println!(
-            "{shards:>3} shards, median of {KILLS} kills: no client has an answer for {silent}, \
-             one client for {waited}; {failed} requests failed"
+            "{shards:>3} shards, median of {KILLS} kills: total outage {silent}, longest client \
+             wait {waited}; {failed} requests failed"
         );
         runtime.block_on(client.close());
         cluster.stop()?;
@@ -69,7 +69,7 @@ fn longest_gap(mut answers: Vec<Instant>, killed: Instant) -> Duration {
 }
 
 /// Has each client write its own key until `end`.
-async fn write(client: Client, end: Instant) -> Vec<Answers> {
+async fn write(client: Client, end: Instant) -> Vec<Responses> {
     let mut tasks = JoinSet::new();
     for number in 0..CLIENTS {
         let client = client.clone();

@@ -22,14 +22,14 @@ const BODIES: usize = 400;
 const UPLOADS: u64 = 7;
 
 /// Number of bulk components: the limit, minus those needed by the other measurements.
-const CROWD: usize = 990;
+const EXTRA_FUNCTIONS: usize = 990;
 
 /// Infinite loops the abusive client keeps in flight across all shards, in addition to an upload.
-const BAD_CALLS: usize = 16;
+const ABUSIVE_CALLS: usize = 16;
 
 /// Uploads, a thousand functions, and a bad client.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
-    println!("\nfunctions (three nodes in a process of their own, durable)");
+    println!("\nfunctions (three nodes in a separate process, durable)");
     let runtime = load::client_runtime()?;
     let directory = tempfile::tempdir_in("target")?;
     let dev = Dev::start(directory.path(), 8)?;
@@ -37,7 +37,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
         let client = Client::connect(&dev.ticket()?).await?;
         uploads(&client).await?;
         let bad = Client::connect(&dev.ticket()?).await?;
-        bad_client(&client, &bad, bank, time).await?;
+        abusive_client(&client, &bad, bank, time).await?;
         bad.close().await;
         client.close().await;
         Ok::<_, Failure>(())
@@ -85,7 +85,7 @@ async fn uploads(client: &Client) -> Result<(), Failure> {
         let component = large(number)?;
         bytes = component.len();
         let begun = Instant::now();
-        client.upload("large", component).await?;
+        client.functions().upload("large", component).await?;
         for n in 0..64 {
             client.call("large", "run", format!("k{n}"), &[]).await?;
         }
@@ -113,7 +113,7 @@ fn transfer(client: Client, n: u64) -> Done {
 
 /// Sets up the bank with two accounts for each of 1,000 tags.
 async fn open_bank(client: &Client, bank: &[u8]) -> Result<(), Failure> {
-    client.upload("bank", bank.to_vec()).await?;
+    client.functions().upload("bank", bank.to_vec()).await?;
     let mut tasks = JoinSet::new();
     for n in 0..2_000 {
         let (tag, side) = (format!("{{{:04}}}", n / 2), if n % 2 == 0 { "a" } else { "b" });
@@ -131,14 +131,14 @@ async fn open_bank(client: &Client, bank: &[u8]) -> Result<(), Failure> {
 
 /// Calls endless loops, or uploads slow-to-compile components, without pause. Returns the numbers
 /// of loops and uploads.
-async fn be_bad(client: Client, n: usize, stop: Arc<AtomicBool>) -> (u64, u64) {
+async fn abuse(client: Client, n: usize, stop: Arc<AtomicBool>) -> (u64, u64) {
     let (mut loops, mut uploads) = (0, 0);
     while !stop.load(Ordering::Relaxed) {
         // Errors are expected and ignored.
         if n == 0 {
             uploads += 1;
             if let Ok(component) = large(1_000 + uploads) {
-                let _ = client.upload("bad-large", component).await;
+                let _ = client.functions().upload("bad-large", component).await;
             }
         } else {
             loops += 1;
@@ -149,7 +149,7 @@ async fn be_bad(client: Client, n: usize, stop: Arc<AtomicBool>) -> (u64, u64) {
 }
 
 /// Measures the rate of transfers while another client works, on all shards.
-async fn bad_client(
+async fn abusive_client(
     client: &Client,
     bad: &Client,
     bank: &[u8],
@@ -159,14 +159,14 @@ async fn bad_client(
         (core module $m (func (export "run") (loop (br 0))))
         (core instance $i (instantiate $m))
         (func (export "run") (canon lift (core func $i "run"))))"#;
-    client.upload("loop", wat::parse_str(endless)?).await?;
+    client.functions().upload("loop", wat::parse_str(endless)?).await?;
     open_bank(client, bank).await?;
     for clients in [1, 64] {
         let alone = load::run(client, transfer, clients, time).await?;
         let stop = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
-        for n in 0..=BAD_CALLS {
-            tasks.spawn(be_bad(bad.clone(), n, stop.clone()));
+        for n in 0..=ABUSIVE_CALLS {
+            tasks.spawn(abuse(bad.clone(), n, stop.clone()));
         }
         let beside = load::run(client, transfer, clients, time).await?;
         stop.store(true, Ordering::Relaxed);
@@ -177,11 +177,11 @@ async fn bad_client(
         }
         let again = load::run(client, transfer, clients, time).await?;
         let share = beside.rate / ((alone.rate + again.rate) / 2.0);
-        load::print("transfers on 8 shards, alone", clients, "", &alone);
-        load::print("  beside a bad client", clients, "", &beside);
+        load::print("transfers on 8 shards, baseline", clients, "", &alone);
+        load::print("  with an abusive client", clients, "", &beside);
         println!(
-            "  {share:.2} of the rate, while {loops} loops ran and {uploads} uploads of {} kB were \
-             tried",
+            "  {share:.2}x baseline during {loops} infinite loops and {uploads} upload attempts \
+             of {} kB",
             large(0)?.len() / 1000
         );
     }
@@ -195,21 +195,21 @@ async fn crowd(client: &Client, dev: &Dev, bank: &[u8], time: Duration) -> Resul
     let _warm: LoadResults = rate().await?;
     let (few, before) = (rate().await?, megabytes(dev.id(), "VmRSS").ok_or("no VmRSS")?);
     let begun = Instant::now();
-    for n in 0..CROWD {
+    for n in 0..EXTRA_FUNCTIONS {
         // Append a four-byte custom section to give the bank a different hash.
         let mut component = bank.to_vec();
         component.extend([0, 6, 1, b'n']);
         component.extend((n as u32).to_le_bytes());
-        client.upload(&format!("bank-{n}"), component).await?;
+        client.functions().upload(&format!("bank-{n}"), component).await?;
     }
-    let each = begun.elapsed().as_secs_f64() * 1e3 / CROWD as f64;
-    for n in 0..CROWD {
+    let each = begun.elapsed().as_secs_f64() * 1e3 / EXTRA_FUNCTIONS as f64;
+    for n in 0..EXTRA_FUNCTIONS {
         client.call(&format!("bank-{n}"), "touch", "k", &[]).await?;
     }
     let (many, after) = (rate().await?, megabytes(dev.id(), "VmRSS").ok_or("no VmRSS")?);
     println!(
-        "  {CROWD} more functions of {} kB, uploaded in {each:.0} ms each and called: {:.0} MB \
-         more on each node, calls at {:.2} of the rate",
+        "  {EXTRA_FUNCTIONS} additional {} kB functions: {each:.0} ms per upload, {:.0} MB \
+         more memory per node, call throughput {:.2}x baseline",
         bank.len() / 1000,
         (after - before) / 3.0,
         many.rate / few.rate,

@@ -15,7 +15,7 @@ const SETTLE_SHARD: Duration = Duration::from_millis(200);
 /// Measures the memory and CPU time of an idle development cluster, summed over its three nodes.
 pub fn measure(shards: u16) -> Result<(), Failure> {
     let watch = WATCH.as_secs();
-    println!("\nidle `aspen dev --nodes 3 --shards {shards}`, watched for {watch} s");
+    println!("\nidle `aspen dev --nodes 3 --shards {shards}`, measured for {watch} s");
     let directory = tempfile::tempdir_in("target")?;
     let dev = Dev::start(directory.path(), shards)?;
     let ready = dev.ready.as_secs_f64();

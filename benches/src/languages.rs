@@ -32,7 +32,7 @@ pub fn measure(rust: &[u8]) -> Result<(), Failure> {
     for (language, example, toolchain) in EXAMPLES {
         let directory = Path::new(example);
         if !directory.join(toolchain).exists() {
-            println!("  {language}: left out, see `make language-toolchains`");
+            println!("  {language}: skipped; run `make language-toolchains`");
             continue;
         }
         let temporary = tempfile::tempdir()?;
@@ -41,7 +41,7 @@ pub fn measure(rust: &[u8]) -> Result<(), Failure> {
         build.arg(directory.join("build.sh")).arg(&output).env("ASPEN", dev::aspen()?);
         let status = build.status()?;
         if !status.success() {
-            return Err(format!("{example}/build.sh ended with {status}").into());
+            return Err(format!("{example}/build.sh failed: {status}").into());
         }
         show(language, &std::fs::read(output)?)?;
     }

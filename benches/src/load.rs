@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use aspen_client::{Client, Val};
+use aspen_client::{Client, ErrorKind, Val};
 use futures::future::join_all;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
@@ -15,8 +15,8 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 
 /// Describes the setup of every three-node measurement.
-pub const THREE_NODES: &str = "three nodes and the client, each a process on this machine (fsync \
-    on a majority before each answer)";
+pub const THREE_NODES: &str =
+    "three nodes and a client as local processes (writes are fsynced on a quorum)";
 
 /// Accounts that transfers move money between.
 const ACCOUNTS: u64 = 10_000;
@@ -47,8 +47,10 @@ pub fn get_then_transaction(client: Client, n: u64) -> Done {
     Box::pin(async move {
         let key = format!("key-{:012}", spread(n) % 100_000);
         let seen = client.get(&key).await?;
-        client.transaction().read(&key, &seen).write(&key, [b'v'; 100]).commit().await?;
-        Ok(())
+        match client.transaction().expect(&key, &seen).put(&key, [b'v'; 100]).commit().await {
+            Err(error) if error.kind() != ErrorKind::Conflict => Err(error.into()),
+            _ => Ok(()),
+        }
     })
 }
 
@@ -137,7 +139,7 @@ pub fn print(what: &str, clients: usize, how: &str, measured: &LoadResults) {
 
 /// Uploads the bank, and opens the accounts that [`transfer`] uses.
 pub async fn open_accounts(client: &Client, bank: &[u8]) -> Result<(), Failure> {
-    client.upload("bank", bank.to_vec()).await?;
+    client.functions().upload("bank", bank.to_vec()).await?;
     let mut tasks = JoinSet::new();
     for n in 0..ACCOUNTS {
         let client = client.clone();
@@ -159,7 +161,7 @@ pub fn client_runtime() -> Result<Runtime, Failure> {
 
 /// Measures concurrent durable calls on one embedded node.
 pub fn embedded(bank: &[u8], time: Duration) -> Result<(), Failure> {
-    println!("\none embedded node (fsync before each answer)");
+    println!("\none embedded node (fsync before each response)");
     let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let directory = tempfile::tempdir_in("target")?;
     runtime.block_on(async {
@@ -210,11 +212,11 @@ pub fn three_nodes(bank: &[u8], time: Duration) -> Result<(), Failure> {
     let call_cpu = measure(transfer_name, transfer, &in_flight(256), "durable")?;
     measure(transfer_name, transfer, &in_flight(1024), "durable")?;
     let clients = runtime.block_on(cluster.warm_clients(256))?;
-    let many_cpu = measure("put, each over its connection", put, &clients, "durable")?;
+    let many_cpu = measure("put, one connection per client", put, &clients, "durable")?;
     let leader = runtime.block_on(cluster.leader(&client))?;
     runtime.block_on(join_all(clients.iter().map(Client::close)));
     let clients = runtime.block_on(cluster.warm_clients(1_000))?;
-    measure("put, each over its connection", put, &clients, "durable")?;
+    measure("put, one connection per client", put, &clients, "durable")?;
     println!("\nCPU time at 256 in flight, microseconds (leader: node {leader})");
     println!("{:<32} {:>10} {:>14} {:>10}", "", "per put", "256 connections", "per call");
     let part = |cpu: &BTreeMap<String, f64>, part| cpu.get(part).copied().unwrap_or_default();

@@ -23,7 +23,7 @@ pub fn measure() -> Result<(), Failure> {
     let (round_trip, sync) = (round_trip()?, sync()?);
     println!("machine   {}", cpu::machine());
     println!(
-        "          a UDP packet to another thread and back {:.0} us, an fsync of 4 KiB {:.0} us",
+        "          UDP round trip between threads {:.0} us, 4 KiB fsync {:.0} us",
         round_trip.as_secs_f64() * 1e6,
         sync.as_secs_f64() * 1e6
     );

@@ -37,8 +37,7 @@ mod redis;
 mod scale;
 mod scan;
 mod shards;
-mod outsiders;
-mod table_plots;
+mod unauthenticated;
 mod tenants;
 mod timeline;
 mod transactions;
@@ -69,7 +68,7 @@ struct Options {
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     rate: Option<u64>,
     /// Compare with another build's `aspen-bench`, in three alternating runs each.
-    #[arg(long, value_name = "PROGRAM")]
+    #[arg(long, value_name = "BINARY")]
     base: Option<PathBuf>,
     /// Run only these benchmarks.
     #[arg(value_enum)]
@@ -184,7 +183,7 @@ fn run(options: &Options) -> Result<(), Failure> {
         return Ok(());
     }
     let build = |example: &str| {
-        let built = aspen::build::build(example.as_ref(), &Default::default());
+        let built = aspen_toolchain::build::build(example.as_ref(), &Default::default());
         built.map(|built| built.component)
     };
     let bank = build("examples/bank")?;
@@ -276,7 +275,7 @@ fn measure_clients(
         clients::measure(bank, time)?;
     }
     if wanted(Part::Unauthenticated) {
-        outsiders::measure()?;
+        unauthenticated::measure()?;
     }
     if wanted(Part::Tenants) {
         tenants::measure(bank, time)?;

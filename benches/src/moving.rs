@@ -37,7 +37,7 @@ async fn fill(client: &Client) -> Result<(), Failure> {
         tasks.spawn(async move {
             let keys = from..(from + KEYS_PER_WRITE).min(KEYS);
             let write = keys.fold(TransactionBuilder::new(), |txn, n| txn.write(key(n), VALUE));
-            client.write(write.build()?).await?;
+            client.commit(write.build()?).await?;
             Ok::<(), Failure>(())
         });
         if tasks.len() >= 256 {
@@ -53,9 +53,8 @@ async fn fill(client: &Client) -> Result<(), Failure> {
 /// Measures the move at `rate` writes per second.
 pub fn measure(time: Duration, rate: u64) -> Result<(), Failure> {
     println!(
-        "\nmoving a replica of a shard of 1 GB (a million values of 1,000 bytes) from one of three \
-         nodes to a fourth,\nall and the client on this machine, durable, {rate} writes/s of 100 \
-         bytes to 100,000 keys of that shard"
+        "\nmoving a 1 GB replica (a million 1,000-byte values) to a fourth node; all processes \
+         local, durable\nload on that shard: {rate} writes/s, 100-byte values, 100,000 keys"
     );
     let directory = tempfile::tempdir_in("target")?;
     let cluster = Cluster::start(directory.path(), 4, 1)?;
@@ -73,12 +72,12 @@ pub fn measure(time: Duration, rate: u64) -> Result<(), Failure> {
     let begun = Instant::now();
     runtime.block_on(async {
         // Move the leader's replica, which is the most expensive case.
-        let leader = client.leader(SHARD).await?;
-        client.move_replica(SHARD, leader, NodeId::new(4)).await?;
-        let is_there = |info: &aspen_core::protocol::ClusterInfo| {
+        let leader = client.admin().leader(SHARD).await?;
+        client.admin().move_replica(SHARD, leader, NodeId::new(4)).await?;
+        let is_there = |info: &aspen_protocol::ClusterInfo| {
             info.placement.replicas(SHARD).is_some_and(Replicas::is_settled)
         };
-        client.settle(is_there).await?;
+        client.admin().wait_for_placement(is_there).await?;
         Ok::<(), Failure>(())
     })?;
     let moved = begun.elapsed();

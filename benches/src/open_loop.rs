@@ -23,12 +23,12 @@ const IN_FLIGHT_MAX: usize = 4_096;
 
 /// Measures every rate with two skews.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
-    println!("\nopen loop, calls of a transfer: {}", load::THREE_NODES);
+    println!("\nopen-loop transfer calls: {}", load::THREE_NODES);
     let directory = tempfile::tempdir_in("target")?;
     let cluster = Cluster::start(directory.path(), 3, 1)?;
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.client())?;
-    runtime.block_on(client.upload("bank", bank.to_vec()))?;
+    runtime.block_on(client.functions().upload("bank", bank.to_vec()))?;
     runtime.block_on(transactions::fill(&client))?;
     println!(
         "Zipf offered/s    done/s      shed   refused    p50 ms       p95       p99     p99.9"

@@ -15,7 +15,7 @@ use crate::compare::median;
 use crate::failure::Failure;
 use crate::{changes, load};
 
-const TURNS: usize = 3;
+const ROUNDS: usize = 3;
 
 /// Each workload's kind, number of in-flight requests or watches, and connection count.
 const LOADS: [(&str, usize, usize); 12] = [
@@ -48,12 +48,12 @@ impl Drop for Servers {
 /// Runs every workload on both systems.
 pub fn measure(time: Duration) -> Result<(), Failure> {
     let Ok(version) = Command::new("etcd").arg("--version").output() else {
-        println!("\nAspen against etcd: NOT RUN, etcd is not installed");
+        println!("\nAspen vs. etcd: NOT RUN, etcd is not installed");
         return Ok(());
     };
     let version = String::from_utf8(version.stdout)?;
     println!(
-        "\nAspen against {}; medians of {TURNS} turns",
+        "\nAspen vs. {}; medians of {ROUNDS} rounds",
         version.lines().next().unwrap_or_default()
     );
     let directory = tempfile::tempdir_in("target")?;
@@ -62,7 +62,7 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     let runtime = load::client_runtime()?;
     for load @ (kind, count, connections) in LOADS {
         let mut results: [Vec<f64>; 4] = Default::default();
-        for _ in 0..TURNS {
+        for _ in 0..ROUNDS {
             let both = [runtime.block_on(on_aspen(&cluster, load, time))?, on_etcd(load, time)?];
             results.iter_mut().zip(both.concat()).for_each(|(all, figure)| all.push(figure));
         }

@@ -1,65 +1,98 @@
-//! Writes SVG plots to `target/plots` that are legible on light and dark backgrounds.
-//!
-//! Table charts are drawn by `table_plots.rs` and written to `docs/pictures`.
+//! SVG charts of benchmark results and of the tables in `docs/performance.md`.
+
+use std::fs;
+use std::path::Path;
+
+use plotters::coord::Shift;
+use plotters::prelude::*;
 
 use crate::failure::Failure;
-use crate::table_plots;
 
-/// Writes the charts for all tables in `docs/performance.md`.
+const COLOR: RGBColor = RGBColor(0x2a, 0x78, 0xd6);
+const FONT: (&str, u32) = ("sans-serif", 16);
+
+/// A panel's title and its labeled values.
+type Bars<'a> = (&'a str, Vec<(String, f64)>);
+
+/// Draws a bar chart for each table in `docs/performance.md` that is followed by an image link.
+/// The first column provides the labels, and each numeric column becomes a panel.
 pub fn tables() -> Result<(), Failure> {
-    let page = std::fs::read_to_string("docs/performance.md")
-        .map_err(|error| format!("docs/performance.md: {error}"))?;
-    for (path, svg) in table_plots::pictures(&page)? {
-        std::fs::write(format!("docs/{path}"), svg)?;
-        println!("plot: docs/{path}");
-    }
-    Ok(())
-}
-
-/// Writes one panel for each series, side by side. The values of a series are at equal steps up to
-/// `end`; all axes begin at 0.
-pub fn write(name: &str, end: &str, series: &[(&str, Vec<f64>)]) -> Result<(), Failure> {
-    let panel = |(place, (title, values)): (usize, &(&str, Vec<f64>))| {
-        let (left, most) = (place * 300 + 50, values.iter().copied().fold(1.0, f64::max));
-        let point = |(step, value): (usize, &f64)| {
-            format!("{},{:.0} ", 230 * step / values.len(), 180.0 - 150.0 * value / most)
+    let page = fs::read_to_string("docs/performance.md")
+        .map_err(|error| format!("cannot read docs/performance.md: {error}"))?;
+    let paragraphs = page.split("\n\n").map(str::trim);
+    for (table, next) in paragraphs.clone().zip(paragraphs.skip(1)) {
+        let Some(path) = image_path(next).filter(|_| table.starts_with('|')) else { continue };
+        let table = table.replace(['*', '`'], "");
+        let cells = table.lines().map(|line| line.split('|').skip(1).map(str::trim).collect());
+        let rows: Vec<Vec<&str>> = cells.collect();
+        let panel = |column: usize| {
+            let bar = |row: &Vec<&str>| number(row.get(column)?).map(|it| (row[0].into(), it));
+            let bars: Vec<_> = rows.iter().skip(2).filter_map(bar).collect();
+            (!bars.is_empty()).then_some((rows[0][column], bars))
         };
-        let points: String = (1..).zip(values).map(point).collect();
-        format!(
-            r##"<g transform="translate({left})"><text y="16">{title}</text><path d="M0 30V180H230" fill="none" stroke="#888"/>
-<g text-anchor="end"><text x="-6" y="35">{most:.0}</text><text x="-6" y="184">0</text><text x="230" y="198">{end}</text></g>
-<polyline points="{points}" fill="none" stroke="#2a78d6" stroke-width="2"/></g>
-"##
-        )
-    };
-    save(name, (series.len() * 300, 210), series.iter().enumerate().map(panel).collect())
-}
-
-/// Writes one bar for each value, with its label.
-pub fn bars(name: &str, title: &str, bars: &[(String, f64)]) -> Result<(), Failure> {
-    let most = bars.iter().map(|(_, value)| *value).fold(f64::MIN_POSITIVE, f64::max);
-    let digits = if most < 100.0 { 2 } else { 0 };
-    let mut shapes = format!(r#"<text x="320" y="16">{title}</text>"#);
-    for (row, (label, value)) in (1..).zip(bars) {
-        let (top, width) = (4 + 22 * row, 480.0 * value / most);
-        shapes += &format!(
-            r##"<g transform="translate(320 {top})"><text x="-8" y="13" text-anchor="end">{label}</text>
-<rect width="{width:.0}" height="16" fill="#2a78d6"/><text x="{width:.0}" dx="6" y="13">{value:.digits$}</text></g>
-"##
-        );
+        let panels: Vec<_> = (1..rows[0].len()).filter_map(panel).collect();
+        bars(&format!("docs/{path}"), &panels)?;
     }
-    save(name, (900, 30 + 22 * bars.len()), shapes)
+    Ok(())
 }
 
-fn save(name: &str, (width, height): (usize, usize), shapes: String) -> Result<(), Failure> {
-    let svg = format!(
-        r##"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" font-family="sans-serif" font-size="13" fill="#888">
-{shapes}</svg>
-"##
-    );
-    let file = format!("target/plots/{name}.svg");
-    std::fs::create_dir_all("target/plots")?;
-    std::fs::write(&file, svg)?;
-    println!("plot: {file}");
-    Ok(())
+/// Draws horizontal bar charts, one below the other.
+pub fn bars(path: &str, panels: &[Bars<'_>]) -> Result<(), Failure> {
+    let rows = panels.iter().map(|(_, bars)| bars.len()).max();
+    let rows = rows.ok_or_else(|| format!("{path}: no numeric data to plot"))?;
+    let root = canvas(path, panels.len() * (50 + 24 * rows))?;
+    for (area, (title, bars)) in root.split_evenly((panels.len(), 1)).iter().zip(panels) {
+        let max = bars.iter().map(|bar| bar.1).fold(f64::EPSILON, f64::max);
+        let mut chart = ChartBuilder::on(area)
+            .caption(title, FONT)
+            .margin(10)
+            .build_cartesian_2d(-max..1.2 * max, rows as f64..0.0)?;
+        for (row, (label, value)) in bars.iter().enumerate() {
+            let top = row as f64;
+            chart
+                .draw_series([Rectangle::new([(0.0, top), (*value, top + 0.8)], COLOR.filled())])?;
+            let rounded = (value * 100.0).round() / 100.0;
+            let texts = [(label.clone(), -max), (rounded.to_string(), value + max / 50.0)];
+            chart.draw_series(texts.map(|(text, x)| Text::new(text, (x, top + 0.2), FONT)))?;
+        }
+    }
+    Ok(root.present()?)
+}
+
+/// Draws line charts side by side. Each series is sampled at equal intervals up to `x_max`.
+pub fn lines(
+    path: &str,
+    x_label: &str,
+    x_max: f64,
+    series: &[(&str, Vec<f64>)],
+) -> Result<(), Failure> {
+    let root = canvas(path, 260)?;
+    for (area, (title, values)) in root.split_evenly((1, series.len())).iter().zip(series) {
+        let mut chart = ChartBuilder::on(area)
+            .caption(title, FONT)
+            .margin(10)
+            .set_left_and_bottom_label_area_size(40)
+            .build_cartesian_2d(0.0..x_max, 0.0..values.iter().copied().fold(1.0, f64::max))?;
+        chart.configure_mesh().disable_mesh().x_labels(6).x_desc(x_label).draw()?;
+        let xs = (1..).map(|step| x_max * f64::from(step) / values.len() as f64);
+        chart.draw_series(LineSeries::new(xs.zip(values.iter().copied()), COLOR))?;
+    }
+    Ok(root.present()?)
+}
+
+fn canvas(path: &str, height: usize) -> Result<DrawingArea<SVGBackend<'_>, Shift>, Failure> {
+    Path::new(path).parent().map_or(Ok(()), fs::create_dir_all)?;
+    println!("writing {path}");
+    let root = SVGBackend::new(path, (900, height as u32)).into_drawing_area();
+    root.fill(&WHITE)?;
+    Ok(root)
+}
+
+fn image_path(paragraph: &str) -> Option<&str> {
+    paragraph.strip_prefix("![")?.split_once("](")?.1.split(')').next()
+}
+
+/// Parses the number at the start of a cell, such as `12,500/s`.
+fn number(cell: &str) -> Option<f64> {
+    cell.replace(',', "").split(|it: char| !it.is_ascii_digit() && it != '.').next()?.parse().ok()
 }

@@ -25,10 +25,10 @@ const TRANSFER: &str = "local from = tonumber(redis.call('GET', KEYS[1]) or 1e9)
 /// Measures three runs of each.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     let Ok(version) = Command::new("redis-server").arg("--version").output() else {
-        println!("\nAspen against Redis: NOT RUN, Redis is not installed");
+        println!("\nAspen vs. Redis: NOT RUN, Redis is not installed");
         return Ok(());
     };
-    print!("\ntransfers, {IN_FLIGHT} in flight, against {}", String::from_utf8(version.stdout)?);
+    print!("\ntransfers, {IN_FLIGHT} in flight, vs. {}", String::from_utf8(version.stdout)?);
     let (directory, runtime) = (tempfile::tempdir_in("target")?, Runtime::new()?);
     let _redis = start(directory.path())?;
     let store = runtime.block_on(aspen_node::open(directory.path().join("aspen")))?;
@@ -43,7 +43,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     let names = ["Aspen, embedded", "Redis", "Redis, pipelines of 20"];
     let rates = rates.map(median);
     for (name, rate) in names.into_iter().zip(rates) {
-        println!("{name:<24} Aspen does {:.2}x of {rate:.0}/s", rates[0] / rate);
+        println!("{name:<24} Aspen: {:.2}x relative to {rate:.0}/s", rates[0] / rate);
     }
     Ok(())
 }

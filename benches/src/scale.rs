@@ -10,11 +10,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use aspen_core::codec::encode;
+use aspen_core::entry::{Command, Entry};
 use aspen_core::function::NoFunctions;
 use aspen_core::ids::{Caller, NodeId, Revision, ShardId, Timestamp};
 use aspen_core::key::{Key, Value};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Command, Entry};
 use aspen_core::transaction::{Compare, Read, Relation, Transact, WriteCommand, WriteOp};
 use aspen_store::{Identity, Proposal, StateConfig, StateMachine, StateReader, TypeConfig};
 use openraft::EntryPayload;
@@ -56,7 +56,11 @@ impl FedShard {
             identity: Identity { cluster: 1, node: NodeId::new(1) },
             purged: None,
         };
-        let (machine, reader) = StateMachine::open(config, Arc::new(NoFunctions))?;
+        let (machine, reader) = StateMachine::open(
+            config,
+            Arc::new(NoFunctions),
+            aspen_store::IoThrottle::unlimited(),
+        )?;
         let index = reader.status().applied.map_or(0, |applied| applied.index);
         Ok(FedShard { machine, reader, index })
     }
@@ -128,7 +132,7 @@ impl FedShard {
                 of_batch.iter().map(|key| view.get(key)).collect::<Result<Vec<_>, _>>()
             })?;
             spent += cpu_seconds().since(before, 1e6).read;
-            assert!(records.iter().all(Option::is_some), "every key is there");
+            assert!(records.iter().all(Option::is_some), "every key exists");
         }
         Ok(spent / (BATCHES * BATCH) as f64)
     }
@@ -177,12 +181,13 @@ fn checked(n: u64, keys: u64, optimistic: bool) -> Command {
     let key = key(load::spread(n) % keys).expect("16 bytes");
     let value = Value::new(vec![b'v'; 100]).expect("100 bytes");
     let expected = Compare::ModRevision(Relation::Greater, Revision::new(0)).into();
-    let command = match optimistic {
-        true => WriteCommand::OptimisticTransaction {
+    let command = if optimistic {
+        WriteCommand::OptimisticTransaction {
             read_set: vec![Read::Key { key: key.clone(), expected }],
             write_set: vec![WriteOp::set(key, value)],
-        },
-        false => WriteCommand::CompareAndSwap { key, expected, value },
+        }
+    } else {
+        WriteCommand::CompareAndSwap { key, expected, value }
     };
     Command::Transact(command.into())
 }
@@ -220,8 +225,8 @@ async fn measure_size(keys: u64) -> Result<Costs, Failure> {
     fed.close().await;
     println!(
         "{keys:>10} keys: put {:.1} (and {:.1} in the flush), compare-and-swap {swap:.1}, \
-         transaction of one read and one write {transaction:.1} ({:.2}x)\n{:>16} put of a key that \
-         only the file holds {put_from_file:.1}, read of one {read:.1}",
+         transaction of one read and one write {transaction:.1} ({:.2}x)\n{:>16} put of a flushed \
+         key {put_from_file:.1}, read of one {read:.1}",
         cost.apply,
         cost.flush,
         transaction / swap,
@@ -238,7 +243,7 @@ pub fn measure() -> Result<(), Failure> {
         let small = measure_size(SIZES[0]).await?;
         let large = measure_size(SIZES[1]).await?;
         println!(
-            "{} keys / {}: put {:.2}x, put of a key that only the file holds {:.2}x, read {:.2}x",
+            "{} keys / {}: put {:.2}x, put of a flushed key {:.2}x, read {:.2}x",
             SIZES[1],
             SIZES[0],
             large.put / small.put,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use aspen_client::{Client, KeyRange, ScanOptions, TransactionBuilder};
+use aspen_client::{Client, KeyRange, ReadAt, ScanOptions, TransactionBuilder};
 use aspen_core::placement::ShardRouter;
 use tokio::task::JoinSet;
 use tokio_real as tokio;
@@ -48,7 +48,7 @@ pub async fn fill(client: &Client, shards: u16) -> Result<(), Failure> {
             let some = std::mem::take(keys).into_iter();
             let some = some.fold(TransactionBuilder::new(), |t, n| t.write(key(n), [b'v'; 100]));
             let (client, some) = (client.clone(), some.build()?);
-            writes.spawn(async move { client.write(some).await.map(drop) });
+            writes.spawn(async move { client.commit(some).await.map(drop) });
         }
         while writes.len() > IN_FLIGHT {
             writes.join_next().await.ok_or("a write is in progress")???;
@@ -63,8 +63,9 @@ pub async fn fill(client: &Client, shards: u16) -> Result<(), Failure> {
 /// Scans all keys and returns the elapsed time.
 async fn scan(client: &Client, consistent: bool) -> Result<Duration, Failure> {
     let start = Instant::now();
-    let options = ScanOptions { snapshot: consistent, ..ScanOptions::default() };
-    let mut scan = client.scan_stream(KeyRange::all(), options).await?;
+    let options =
+        ScanOptions::default().at(if consistent { ReadAt::Snapshot } else { ReadAt::Latest });
+    let mut scan = client.scan(KeyRange::all(), options).await?;
     let mut found = 0;
     while let Some(items) = scan.next_page().await? {
         found += items.len() as u64;
@@ -117,10 +118,7 @@ fn client_memory(directory: &Path, consistent: bool) -> Result<f64, Failure> {
         most = most.max(megabytes(child.id(), "VmHWM").unwrap_or(0.0));
         std::thread::sleep(Duration::from_millis(2));
     }
-    match child.wait()?.success() {
-        true => Ok(most),
-        false => Err("aspen scan fails".into()),
-    }
+    if child.wait()?.success() { Ok(most) } else { Err("aspen scan failed".into()) }
 }
 
 /// A cluster with all keys.
@@ -149,7 +147,8 @@ impl Site {
 /// Measures scans of a million keys.
 pub fn measure() -> Result<(), Failure> {
     println!(
-        "\nscan of {KEYS} keys, 16-byte keys, 100-byte values; three nodes and the client here"
+        "\nscan of {KEYS} keys, 16-byte keys, 100-byte values; three nodes and a client on this \
+         machine"
     );
     let runtime = client_runtime()?;
     let sites = [runtime.block_on(Site::start(1))?, runtime.block_on(Site::start(8))?];
@@ -173,8 +172,8 @@ pub fn measure() -> Result<(), Failure> {
             let time = times[at][ROUNDS / 2].as_secs_f64();
             let (rate, client) = (KEYS as f64 / time, client_memory(directory.path(), consistent)?);
             println!(
-                "{what:<16} {shards} shards  {time:>5.2} s  {rate:>8.0} keys/s  at most {:>4.0} MB \
-                 more in the three nodes, {client:.0} MB in all in the client",
+                "{what:<16} {shards} shards  {time:>5.2} s  {rate:>8.0} keys/s  peak memory: \
+                 nodes +{:>4.0} MB, client {client:.0} MB",
                 nodes[at]
             );
         }
@@ -195,7 +194,7 @@ fn opening(runtime: &tokio::runtime::Runtime, sites: &[Site]) -> Result<(), Fail
         let mut times = vec![];
         for _ in 0..100 {
             let start = Instant::now();
-            let options = ScanOptions { snapshot: true, limit: 1, ..ScanOptions::default() };
+            let options = ScanOptions::default().at(ReadAt::Snapshot).limit(1);
             runtime.block_on(client.scan_page(KeyRange::all(), options))?;
             times.push(start.elapsed());
         }

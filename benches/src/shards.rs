@@ -6,7 +6,7 @@
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use aspen_client::{Client, TransactionOutcome, Val};
+use aspen_client::{Client, Val};
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
 use tokio::task::JoinSet;
@@ -84,10 +84,8 @@ fn submit(client: Client, n: u64) -> Done {
 /// Writes two keys from the same pair or from different pairs.
 async fn write_two(client: Client, keys: [String; 2]) -> Result<(), Failure> {
     let value = [b'v'; 100];
-    match client.transaction().write(&keys[0], value).write(&keys[1], value).commit().await? {
-        TransactionOutcome::Committed(_) => Ok(()),
-        TransactionOutcome::Conflict { .. } => Err("nothing was read".into()),
-    }
+    client.transaction().put(&keys[0], value).put(&keys[1], value).commit().await?;
+    Ok(())
 }
 
 fn together(client: Client, n: u64) -> Done {
@@ -110,7 +108,7 @@ fn transfer(client: Client, n: u64) -> Done {
 }
 
 async fn open(client: &Client, bank: &[u8]) -> Result<(), Failure> {
-    client.upload("bank", bank.to_vec()).await?;
+    client.functions().upload("bank", bank.to_vec()).await?;
     let mut tasks = JoinSet::new();
     for tag in 0..PAIRS {
         for name in ["a", "b"] {
@@ -237,7 +235,7 @@ pub struct Components {
 /// that take longer to apply. Also reports busy cores, because a second shard can only use CPU that
 /// the first leaves idle.
 pub fn embedded(components: &Components, time: Duration) -> Result<(), Failure> {
-    println!("\none embedded node with one shard and with two (fsync before each answer)");
+    println!("\none embedded node with one shard and with two (fsync before each response)");
     let seconds = || cpu::stat("/proc/self/stat").map_or(0.0, |(_, seconds)| seconds);
     let runtime = tokio::runtime::Runtime::new()?;
     runtime.block_on(async {
@@ -247,8 +245,8 @@ pub fn embedded(components: &Components, time: Duration) -> Result<(), Failure> 
             let store = aspen_node::open_sharded(directory.path(), shards).await?;
             open(&store.client(), &components.bank).await?;
             let Components { order_book, leaderboard, .. } = components;
-            store.client().upload("order-book", order_book.clone()).await?;
-            store.client().upload("leaderboard", leaderboard.clone()).await?;
+            store.client().functions().upload("order-book", order_book.clone()).await?;
+            store.client().functions().upload("leaderboard", leaderboard.clone()).await?;
             // Add every player up front so that the cost of a call is constant.
             for n in 0..PLACES * PLAYERS {
                 filled.spawn(submit(store.client(), n));
@@ -265,8 +263,8 @@ pub fn embedded(components: &Components, time: Duration) -> Result<(), Failure> 
             ("call of a two-key transfer", transfer, 1000),
             ("call that places an order", order, 256),
             ("call that places an order", order, 1000),
-            ("call that tells a rank", submit, 256),
-            ("call that tells a rank", submit, 1000),
+            ("call that returns a rank", submit, 256),
+            ("call that returns a rank", submit, 1000),
         ] {
             let (mut rates, mut cores) = ([0.0; 2], [0.0; 2]);
             // Alternate so that changes in machine speed affect both equally.

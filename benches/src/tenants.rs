@@ -8,15 +8,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use aspen_client::{
-    Client, Consistency, Key, KeyRange, LeaseId, Operation, ShardId, Ticket, Transact, Value,
-    WriteOp,
+    Client, Key, KeyRange, LeaseId, Operation, ShardId, Ticket, Transact, Value, WriteOp,
 };
 use aspen_core::codec::{decode, encode};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::Call;
 use aspen_core::ids::{RequestId, SessionId, Timestamp};
-use aspen_core::protocol::{Command, Outcome, Request, Response, Timed};
 use aspen_core::val::encode_vals;
 use aspen_net::{IrohConfig, IrohTransport, PeerAddr, Purpose, Transport};
+use aspen_protocol::{Request, Response, Timed};
 use tokio_real::task::JoinSet;
 
 use crate::cluster::Cluster;
@@ -26,25 +26,26 @@ use crate::load::{self, THREE_NODES};
 /// The attacker's budget in units per second: a few percent of what the cluster can do.
 const BUDGET: &str = "500";
 
-const TURNS: usize = 5;
+const ROUNDS: usize = 5;
 
 const SHARD: ShardId = ShardId::new(0);
 
 /// Prints the median ratio of the honest tenant's put rate with each attack and without.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!(
-        "\nputs of a tenant, 64 in flight, beside one with a budget of {BUDGET}: {THREE_NODES}"
+        "\ntenant puts, 64 in flight, with a noisy neighbor limited to a budget of {BUDGET}: \
+         {THREE_NODES}"
     );
     let directory = tempfile::tempdir_in("target")?;
     let cluster = Cluster::start(directory.path(), 3, 1)?;
-    cluster.run(&["access", "role", "honest", "write:key-*"])?;
-    cluster.run(&["access", "role", "hostile", "read:h*", "write:h*", "call:bank"])?;
-    let honest = cluster.run(&["access", "add", "honest", "--role", "honest"])?;
+    cluster.run(&["auth", "role", "honest", "write:key-*"])?;
+    cluster.run(&["auth", "role", "hostile", "read:h*", "write:h*", "call:bank"])?;
+    let honest = cluster.run(&["auth", "add", "honest", "--role", "honest"])?;
     let hostile: Ticket =
-        cluster.run(&["access", "add", "hostile", "--role", "hostile"])?.trim().parse()?;
+        cluster.run(&["auth", "add", "hostile", "--role", "hostile"])?.trim().parse()?;
     load::client_runtime()?.block_on(async {
         let (admin, honest) = (cluster.client().await?, Client::connect(&honest).await?);
-        admin.upload("bank", bank.to_vec()).await?;
+        admin.functions().upload("bank", bank.to_vec()).await?;
         admin.put("h-large", vec![7; 1 << 20]).await?;
         load::run(&honest, load::put, 64, time).await?;
         let rate =
@@ -52,10 +53,10 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
         for (what, in_flight, request) in attacks()? {
             let leader = hostile.nodes()[usize::from(cluster.leader(&admin).await?) - 1];
             let mut ratios = vec![];
-            for _ in 0..TURNS {
+            for _ in 0..ROUNDS {
                 // Changing the budget clears the debt from the previous run.
                 for budget in ["1", BUDGET] {
-                    cluster.run(&["access", "change", "hostile", "--budget", budget])?;
+                    cluster.run(&["auth", "change", "hostile", "--budget", budget])?;
                 }
                 let before = rate().await?;
                 let (socket, mut lanes) = attack(&hostile, leader, in_flight, &request).await?;
@@ -65,7 +66,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
                 ratios.push(2.0 * beside / (before + rate().await?));
             }
             ratios.sort_by(f64::total_cmp);
-            let (median, least, most) = (ratios[TURNS / 2], ratios[0], ratios[TURNS - 1]);
+            let (median, least, most) = (ratios[ROUNDS / 2], ratios[0], ratios[ROUNDS - 1]);
             println!("{what}, {in_flight} in flight: {median:.2} ({least:.2} to {most:.2})");
         }
         tokio_real::join!(admin.close(), honest.close());
@@ -82,7 +83,7 @@ fn attacks() -> Result<Vec<(&'static str, usize, Request)>, Failure> {
         Ok::<_, Failure>(write(Command::Transact(Transact::writes([put]))))
     };
     let get = |key| {
-        let (keys, consistency) = (vec![Key::new(key)?], Consistency::Linearizable);
+        let (keys, consistency) = (vec![Key::new(key)?], aspen_protocol::Consistency::Linearizable);
         Ok::<_, Failure>(Request::Get { shard: SHARD, keys, reads: vec![], consistency })
     };
     let then = vec![Operation::KeepAlive(LeaseId::new(1)); 20_000];

@@ -25,7 +25,7 @@ const HOT_VALUE: [u8; 100] = [b'h'; 100];
 const CLIENTS: u64 = 512;
 
 /// Maximum CPU steal for a second to count as calm: four ticks on two cores.
-const CALM_STOLEN_MAX: f64 = 0.02;
+const CPU_STEAL_MAX: f64 = 0.02;
 
 fn hot_key(n: u64) -> String {
     format!("hot-{:012}", n % HOT_KEYS)
@@ -79,7 +79,7 @@ impl WriteDelays {
     pub fn print_with_calm(self, what: &str) {
         let calm = |second: u64| {
             let stolen = self.stolen.get(second as usize).copied();
-            stolen.filter(|stolen| *stolen <= CALM_STOLEN_MAX && !self.paused.contains(&second))
+            stolen.filter(|stolen| *stolen <= CPU_STEAL_MAX && !self.paused.contains(&second))
         };
         let mut latencies = self.latencies.clone();
         latencies.retain(|(_, second)| calm(*second).is_some());
@@ -87,12 +87,12 @@ impl WriteDelays {
         let paused = self.paused.clone();
         self.print(what);
         if !paused.is_empty() {
-            println!("  the disk paused with little to do in the seconds {paused:?}");
+            println!("  disk stalls under light load at seconds {paused:?}");
         }
         let seconds = stolen.len() as f64;
         if !latencies.is_empty() {
             let calm = WriteDelays { latencies, failed: 0, seconds, stolen, paused };
-            calm.print(&format!("  in {seconds} calm seconds"));
+            calm.print(&format!("  in {seconds} undisturbed seconds"));
         }
     }
 
@@ -104,8 +104,8 @@ impl WriteDelays {
             self.latencies[at].0.as_secs_f64() * 1e3
         };
         println!(
-            "{what:<34} {:>6.0} writes/s  p50 {:>7.2} ms  p99 {:>7.2} ms  longest {:>7.2} ms  {} \
-             failed  {:.0}% stolen",
+            "{what:<34} {:>6.0} writes/s  p50 {:>7.2} ms  p99 {:>7.2} ms  max {:>7.2} ms  {} \
+             failed  {:.0}% CPU steal",
             self.latencies.len() as f64 / self.seconds,
             at(500),
             at(990),

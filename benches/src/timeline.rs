@@ -46,7 +46,7 @@ pub fn measure() -> Result<(), Failure> {
         }
     }
     let whole = puts.iter().map(|(begun, end)| end - begun).enumerate().collect();
-    steps.insert("client: has the answer".into(), whole);
+    steps.insert("client: response received".into(), whole);
     let medians =
         steps.into_iter().map(|(step, times)| (median(times.into_values().collect()), step));
     let mut medians: Vec<(f64, String)> = medians.collect();

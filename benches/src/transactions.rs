@@ -5,8 +5,8 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use aspen_client::{
-    Client, Consistency, Expectation, Key, KeyRange, Record, ScanOptions, TransactionBuilder,
-    TransactionOutcome, Val, Value, WriteCommand, WriteError,
+    Client, ErrorKind, Expectation, Key, KeyRange, ReadAt, Record, ScanOptions, TransactionBuilder,
+    Val, Value, WriteCommand,
 };
 
 use crate::cluster::Cluster;
@@ -62,7 +62,7 @@ impl Zipf {
 }
 
 fn balance(record: &Option<Record>) -> Result<u64, Failure> {
-    let record = record.as_ref().ok_or("the account is there")?;
+    let record = record.as_ref().ok_or("the account exists")?;
     Ok(u64::from_le_bytes(record.value.as_bytes().try_into()?))
 }
 
@@ -70,15 +70,16 @@ fn balance(record: &Option<Record>) -> Result<u64, Failure> {
 /// current balances, so only the first attempt reads.
 async fn optimistic(client: Client, (from, to): (u64, u64)) -> Result<(), Failure> {
     let keys = [account(from), account(to)];
-    let read = client.read(&keys, Consistency::Linearizable).await?;
+    let read = client.get_many(&keys, ReadAt::Latest).await?;
     let mut seen = read.records;
     loop {
-        let transfer = client.transaction().read(&keys[0], &seen[0]).read(&keys[1], &seen[1]);
+        let transfer = client.transaction().expect(&keys[0], &seen[0]).expect(&keys[1], &seen[1]);
         let left = balance(&seen[0])?.wrapping_sub(1).to_le_bytes();
         let right = balance(&seen[1])?.wrapping_add(1).to_le_bytes();
-        let transfer = transfer.write(&keys[0], left).write(&keys[1], right);
-        let TransactionOutcome::Conflict { keys: changed, .. } = transfer.commit().await? else {
-            return Ok(());
+        let transfer = transfer.put(&keys[0], left).put(&keys[1], right);
+        let changed = match transfer.commit().await {
+            Err(error) if error.kind() == ErrorKind::Conflict => error.conflicts().to_vec(),
+            done => return Ok(done.map(drop)?),
         };
         for conflict in changed {
             let is_from = conflict.key.as_bytes() == keys[0].as_bytes();
@@ -103,8 +104,9 @@ fn compare_and_swap(client: Client, n: u64) -> Done {
         let value = Value::new(next.to_vec())?;
         let expected = Expectation::from(&seen);
         let key = Key::try_from(&key[..])?;
-        match client.write(WriteCommand::CompareAndSwap { key, expected, value }).await {
-            Ok(_) | Err(WriteError::Conflict { .. }) => Ok(()),
+        match client.commit(WriteCommand::CompareAndSwap { key, expected, value }).await {
+            Ok(_) => Ok(()),
+            Err(error) if error.kind() == ErrorKind::Conflict => Ok(()),
             Err(error) => Err(error.into()),
         }
     })
@@ -116,8 +118,10 @@ fn swap(client: Client, n: u64) -> Done {
         let seen = client.get(&key).await?;
         let next = balance(&seen)?.wrapping_add(1).to_le_bytes();
         // Losing a race to another client is rare here and counts as a response.
-        client.transaction().read(&key, &seen).write(&key, next).commit().await?;
-        Ok(())
+        match client.transaction().expect(&key, &seen).put(&key, next).commit().await {
+            Err(error) if error.kind() != ErrorKind::Conflict => Err(error.into()),
+            _ => Ok(()),
+        }
     })
 }
 
@@ -135,13 +139,13 @@ fn contended_call(client: Client, n: u64) -> Done {
 
 /// Fails if the total balance has changed since the accounts were opened.
 pub async fn audit(client: &Client) -> Result<(), Failure> {
-    let accounts = client.scan(KeyRange::prefix("account/"), ScanOptions::default()).await?;
+    let accounts = client.scan_all(KeyRange::prefix("account/"), ScanOptions::default()).await?;
     let sum =
         accounts.into_iter().map(|item| balance(&Some(item.record))).sum::<Result<u64, _>>()?;
     if sum == ACCOUNTS * CENTS {
         Ok(())
     } else {
-        Err(format!("the accounts have {sum} cents").into())
+        Err(format!("account balances total {sum} cents").into())
     }
 }
 
@@ -151,7 +155,7 @@ pub async fn fill(client: &Client) -> Result<(), Failure> {
     for part in accounts.chunks(1000) {
         let set = |t: TransactionBuilder, n: &u64| t.write(account(*n), CENTS.to_le_bytes());
         let transaction = part.iter().fold(TransactionBuilder::new(), set);
-        client.write(transaction.build()?).await?;
+        client.commit(transaction.build()?).await?;
     }
     Ok(())
 }
@@ -164,7 +168,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     let runtime = load::client_runtime()?;
     let client = runtime.block_on(cluster.client())?;
     runtime.block_on(async {
-        client.upload("bank", bank.to_vec()).await?;
+        client.functions().upload("bank", bank.to_vec()).await?;
         fill(&client).await
     })?;
     let one = |what: &str, work: Work, clients: usize, how: &str| {

@@ -3,7 +3,7 @@ evaluation_interval: 15s
 tests:
   - interval: 15s
     input_series:
-      # Node 2 reaches nobody; the others have a leader until the second minute.
+      # Node 2 is isolated; the other nodes have a leader until the second minute.
       - {series: 'aspen_shard_has_leader{node="1",shard="3"}', values: '1x8 0x20'}
       - {series: 'aspen_shard_has_leader{node="2",shard="3"}', values: '0x30'}
       - {series: 'aspen_replica_failed{node="1",shard="3"}', values: '1x40'}
@@ -20,8 +20,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, shard: "3"}
             exp_annotations:
-              summary: Shard 3 has no leader, so it takes no writes.
-              remedy: A majority of its replicas must run. `aspen status` names those that do not.
+              summary: Shard 3 has no leader and cannot accept writes.
+              remedy: Restore a quorum. `aspen status` lists the replicas that are down.
       - {eval_time: 4m, alertname: AspenReplicaFailed}
       - eval_time: 6m
         alertname: AspenReplicaFailed
@@ -29,35 +29,35 @@ tests:
           - exp_labels: {severity: page, shard: "3", node: "1"}
             exp_annotations:
               summary: The replica of shard 3 on node 1 has stopped.
-              remedy: "`aspen status` has the reason and the remedy."
+              remedy: Run `aspen status` for the cause and the recommended action.
       - eval_time: 8m
         alertname: AspenReplicaBehind
         exp_alerts:
           - exp_labels: {severity: ticket, shard: "3", node: "1"}
             exp_annotations:
-              summary: Node 1 does not keep up with shard 3.
-              remedy: Its CPU or disk is slower than those of the others, or a function is heavy (`aspen stats`).
+              summary: Node 1 is lagging on shard 3.
+              remedy: Check CPU and disk load, and `aspen function stats` for expensive functions.
       - eval_time: 2m
         alertname: AspenClockWrong
         exp_alerts:
           - exp_labels: {severity: ticket, node: "1"}
             exp_annotations:
-              summary: The clock of node 1 is 90 s off those of most nodes.
-              remedy: Set it, for instance by NTP.
+              summary: The clock on node 1 is 90 s off from the majority.
+              remedy: Synchronize the clock, for example with NTP.
       - eval_time: 3m
         alertname: AspenNodeSilent
         exp_alerts:
           - exp_labels: {severity: page, file: aspen.prom}
             exp_annotations:
-              summary: An Aspen node has not written its figures for a minute.
-              remedy: Look at its log and start it again. A stopped node removes the file, so this is a crash or a full disk.
+              summary: An Aspen node has not written its metrics for a minute.
+              remedy: The node has crashed or its disk is full. Check its log and restart it.
       - eval_time: 12m
         alertname: AspenSlowDisk
         exp_alerts:
           - exp_labels: {severity: ticket, node: "1"}
             exp_annotations:
-              summary: One commit of the log in a hundred takes more than 0.1 s on node 1.
-              remedy: Every write waits for this disk. Look for other programs that use it.
+              summary: The p99 log commit latency exceeds 100 ms on node 1.
+              remedy: Every write waits for this disk. Check for other processes using it.
   - interval: 1m
     input_series:
       - series: aspen_backup_saved_timestamp_seconds
@@ -70,8 +70,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page}
             exp_annotations:
-              summary: The followed backup lacks more than five minutes.
-              remedy: Start `aspen backup follow` again before the cluster forgets the changes (`aspen retention`).
+              summary: The continuous backup is more than five minutes behind.
+              remedy: Restart `aspen backup follow` before change log retention expires.
   - interval: 1m
     input_series:
       - series: aspen_check_problems{check="replica_stalled"}
@@ -84,5 +84,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, check: replica_stalled}
             exp_annotations:
-              summary: The check replica_stalled of `aspen status` fails.
-              remedy: Run `aspen status`. It names the nodes, and what to do.
+              summary: Health check replica_stalled is failing.
+              remedy: Run `aspen status` for the affected nodes and the recommended action.

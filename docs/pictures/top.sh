@@ -1,6 +1,7 @@
 #!/bin/sh
-# Draws top.svg: `aspen top` on a cluster for development that is at work. Needs tmux, and a Python (PYTHON) with rich and the
-# package in host/clients/python. Usage: docs/pictures/top.sh ASPEN, the program.
+# Renders top.svg, a screenshot of `aspen top` on a dev cluster under load. Requires tmux and a
+# Python interpreter (PYTHON) with rich and the package in host/bindings/python.
+# Usage: docs/pictures/top.sh ASPEN_BINARY
 set -eu
 
 aspen=$(realpath "$1")
@@ -46,7 +47,7 @@ from rich.text import Text
 with open("screen") as screen, open("/dev/null", "w") as nowhere:
     console = Console(record=True, width=100, file=nowhere)
     console.print(Text.from_ansi(screen.read().rstrip("\n")))
-# No fonts from elsewhere.
+# Remove external fonts.
 svg = re.sub(r"@font-face {.*?}\n", "", console.export_svg(title="aspen top"), flags=re.DOTALL)
 with open(sys.argv[1], "w") as picture:
     picture.write("\n".join(line.rstrip() for line in svg.splitlines()) + "\n")

@@ -1,16 +1,18 @@
-// The bank in C: the same keys and values as examples/bank, which is in Rust.
+// The bank example in C. It uses the same keys and values as examples/bank (Rust).
 //
-// Promises that the sum of all balances changes only when an account is opened. An account is the key
-// `account/NAME`; its value is the balance in cents, 8 bytes little endian. A function that returns false has put
-// its error into `err`: nothing is written then. Leaves out freeing: the memory goes with the call.
+// Guarantees that the total balance changes only when an account is opened. The key `account/NAME`
+// holds a balance in cents as 8 little-endian bytes. A function that returns false sets `err`, and
+// its writes are discarded. Memory is never freed, because each call gets a new instance.
 #include "bank.h"
 
 #include <stdlib.h>
 #include <string.h>
 
-static bool refuse(bank_string_t *err, const char *before, const bank_string_t *account, bank_string_t after);
+static bool refuse(bank_string_t *err, const char *before, const bank_string_t *account,
+                   bank_string_t after);
 static bank_list_u8_t key_of(const bank_string_t *account);
-static bool read_cents(bank_list_u8_t *key, const bank_string_t *account, uint64_t *cents, bank_string_t *err);
+static bool read_cents(bank_list_u8_t *key, const bank_string_t *account, uint64_t *cents,
+                       bank_string_t *err);
 static void write_cents(bank_list_u8_t *key, uint64_t cents);
 static bank_string_t concat(bank_string_t a, bank_string_t b, bank_string_t c);
 static bank_string_t text(const char *chars);
@@ -24,7 +26,8 @@ bool exports_bank_open_account(bank_string_t *account, uint64_t cents, bank_stri
 }
 
 bool exports_bank_transfer(
-    bank_string_t *from, bank_string_t *to, uint64_t amount, bank_receipt_t *receipt, bank_string_t *err) {
+    bank_string_t *from, bank_string_t *to, uint64_t amount, bank_receipt_t *receipt,
+    bank_string_t *err) {
     if (from->len == to->len && memcmp(from->ptr, to->ptr, to->len) == 0) {
         bank_string_dup(err, "both accounts are the same");
         return false;
@@ -33,7 +36,8 @@ bool exports_bank_transfer(
     uint64_t from_has, to_has;
     if (!read_cents(&from_key, from, &from_has, err)) return false;
     if (from_has < amount) {
-        return refuse(err, "account ", from, concat(text(" has only "), decimal(from_has), text("")));
+        return refuse(err, "account ", from,
+                      concat(text(" has only "), decimal(from_has), text("")));
     }
     if (!read_cents(&to_key, to, &to_has, err)) return false;
     receipt->from_balance = from_has - amount;
@@ -52,7 +56,8 @@ bool exports_bank_balance(bank_string_t *account, uint64_t *cents, bank_string_t
 
 void exports_bank_touch(void) {}
 
-static bool refuse(bank_string_t *err, const char *before, const bank_string_t *account, bank_string_t after) {
+static bool refuse(bank_string_t *err, const char *before, const bank_string_t *account,
+                   bank_string_t after) {
     *err = concat(text(before), *account, after);
     return false;
 }
@@ -62,10 +67,12 @@ static bank_list_u8_t key_of(const bank_string_t *account) {
     return (bank_list_u8_t){key.ptr, key.len};
 }
 
-static bool read_cents(bank_list_u8_t *key, const bank_string_t *account, uint64_t *cents, bank_string_t *err) {
+static bool read_cents(bank_list_u8_t *key, const bank_string_t *account, uint64_t *cents,
+                       bank_string_t *err) {
     aspen_function_store_versioned_t found;
-    if (!aspen_function_store_get(key, &found)) return refuse(err, "no account ", account, text(""));
-    // Written by something else: the call ends as a fault.
+    if (!aspen_function_store_get(key, &found))
+        return refuse(err, "no account ", account, text(""));
+    // The value is not a balance, so fault the call.
     if (found.value.len != sizeof *cents) abort();
     memcpy(cents, found.value.ptr, sizeof *cents);
     return true;

@@ -1,9 +1,10 @@
 #!/bin/sh
-# Makes the component: build.sh [OUTPUT | --install]. Needs clang 14 or later with its target wasm32, which this
-# directory's .clang is a link to, and its linker wasm-ld. --install installs both with apt where they are missing.
-# `aspen` is on the search path, or its path is in ASPEN.
+# Builds the component. Usage: build.sh [OUTPUT | --install]
 #
-# The stack and the memory are those of a guest in Rust (host/aspen/src/build.rs).
+# Requires wasm-ld and clang 14 or later with the wasm32 target (symlinked as .clang). --install
+# installs them with apt if they are missing. `aspen` must be on PATH, or set ASPEN.
+#
+# Stack and memory sizes match those of Rust guests (host/toolchain/src/build.rs).
 set -eu
 
 directory=$(cd "$(dirname "$0")" && pwd)
@@ -22,7 +23,7 @@ install_clang() {
 
 if [ ! -x "$clang" ] && ! find_clang; then
     if [ "${1:-}" != --install ] || ! install_clang >&2 || ! find_clang; then
-        echo "no clang with the target wasm32, or no wasm-ld; on Debian:" >&2
+        echo "clang (with the wasm32 target) and wasm-ld are required; on Debian:" >&2
         echo "  apt-get install --no-install-recommends clang lld" >&2
         exit 1
     fi

@@ -1,14 +1,14 @@
-// What the bindings need of a C library, for a program that lives for one call.
+// The minimal C library that the bindings need, for an instance that serves a single call.
 //
-// Promises that a function traps when memory is full, instead of going on: the call ends as a fault and nothing
-// of it is kept. Leaves out giving memory back: only the newest block is freed or grown in place, all else when
-// the call ends. Floats, files, printf and the rest of a library are not there.
+// Running out of memory traps, which faults the call and discards its writes. Only the most recent
+// allocation can be freed or grown in place. Out of scope: math, files, printf and the rest of
+// libc.
 #include <stdlib.h>
 #include <string.h>
 
 enum { ALIGNMENT = 8, PAGE_BYTES = 64 << 10 };
 
-// The end of the program's own data, placed by the linker: only its address means something.
+// The end of static data, defined by the linker. Only its address is meaningful.
 extern char __heap_base;
 
 static char *newest = &__heap_base;
@@ -18,7 +18,7 @@ void abort(void) {
     __builtin_trap();
 }
 
-// Takes so many bytes from `newest` on.
+// Reserves memory starting at `newest`.
 static void *extend(size_t size) {
     size_t room = __builtin_wasm_memory_size(0) * PAGE_BYTES - (size_t)newest;
     if (size > room) {
@@ -37,7 +37,7 @@ void *malloc(size_t size) {
 void *realloc(void *block, size_t size) {
     if (block == NULL) return malloc(size);
     if (block == newest) return extend(size);
-    // How long the block was is not known: what lies behind it is copied too, as far as memory is in use.
+    // The old size is unknown, so the copy may run past the block, up to the end of used memory.
     size_t used = next - (char *)block;
     return memcpy(malloc(size), block, size < used ? size : used);
 }

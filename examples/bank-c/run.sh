@@ -1,5 +1,5 @@
 #!/bin/sh
-# Uploads the component, moves money, and shows what is refused.
+# Transfers money between two accounts and checks the error cases. See ../session.sh.
 . "$(dirname "$0")/../session.sh"
 
 expect '' open-account '{'$tag'}/ada' 100

@@ -1,8 +1,8 @@
-// The bank in JavaScript: the same keys and values as examples/bank, which is in Rust.
+// The bank example in JavaScript. It uses the same keys and values as examples/bank (Rust).
 //
-// Promises that the sum of all balances changes only when an account is opened. An account is the key
-// `account/NAME`; its value is the balance in cents, 8 bytes little endian. A text that a function throws is
-// its error: nothing is written then. An Error ends the call as a fault, and its caller gets the message.
+// Guarantees that the total balance changes only when an account is opened. The key `account/NAME`
+// holds a balance in cents as 8 little-endian bytes. Throwing a string returns it as an error and
+// discards the writes. Throwing an Error faults the call.
 import { log } from 'aspen:function/context@0.1.0';
 import { exists, get, put } from 'aspen:function/store@0.1.0';
 

@@ -1,10 +1,10 @@
-// Makes bank.wasm: the interpreter, bank.js and the world, without anything of WASI.
+// Builds bank.wasm from bank.js and the JavaScript engine, with no WASI imports.
 //
 //     node build.js [OUTPUT]
 //
-// The features that are disabled are those that need a clock, chance, files or a network. Math.random
-// and Date.now go on to exist, frozen at what they were when this ran: take time and chance from
-// aspen:function/context. package.json names preview2-shim because componentize-js needs it and does not say so.
+// Features that need a clock, randomness, files or the network are disabled. Math.random and
+// Date.now are frozen at build time, so use aspen:function/context instead. package.json lists
+// preview2-shim because it is an undeclared dependency of componentize-js.
 import { cp, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

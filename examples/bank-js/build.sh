@@ -1,6 +1,7 @@
 #!/bin/sh
-# Makes the component: build.sh [OUTPUT | --install]. Installs componentize-js with npm the first time, in the version
-# that package-lock.json pins, in this directory's node_modules. Needs Node.js 20 or later.
+# Builds the component. Usage: build.sh [OUTPUT | --install]
+#
+# Requires Node.js 20 or later. The first run installs the pinned componentize-js in node_modules.
 set -eu
 
 directory=$(cd "$(dirname "$0")" && pwd)

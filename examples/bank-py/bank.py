@@ -1,9 +1,8 @@
-"""The bank in Python: the same keys and values as examples/bank, which is in Rust.
+"""The bank example in Python. It uses the same keys and values as examples/bank (Rust).
 
-Promises that the sum of all balances changes only when an account is opened. An account is the key
-`account/NAME`; its value is the balance in cents, 8 bytes little endian. What a function raises as `Err`
-is its error: nothing is written then. Any other exception ends the call as a fault, and its caller gets the
-message.
+Guarantees that the total balance changes only when an account is opened. The key `account/NAME`
+holds a balance in cents as 8 little-endian bytes. Raising `Err` returns an error and discards the
+writes. Any other exception faults the call.
 """
 
 from functools import wraps
@@ -17,7 +16,7 @@ LARGEST = (1 << 64) - 1
 
 
 def logged(work):
-    """Logs an exception that is no `Err`: Aspen shows this line as the cause of the fault."""
+    """Logs any exception other than `Err`, so that Aspen reports it as the cause of the fault."""
 
     @wraps(work)
     def call(*args):

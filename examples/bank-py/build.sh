@@ -1,8 +1,8 @@
 #!/bin/sh
-# Makes the component: build.sh [OUTPUT | --install]. Installs componentize-py with pip the first time, in the version
-# that requirements.txt pins, in this directory's .venv. Needs Python 3.10 or later.
+# Builds the component. Usage: build.sh [OUTPUT | --install]
 #
-# --stub-wasi: whatever of Python's library needs a clock, chance, files or a network traps when called.
+# Requires Python 3.10 or later. The first run installs the pinned componentize-py in .venv. With
+# --stub-wasi, library calls that need a clock, randomness, files or the network trap.
 set -eu
 
 directory=$(cd "$(dirname "$0")" && pwd)

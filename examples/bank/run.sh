@@ -1,5 +1,5 @@
 #!/bin/sh
-# Two accounts: money moves, and what is refused moves none. See ../session.sh.
+# Transfers money between two accounts and checks the error cases. See ../session.sh.
 . "$(dirname "$0")/../session.sh"
 
 ada="{$tag}/ada"

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Two jobs; the worker of the first one is too slow. See ../session.sh.
+# Runs two jobs; the lease on the first one expires. See ../session.sh.
 . "$(dirname "$0")/../session.sh"
 
 expect 1 enqueue "$tag" 'resize cat.png'

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Four players, two of them equal. See ../session.sh.
+# Ranks four players, two of whom are tied. See ../session.sh.
 . "$(dirname "$0")/../session.sh"
 
 expect '{player: "ada", score: 300, rank: 1}' submit "$tag" ada 300

@@ -11,7 +11,7 @@ expect '{id: 5, trades: [{maker: 3, price: 101, quantity: 3}], resting: 1, refus
     place "$tag" dan buy 101 4
 best='buy: [{id: 5, trader: "dan", price: 101, open: 1}]'
 expect "{$best, sell: [{id: 1, trader: \"ada\", price: 102, open: 5}]}" show "$tag" 10
-refuse 'order 1 is not of dan' cancel "$tag" dan 1
+refuse 'order 1 does not belong to dan' cancel "$tag" dan 1
 expect 5 cancel "$tag" ada 1
 expect "{$best, sell: []}" show "$tag" 10
 echo 'order-book: as expected'

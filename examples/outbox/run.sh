@@ -20,7 +20,7 @@ sleep 1
 kill -9 "$worker"
 expect 3 order "$tag" sugar
 start
-# The first worker's turn ends a second after its last sign of life.
+# The first worker's claim expires one second after its last heartbeat.
 sleep 4
 expect '{ordered: 3, delivered: 3}' report "$tag"
 echo 'outbox: as expected'

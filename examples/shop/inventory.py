@@ -1,6 +1,6 @@
-"""A typed client of `inventory`. Written by `aspen client-gen --lang python`: make it again instead of changing it.
+"""A typed client for `inventory`, generated from the WIT world `example:inventory/inventory`.
 
-Made from the WIT world `example:inventory/inventory`.
+Do not edit. Regenerate with `aspen function client-gen --lang python`.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import aspen
 
 
 class Levels(aspen.TypedDict):
-    """Units of an item. Reservations whose time is over count as free, up to 300 of them at a time."""
+    """An item's stock levels. Up to 300 expired reservations are counted as free."""
 
     free: int
     reserved: int
@@ -19,114 +19,114 @@ class Levels(aspen.TypedDict):
 
 
 class Inventory(aspen.Component):
-    """Stock that is reserved for a while, then sold or given back."""
+    """Inventory with expiring reservations."""
 
     def __init__(self, client: aspen.Client, name: str = "inventory") -> None:
         super().__init__(client, name)
 
-    def restock(self, item: str, units: int, *, key: str | bytes, across: bool = False, query: bool = False) -> Levels:
+    def restock(self, item: str, units: int, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> Levels:
         """Adds units to an item. Returns its new levels.
 
-        Raises `FunctionError` with a value of the type `str`.
+        Raises `FunctionError` with a value of type `str`.
         """
-        returned: Levels = self._run("restock", (item, units), key, across, query)
+        returned: Levels = self._run("restock", (item, units), key, cross_shard, query)
         return returned
 
-    def reserve(self, item: str, order: str, units: int, for_ms: int, *, key: str | bytes, across: bool = False, query: bool = False) -> int:
-        """Reserves units for an order, for `for-ms`. Returns the end of the reservation (ms since 1970). A
-        repeat for the same order returns the first answer.
+    def reserve(self, item: str, order: str, units: int, for_ms: int, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> int:
+        """Reserves units for `for-ms` milliseconds and returns the expiry time in Unix milliseconds.
+        Idempotent: repeating an order returns the original result.
 
-        Raises `FunctionError` with a value of the type `str`.
+        Raises `FunctionError` with a value of type `str`.
         """
-        returned: int = self._run("reserve", (item, order, units, for_ms), key, across, query)
+        returned: int = self._run("reserve", (item, order, units, for_ms), key, cross_shard, query)
         return returned
 
-    def confirm(self, item: str, order: str, *, key: str | bytes, across: bool = False, query: bool = False) -> Levels:
-        """Sells the units that are reserved for an order. A repeat changes nothing.
+    def confirm(self, item: str, order: str, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> Levels:
+        """Sells the units reserved for an order. Idempotent.
 
-        Raises `FunctionError` with a value of the type `str`.
+        Raises `FunctionError` with a value of type `str`.
         """
-        returned: Levels = self._run("confirm", (item, order), key, across, query)
+        returned: Levels = self._run("confirm", (item, order), key, cross_shard, query)
         return returned
 
-    def release(self, item: str, order: str, *, key: str | bytes, across: bool = False, query: bool = False) -> bool:
-        """Gives back the units that are reserved for an order. Returns true if a reservation existed.
+    def release(self, item: str, order: str, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> bool:
+        """Releases an order's reservation. Returns true if it existed.
 
-        Raises `FunctionError` with a value of the type `str`.
+        Raises `FunctionError` with a value of type `str`.
         """
-        returned: bool = self._run("release", (item, order), key, across, query)
+        returned: bool = self._run("release", (item, order), key, cross_shard, query)
         return returned
 
-    def show(self, item: str, *, key: str | bytes, across: bool = False, query: bool = False) -> Levels:
-        """Returns the levels of an item. Only reads.
+    def show(self, item: str, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> Levels:
+        """Returns the levels of an item. Read-only.
 
-        Raises `FunctionError` with a value of the type `str`.
+        Raises `FunctionError` with a value of type `str`.
         """
-        returned: Levels = self._run("show", (item,), key, across, query)
+        returned: Levels = self._run("show", (item,), key, cross_shard, query)
         return returned
 
-    def give_back(self, item: str, *, key: str | bytes, across: bool = False, query: bool = False) -> int:
-        """Gives back up to 300 reservations whose time is over. Returns their number. Each `reserve` does the
-        same: this function is for an item where more reservations lapse at a time.
+    def give_back(self, item: str, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> int:
+        """Releases up to 300 expired reservations and returns the count. `reserve` also does this, so
+        it is needed only when many reservations expire together.
 
-        Raises `FunctionError` with a value of the type `str`.
+        Raises `FunctionError` with a value of type `str`.
         """
-        returned: int = self._run("give-back", (item,), key, across, query)
+        returned: int = self._run("give-back", (item,), key, cross_shard, query)
         return returned
 
 
 class AsyncInventory(aspen.AsyncComponent):
-    """Stock that is reserved for a while, then sold or given back."""
+    """Inventory with expiring reservations."""
 
     def __init__(self, client: aspen.AsyncClient, name: str = "inventory") -> None:
         super().__init__(client, name)
 
-    async def restock(self, item: str, units: int, *, key: str | bytes, across: bool = False, query: bool = False) -> Levels:
+    async def restock(self, item: str, units: int, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> Levels:
         """Adds units to an item. Returns its new levels.
 
-        Raises `FunctionError` with a value of the type `str`.
+        Raises `FunctionError` with a value of type `str`.
         """
-        returned: Levels = await self._run("restock", (item, units), key, across, query)
+        returned: Levels = await self._run("restock", (item, units), key, cross_shard, query)
         return returned
 
-    async def reserve(self, item: str, order: str, units: int, for_ms: int, *, key: str | bytes, across: bool = False, query: bool = False) -> int:
-        """Reserves units for an order, for `for-ms`. Returns the end of the reservation (ms since 1970). A
-        repeat for the same order returns the first answer.
+    async def reserve(self, item: str, order: str, units: int, for_ms: int, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> int:
+        """Reserves units for `for-ms` milliseconds and returns the expiry time in Unix milliseconds.
+        Idempotent: repeating an order returns the original result.
 
-        Raises `FunctionError` with a value of the type `str`.
+        Raises `FunctionError` with a value of type `str`.
         """
-        returned: int = await self._run("reserve", (item, order, units, for_ms), key, across, query)
+        returned: int = await self._run("reserve", (item, order, units, for_ms), key, cross_shard, query)
         return returned
 
-    async def confirm(self, item: str, order: str, *, key: str | bytes, across: bool = False, query: bool = False) -> Levels:
-        """Sells the units that are reserved for an order. A repeat changes nothing.
+    async def confirm(self, item: str, order: str, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> Levels:
+        """Sells the units reserved for an order. Idempotent.
 
-        Raises `FunctionError` with a value of the type `str`.
+        Raises `FunctionError` with a value of type `str`.
         """
-        returned: Levels = await self._run("confirm", (item, order), key, across, query)
+        returned: Levels = await self._run("confirm", (item, order), key, cross_shard, query)
         return returned
 
-    async def release(self, item: str, order: str, *, key: str | bytes, across: bool = False, query: bool = False) -> bool:
-        """Gives back the units that are reserved for an order. Returns true if a reservation existed.
+    async def release(self, item: str, order: str, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> bool:
+        """Releases an order's reservation. Returns true if it existed.
 
-        Raises `FunctionError` with a value of the type `str`.
+        Raises `FunctionError` with a value of type `str`.
         """
-        returned: bool = await self._run("release", (item, order), key, across, query)
+        returned: bool = await self._run("release", (item, order), key, cross_shard, query)
         return returned
 
-    async def show(self, item: str, *, key: str | bytes, across: bool = False, query: bool = False) -> Levels:
-        """Returns the levels of an item. Only reads.
+    async def show(self, item: str, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> Levels:
+        """Returns the levels of an item. Read-only.
 
-        Raises `FunctionError` with a value of the type `str`.
+        Raises `FunctionError` with a value of type `str`.
         """
-        returned: Levels = await self._run("show", (item,), key, across, query)
+        returned: Levels = await self._run("show", (item,), key, cross_shard, query)
         return returned
 
-    async def give_back(self, item: str, *, key: str | bytes, across: bool = False, query: bool = False) -> int:
-        """Gives back up to 300 reservations whose time is over. Returns their number. Each `reserve` does the
-        same: this function is for an item where more reservations lapse at a time.
+    async def give_back(self, item: str, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> int:
+        """Releases up to 300 expired reservations and returns the count. `reserve` also does this, so
+        it is needed only when many reservations expire together.
 
-        Raises `FunctionError` with a value of the type `str`.
+        Raises `FunctionError` with a value of type `str`.
         """
-        returned: int = await self._run("give-back", (item,), key, across, query)
+        returned: int = await self._run("give-back", (item,), key, cross_shard, query)
         return returned

@@ -1,54 +1,54 @@
 /**
- * Types for `client.component('inventory')`. Written by `aspen client-gen --lang typescript`: make them again instead of changing them.
+ * Types for `client.component('inventory')`, generated from the WIT world `example:inventory/inventory`.
  *
- * Made from the WIT world `example:inventory/inventory`.
+ * Do not edit. Regenerate with `aspen function client-gen --lang typescript`.
  */
 
-/** Units of an item. Reservations whose time is over count as free, up to 300 of them at a time. */
+/** An item's stock levels. Up to 300 expired reservations are counted as free. */
 export type Levels = {
   free: bigint;
   reserved: bigint;
   sold: bigint;
 };
 
-/** Stock that is reserved for a while, then sold or given back. */
+/** Inventory with expiring reservations. */
 export type Inventory = {
   /**
    * Adds units to an item. Returns its new levels.
    *
-   * @throws {FunctionError} with a value of the type `string`
+   * @throws {FunctionError} with a value of type `string`
    */
   restock(item: string, units: bigint): Levels;
   /**
-   * Reserves units for an order, for `for-ms`. Returns the end of the reservation (ms since 1970). A
-   * repeat for the same order returns the first answer.
+   * Reserves units for `for-ms` milliseconds and returns the expiry time in Unix milliseconds.
+   * Idempotent: repeating an order returns the original result.
    *
-   * @throws {FunctionError} with a value of the type `string`
+   * @throws {FunctionError} with a value of type `string`
    */
   reserve(item: string, order: string, units: bigint, forMs: bigint): bigint;
   /**
-   * Sells the units that are reserved for an order. A repeat changes nothing.
+   * Sells the units reserved for an order. Idempotent.
    *
-   * @throws {FunctionError} with a value of the type `string`
+   * @throws {FunctionError} with a value of type `string`
    */
   confirm(item: string, order: string): Levels;
   /**
-   * Gives back the units that are reserved for an order. Returns true if a reservation existed.
+   * Releases an order's reservation. Returns true if it existed.
    *
-   * @throws {FunctionError} with a value of the type `string`
+   * @throws {FunctionError} with a value of type `string`
    */
   release(item: string, order: string): boolean;
   /**
-   * Returns the levels of an item. Only reads.
+   * Returns the levels of an item. Read-only.
    *
-   * @throws {FunctionError} with a value of the type `string`
+   * @throws {FunctionError} with a value of type `string`
    */
   show(item: string): Levels;
   /**
-   * Gives back up to 300 reservations whose time is over. Returns their number. Each `reserve` does the
-   * same: this function is for an item where more reservations lapse at a time.
+   * Releases up to 300 expired reservations and returns the count. `reserve` also does this, so
+   * it is needed only when many reservations expire together.
    *
-   * @throws {FunctionError} with a value of the type `string`
+   * @throws {FunctionError} with a value of type `string`
    */
   giveBack(item: string): number;
 };

@@ -1,6 +1,6 @@
-"""A shop as a web service: FastAPI keeps the connections, the function `inventory` in Aspen keeps the rules.
+"""An online store. FastAPI serves HTTP; the business logic runs in the `inventory` component.
 
-The same request may come twice: the function knows each order by its name. Start it with `uvicorn shop:app`.
+Order requests are idempotent because each order has an ID. Run with `uvicorn shop:app`.
 """
 
 import os
@@ -14,7 +14,7 @@ from pydantic import BaseModel, Field
 
 from inventory import AsyncInventory, Levels
 
-#: The time that a customer has to pay, in milliseconds.
+#: How long a customer has to pay, in milliseconds.
 RESERVED_MS = 15 * 60 * 1000
 
 
@@ -38,7 +38,7 @@ def inventory() -> AsyncInventory:
 
 
 @app.exception_handler(aspen.errors.FunctionError)
-async def refused(_: Request, error: aspen.errors.FunctionError) -> JSONResponse:
+async def function_error(_: Request, error: aspen.errors.FunctionError) -> JSONResponse:
     return JSONResponse({"error": error.value}, status_code=409)
 
 
@@ -53,8 +53,12 @@ async def restock(item: str, stock: Units) -> Levels:
 
 
 @app.put("/items/{item}/orders/{order}")
-async def reserve(item: str, order: str, wanted: Units) -> dict[str, int]:
-    return {"until": await inventory().reserve(item, order, wanted.units, RESERVED_MS, key=f"{{{item}}}")}
+async def reserve(item: str, order: str, request: Units) -> dict[str, int]:
+    return {
+        "until": await inventory().reserve(
+            item, order, request.units, RESERVED_MS, key=f"{{{item}}}"
+        )
+    }
 
 
 @app.put("/items/{item}/orders/{order}/payment")

@@ -1,5 +1,5 @@
 #!/bin/sh
-# A directory of three users, found by address and by city. See ../session.sh.
+# Adds three users and looks them up by email address and city. See ../session.sh.
 . "$(dirname "$0")/../session.sh"
 
 expect 1 add "$tag" '{name: "Ada", email: "ada@example.org", city: "London"}'

@@ -22,9 +22,9 @@ pub fn seed() -> u64 {
     imports::seed()
 }
 
-/// Returns the caller: an ed25519 public key; all zero inside the node's own process.
+/// Returns the caller's ed25519 public key, or all zeros for an in-process call.
 pub fn caller() -> [u8; 32] {
-    imports::caller().try_into().expect("the host gives 32 bytes")
+    imports::caller().try_into().expect("the host returns a 32-byte key")
 }
 
 /// Returns the caller's name from the access list, or `None` if the caller is not listed.
@@ -32,12 +32,12 @@ pub fn principal() -> Option<String> {
     imports::principal()
 }
 
-/// Returns the roles of the caller's principal, in order.
+/// Returns the caller's roles, sorted by name.
 pub fn roles() -> Vec<String> {
     imports::roles()
 }
 
-/// Logs a line for the operator of this node. A node keeps the first 64 lines of a call, 256 bytes
+/// Writes a line to the node's call log. A node keeps the first 64 lines of a call, 256 bytes
 /// of each. They are not replicated and not part of the result.
 pub fn log(line: impl AsRef<str>) {
     imports::log(line.as_ref());

@@ -53,7 +53,7 @@ pub struct Parts<'a>(&'a [u8]);
 /// An error from building or decoding a composite key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyError {
-    /// A tag is empty or holds a `}`.
+    /// The tag is empty or contains `}`.
     Tag,
     /// The key does not start with the expected prefix.
     NotBelow,
@@ -84,7 +84,7 @@ impl Key {
     /// Creates a key with a tag and no parts. Panics, aborting the call, if the tag is empty or
     /// contains `}`; use [`Key::try_tagged`] for caller-supplied tags.
     pub fn tagged(tag: impl AsRef<[u8]>) -> Self {
-        Self::try_tagged(tag).expect("a tag is not empty and has no }")
+        Self::try_tagged(tag).expect("tag must be non-empty and must not contain }")
     }
 
     /// Like [`Key::tagged`], but returns an error if the tag is invalid.
@@ -96,7 +96,7 @@ impl Key {
         Ok(Self([b"{", tag, b"}"].concat()))
     }
 
-    /// Appends a part. The store takes keys of up to 1,024 bytes, so limit the length of
+    /// Appends a part. Keys can be at most 1,024 bytes, so limit the length of
     /// caller-supplied strings.
     pub fn part(mut self, part: impl Part) -> Self {
         part.append_to(&mut self.0);
@@ -145,7 +145,7 @@ impl<'a> Parts<'a> {
         T::take_from(&mut self.0)
     }
 
-    /// Returns the one part that is left.
+    /// Consumes the next part and checks that it is the last.
     pub fn only<T: FromPart>(mut self) -> Result<T, KeyError> {
         let part = self.take()?;
         self.end()?;
@@ -161,12 +161,12 @@ impl<'a> Parts<'a> {
 impl fmt::Display for KeyError {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         to.write_str(match self {
-            Self::Tag => "a tag is not empty and has no }",
-            Self::NotBelow => "key has another beginning",
+            Self::Tag => "tag must be non-empty and must not contain }",
+            Self::NotBelow => "key does not start with the expected prefix",
             Self::Missing => "key has too few parts",
             Self::Surplus => "key has too many parts",
-            Self::Type => "part of the key has another type",
-            Self::Malformed => "key is not made of parts",
+            Self::Type => "key part has an unexpected type",
+            Self::Malformed => "malformed composite key",
         })
     }
 }
@@ -343,9 +343,10 @@ macro_rules! signed {
             fn take_from(rest: &mut &[u8]) -> Result<Self, KeyError> {
                 let (is_negative, amount, after) = split_integer(rest)?;
                 // The minimum value's magnitude is one greater than the maximum value.
-                let number = match is_negative {
-                    true => 0i64.checked_sub_unsigned(amount).and_then(|n| n.try_into().ok()),
-                    false => amount.try_into().ok(),
+                let number = if is_negative {
+                    0i64.checked_sub_unsigned(amount).and_then(|n| n.try_into().ok())
+                } else {
+                    amount.try_into().ok()
                 };
                 let number = number.ok_or(KeyError::Type)?;
                 *rest = after;

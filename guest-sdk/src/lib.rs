@@ -30,7 +30,7 @@
 //! ```
 //!
 //! Returning `Err` discards the call's writes and passes the error to the caller. A panic also
-//! discards them; its message and location are reported to the caller and in `aspen logs`.
+//! discards them; its message and location are reported to the caller and in `aspen function logs`.
 //!
 //! Modules in dependency order; each may import only earlier ones:
 //! - `cbor`: the record format
@@ -94,9 +94,9 @@ macro_rules! function {
         });
     };
     ({ $($option:ident : $value:expr),* $(,)? }) => {
-        #[allow(missing_docs, reason = "made from WIT, which has the documentation")]
-        #[allow(clippy::too_many_arguments, reason = "a record arrives field by field")]
-        #[allow(clippy::crate_in_macro_def, reason = "the module is made in the function's crate")]
+        #[allow(missing_docs, reason = "generated from WIT, which has the documentation")]
+        #[allow(clippy::too_many_arguments, reason = "records are passed field by field")]
+        #[allow(clippy::crate_in_macro_def, reason = "expands in the function's crate")]
         mod world {
             $crate::wit_bindgen::generate!({
                 $($option: $value,)*
@@ -121,13 +121,18 @@ macro_rules! bitflags {
         }
 
         impl serde::Serialize for $name {
-            fn serialize<S: serde::Serializer>(&self, to: S) -> ::core::result::Result<S::Ok, S::Error> {
+            fn serialize<S: serde::Serializer>(
+                &self,
+                to: S,
+            ) -> ::core::result::Result<S::Ok, S::Error> {
                 serde::Serialize::serialize(&self.bits(), to)
             }
         }
 
         impl<'de> serde::Deserialize<'de> for $name {
-            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> ::core::result::Result<Self, D::Error> {
+            fn deserialize<D: serde::Deserializer<'de>>(
+                from: D,
+            ) -> ::core::result::Result<Self, D::Error> {
                 let flags = Self::from_bits(serde::Deserialize::deserialize(from)?);
                 flags.ok_or_else(|| serde::de::Error::custom("unknown flag"))
             }

@@ -18,7 +18,7 @@ extern "C" fn set_hook() {
 
 fn log_panic(info: &PanicHookInfo<'_>) {
     // `assert_eq` prints its values on separate lines.
-    let text = info.payload_as_str().unwrap_or("a value that is not text").replace('\n', ";");
+    let text = info.payload_as_str().unwrap_or("non-string panic payload").replace('\n', ";");
     match info.location() {
         Some(place) => imports::log(&format!("failed: panicked at {place}: {text}")),
         None => imports::log(&format!("failed: panicked: {text}")),

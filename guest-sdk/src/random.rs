@@ -105,7 +105,7 @@ mod tests {
     fn cross_shard_call_draws_like_any_other() {
         let mut drawn = [[0; 8]; 2];
         Harness::new().run(|| fill(&mut drawn[0]));
-        Harness::new().across().run(|| fill(&mut drawn[1]));
+        Harness::new().cross_shard().run(|| fill(&mut drawn[1]));
         assert_eq!(drawn[0], drawn[1]);
     }
 }

@@ -48,7 +48,7 @@ thread_local! {
 }
 
 /// Notifies all ranges that the call is writing this key.
-pub(crate) fn notice(key: &[u8]) {
+pub(crate) fn record_write(key: &[u8]) {
     if RANGES.get() > 0 {
         WRITTEN.with_borrow_mut(|written| written.push(key.to_vec()));
     }

@@ -7,13 +7,13 @@ use crate::value;
 /// A value with its version and revisions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Versioned {
-    /// The bytes that were written last.
+    /// The current value.
     pub value: Vec<u8>,
     /// The number of writes to the key since it was created: 1, 2, 3, ...
     pub version: u64,
     /// The revision that created the key.
     pub create_revision: u64,
-    /// The revision that last wrote it; for this call's own writes the revision they will have.
+    /// The revision that last modified the key, or the pending revision if this call wrote it.
     pub mod_revision: u64,
 }
 

@@ -38,13 +38,13 @@ pub fn exists(key: impl AsRef<[u8]>) -> bool {
 
 /// Creates or replaces a key. A call writes at most 1,024 keys and 4 MiB of keys and values.
 pub fn put(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
-    range::notice(key.as_ref());
+    range::record_write(key.as_ref());
     imports::put(key.as_ref(), value.as_ref());
 }
 
 /// Removes a key. Returns true if the key existed.
 pub fn delete(key: impl AsRef<[u8]>) -> bool {
-    range::notice(key.as_ref());
+    range::record_write(key.as_ref());
     imports::delete(key.as_ref())
 }
 
@@ -108,7 +108,7 @@ pub fn put_as<T: Serialize + ?Sized>(key: impl AsRef<[u8]>, value: &T) {
     put(key.as_ref(), value::to_record(key.as_ref(), value));
 }
 
-/// Returns a value from JSON. Floats are exact. Unlike [`get_as`], it skips fields that `T` lacks,
+/// Reads a JSON value. Floats are exact. Unlike [`get_as`], it skips fields that `T` lacks,
 /// unless `T` has `#[serde(deny_unknown_fields)]`.
 ///
 /// # Panics
@@ -130,7 +130,7 @@ pub fn put_json<T: Serialize + ?Sized>(key: impl AsRef<[u8]>, value: &T) {
 }
 
 /// Returns the value of a key that [`put_u64`] wrote. The value has no type: any 8 bytes are read
-/// as a number, the text `12345678` too. Use [`get_as`] if the key may hold something else.
+/// as a number, even the text `12345678`. Use [`get_as`] if the key may hold something else.
 ///
 /// # Panics
 /// If the value is not 8 bytes long.

@@ -53,7 +53,7 @@ fn or_fail<T>(result: Result<T, impl Display>, verb: &str, key: &[u8], name: &st
 
 /// Aborts the call with a message for the caller.
 #[track_caller]
-#[expect(clippy::panic, reason = "a panic ends the call, as `get_as` and `put_as` document")]
+#[expect(clippy::panic, reason = "`get_as` and `put_as` are documented to panic")]
 fn fail(verb: &str, key: &[u8], name: &str, why: &dyn Display) -> ! {
     panic!("cannot {verb} {} as {name}: {why}", key.escape_ascii());
 }

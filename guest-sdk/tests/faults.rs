@@ -40,7 +40,7 @@ fn six_deposits<F>(sim: &mut Sim, work: fn(Client, u64) -> F)
 where
     F: Future<Output = ()> + 'static,
 {
-    sim.across();
+    sim.cross_shard();
     sim.invariant(|| assert!(read("balance") <= 6, "money from nowhere"));
     for client_id in 0..2 {
         sim.client(move |client| async move {
@@ -88,7 +88,7 @@ fn client_that_asks_again_when_it_does_not_know_is_found() {
     let failure = find(0..300, |sim| six_deposits(sim, careless));
     let failure = failure.expect("a deposit is made twice");
     assert_eq!(*failure.panic.downcast::<&str>().unwrap(), "money from nowhere");
-    assert!(failure.steps.iter().any(|step| step.ends_with("gives up and does not know")));
+    assert!(failure.steps.iter().any(|step| step.ends_with("gave up; outcome unknown")));
 
     check(0..300, |sim| {
         six_deposits(sim, careful);
@@ -108,7 +108,7 @@ fn client_that_reads_and_writes_in_two_calls_is_found() {
         let _ = client.call(write).await;
     };
     let lost = find(0..300, |sim| {
-        sim.across();
+        sim.cross_shard();
         sim.invariant(|| assert_eq!(read("counter"), read("writes")));
         (0..2).for_each(|_| sim.client(racy));
         sim.run();

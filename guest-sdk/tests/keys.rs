@@ -94,7 +94,9 @@ fn store_tag(key: &[u8]) -> Option<&[u8]> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 1000, failure_persistence: None, ..Default::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 1000, failure_persistence: None, ..Default::default()
+    })]
 
     #[test]
     fn order_is_kept(a in any_parts(), b in any_parts()) {
@@ -126,7 +128,7 @@ proptest! {
 
     #[test]
     fn bytes_are_refused_or_are_the_one_format_of_a_key(bytes in prop::collection::vec(
-        prop_oneof![Just(0u8), Just(0xff), 0x01..=0x02u8, 0x0b..=0x1du8, 0x26..=0x27u8, any::<u8>()],
+        prop_oneof![Just(0u8), Just(0xff), 1..=2u8, 0x0b..=0x1du8, 0x26..=0x27u8, any::<u8>()],
         0..16,
     )) {
         let raw = [b"{t}", &bytes[..]].concat();

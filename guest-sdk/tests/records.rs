@@ -174,7 +174,9 @@ fn value_that_would_come_back_different_fails_at_the_write() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, cases: 64, ..Default::default() })]
+    #![proptest_config(ProptestConfig {
+        failure_persistence: None, cases: 64, ..Default::default()
+    })]
 
     /// The lengths cross the sizes at which a header grows.
     #[test]

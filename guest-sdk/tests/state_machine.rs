@@ -16,11 +16,11 @@ use std::panic::catch_unwind;
 
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Entry, Outcome};
 use aspen_core::function::NoFunctions;
 use aspen_core::ids::{Caller, ShardId, Timestamp};
 use aspen_core::key::{Key, Value};
 use aspen_core::placement::{ShardRouter, tag};
-use aspen_core::protocol::{Command, Entry, Outcome};
 use aspen_core::state::{Model, State};
 use aspen_core::transaction::{Transact, WriteOp};
 use aspen_core::view::View;
@@ -40,9 +40,10 @@ fn writes(model: &Model, steps: &[Step]) -> Vec<WriteOp> {
     let write = |(number, is_put): (u8, bool)| {
         let key = Key::new(vec![number]).unwrap();
         let is_stored = model.get(&key).unwrap().is_some();
-        match is_put {
-            true => Some(WriteOp::set(key, Value::try_from("value").unwrap())),
-            false => is_stored.then_some(WriteOp::Delete { key }),
+        if is_put {
+            Some(WriteOp::set(key, Value::try_from("value").unwrap()))
+        } else {
+            is_stored.then_some(WriteOp::Delete { key })
         }
     };
     last.into_iter().filter_map(write).collect()
@@ -74,9 +75,12 @@ proptest! {
 
     #[test]
     fn harness_counts_versions_as_the_state_machine(
-        calls in prop::collection::vec(prop::collection::vec((0..KEYS, any::<bool>()), 0..6), 0..12),
+        calls in prop::collection::vec(
+            prop::collection::vec((0..KEYS, any::<bool>()), 0..6),
+            0..12,
+        ),
     ) {
-        let (mut shard, mut model) = (Harness::new().across(), Model::new());
+        let (mut shard, mut model) = (Harness::new().cross_shard(), Model::new());
         for steps in calls {
             let writes = writes(&model, &steps);
             if !writes.is_empty() {
@@ -84,9 +88,10 @@ proptest! {
             }
             shard.run(|| {
                 for (number, is_put) in steps {
-                    match is_put {
-                        true => store::put([number], "value"),
-                        false => drop(store::delete([number])),
+                    if is_put {
+                        store::put([number], "value");
+                    } else {
+                        store::delete([number]);
                     }
                 }
             });

@@ -38,14 +38,16 @@ fn any_step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 1000, failure_persistence: None, ..Default::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 1000, failure_persistence: None, ..Default::default()
+    })]
 
     #[test]
     fn iterator_gives_each_key_as_it_is_then(
         stored in prop::collection::btree_set(0..64u8, 0..64),
         steps in prop::collection::vec(any_step(), 0..64),
     ) {
-        let mut shard = Harness::new().across();
+        let mut shard = Harness::new().cross_shard();
         shard.run(|| stored.iter().for_each(|key| store::put([*key], "0")));
         let mut model: BTreeMap<u8, String> =
             stored.into_iter().map(|key| (key, "0".to_string())).collect();
@@ -85,7 +87,7 @@ proptest! {
 
 #[test]
 fn prefix_and_reverse_go_over_many_pages() {
-    let mut shard = Harness::new().across();
+    let mut shard = Harness::new().cross_shard();
     for part in 0..3u32 {
         let put = |n: u32| store::put(format!("p/{:04}", part * 1000 + n), "");
         shard.run(|| (0..1000).for_each(put));
@@ -105,7 +107,7 @@ fn prefix_and_reverse_go_over_many_pages() {
 #[test]
 fn keys_below_are_no_longer_strings() {
     let (a, zero) = (Key::tagged("t").part("a"), Key::tagged("t").part("a\0"));
-    Harness::new().across().run(|| {
+    Harness::new().cross_shard().run(|| {
         store::put(&a, "");
         store::put(a.clone().part(1), "");
         store::put(zero.part(2), "");
@@ -125,7 +127,7 @@ struct Cart {
 #[test]
 fn values_come_back_as_their_type() {
     let cart = || Cart { items: vec![3, 300], note: Some("ring twice".into()) };
-    let mut shard = Harness::new().across();
+    let mut shard = Harness::new().cross_shard();
     shard.run(|| {
         store::put_as("cart", &cart());
         store::put_json("json", &cart());
@@ -146,7 +148,7 @@ fn values_come_back_as_their_type() {
 #[test]
 fn value_of_another_type_ends_the_call() {
     let check = |value: &[u8], read: fn(), text: &str| {
-        let mut shard = Harness::new().across().with("cart", value);
+        let mut shard = Harness::new().cross_shard().with("cart", value);
         let call = || {
             store::put("other", "");
             read();
@@ -157,9 +159,9 @@ fn value_of_another_type_ends_the_call() {
         assert_eq!(shard.get("other"), None);
     };
     let record: fn() = || drop(store::get_as::<Cart>("cart"));
-    check(b"\x01", record, "cannot read cart as store::Cart: put_as did not write it");
+    check(b"\x01", record, "cannot read cart as store::Cart: it was not written by put_as");
     let longer = b"\xd9\xd9\xf7\xa1eitems\x80more";
-    check(longer, record, "cannot read cart as store::Cart: bytes are left over");
+    check(longer, record, "cannot read cart as store::Cart: unexpected trailing bytes");
     let json: fn() = || drop(store::get_json::<Cart>("cart"));
     check(b"{}", json, "cannot read cart as store::Cart: missing field `items`");
 }

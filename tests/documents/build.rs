@@ -1,60 +1,51 @@
-//! Writes the Rust blocks of the pages as modules, which `tests/rust_blocks.rs` includes and runs.
+//! Converts the Rust blocks in `docs/guides` to modules, which `tests/rust_blocks.rs` runs.
 //!
-//! A block with a `main` or an `example` function becomes a module as it is. The other blocks of a
-//! page are the body of one async function: the first block is in scope of all others, each of
-//! which has a scope of its own. Functions for the cluster (`aspen_guest`) are left out: they are
-//! compared with the output of `aspen new`.
+//! A block that defines `main` or `example` is included verbatim, and that function is called.
+//! Any other block becomes the body of an async function with a connected `client`.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-/// The pages with Rust blocks, by the name of their module.
-const PAGES: [(&str, &str); 3] =
-    [("readme", "README.md"), ("client", "docs/client.md"), ("functions", "docs/functions.md")];
+const SIGNATURE: &str =
+    "pub async fn run(client: aspen_client::Client) -> Result<(), Box<dyn std::error::Error>>";
 
 fn main() -> io::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let out = PathBuf::from(env::var_os("OUT_DIR").ok_or(io::ErrorKind::NotFound)?);
-    let mut modules = String::new();
-    for (name, page) in PAGES {
-        let page = root.join(page);
-        println!("cargo::rerun-if-changed={}", page.display());
-        fs::write(out.join(format!("{name}.rs")), module(&fs::read_to_string(page)?))?;
-        modules += &format!("#[path = \"{}/{name}.rs\"]\npub mod {name};\n", out.display());
+    let guides = root.join("docs/guides");
+    println!("cargo::rerun-if-changed={}", guides.display());
+    let mut pages = fs::read_dir(guides)?.collect::<io::Result<Vec<_>>>()?;
+    pages.sort_by_key(fs::DirEntry::file_name);
+    let (mut modules, mut calls) = (String::new(), String::new());
+    for page in pages.iter().filter(|page| page.path().extension() == Some("md".as_ref())) {
+        let text = fs::read_to_string(page.path())?;
+        let page = page.file_name().to_string_lossy().replace(['-', '.'], "_");
+        let blocks = text.split("\n```rust\n").skip(1).filter_map(|rest| rest.split_once("\n```"));
+        for (number, (block, _)) in (1..).zip(blocks) {
+            let name = format!("{page}_{number}");
+            fs::write(out.join(format!("{name}.rs")), module(block))?;
+            modules += &format!("#[path = \"{}/{name}.rs\"]\npub mod {name};\n", out.display());
+            calls += &format!(
+                "Box::pin({name}::run(client.clone())).await\
+                 .map_err(|error| format!(\"{name}: {{error}}\"))?;\n"
+            );
+        }
     }
     // The typed client that a page declares as `mod bank`.
     let bank = root.join("tests/src/typed/bank.rs");
     println!("cargo::rerun-if-changed={}", bank.display());
     fs::copy(bank, out.join("bank.rs"))?;
-    fs::write(out.join("pages.rs"), modules)
+    fs::write(out.join("pages.rs"), format!("{modules}{SIGNATURE} {{\n{calls}Ok(())\n}}\n"))
 }
 
-/// Returns the module of a page, with a function `run`.
-fn module(page: &str) -> String {
-    let fenced = page.split("\n```rust\n").skip(1).filter_map(|rest| rest.split_once("\n```"));
-    let blocks: Vec<&str> = fenced.map(|(block, _)| block).collect();
-    let mut whole = String::new();
-    let mut body = String::new();
-    for block in blocks.iter().filter(|block| !block.contains("aspen_guest::")) {
-        if block.contains("fn main()") {
-            whole += &format!(
-                "{block}\npub fn run() -> Result<(), Box<dyn std::error::Error>> {{ main() }}\n"
-            );
-        } else if block.contains("async fn example(client: Client)") {
-            whole += &format!(
-                "{block}\npub async fn run(client: Client) -> Result<(), Box<dyn \
-                 std::error::Error>> {{ example(client).await }}\n"
-            );
-        } else if body.is_empty() {
-            body = format!("{block}\n");
-        } else {
-            body += &format!("{{\n{block}\n}}\n");
-        }
+/// Wraps a block in a module with a `run` function.
+fn module(block: &str) -> String {
+    if block.contains("fn main()") {
+        let thread = "tokio::task::spawn_blocking(|| main().map_err(|error| error.to_string()))";
+        format!("{block}\n{SIGNATURE} {{ Ok({thread}.await??) }}\n")
+    } else if block.contains("async fn example(client: Client)") {
+        format!("{block}\n{SIGNATURE} {{ example(client).await }}\n")
+    } else {
+        format!("{SIGNATURE} {{\n{block}\nOk(())\n}}\n")
     }
-    if !body.is_empty() {
-        whole += &format!(
-            "pub async fn run() -> Result<(), Box<dyn std::error::Error>> {{\n{body}Ok(())\n}}\n"
-        );
-    }
-    whole
 }

@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use aspen::dev::DevCluster;
-use aspen::server::{BoundServer, Server, ServerError};
 use aspen_client::{Client, Digest, Options};
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::{ShardId, Timestamp};
-use aspen_core::protocol::{Request, Response, Timed};
 use aspen_node::Timing;
+use aspen_protocol::{Request, Response, Timed};
+use aspen_server::dev::DevCluster;
+use aspen_server::server::{BoundServer, Server, ServerError};
 use bytes::Bytes;
 use tempfile::TempDir;
 
@@ -68,7 +68,7 @@ impl Cluster {
 
     /// Returns a client with the default timeouts.
     pub async fn client(&self) -> Client {
-        self.client_with(Options { limit: PATIENCE, ..Options::default() }).await
+        self.client_with(Options::default().timeout(PATIENCE)).await
     }
 
     /// Returns a client with custom timeouts.
@@ -128,7 +128,7 @@ impl Cluster {
                 assert!(all.iter().all(|status| status.digest == all[0].digest), "{all:#?}");
                 return all[0].digest;
             }
-            assert!(Instant::now() < end, "replicas do not catch up: {all:#?}");
+            assert!(Instant::now() < end, "replicas did not catch up: {all:#?}");
             pause().await;
         }
     }

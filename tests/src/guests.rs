@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Mutex;
 
-use aspen::build::{BuildOptions, build};
+use aspen_toolchain::build::{BuildOptions, build};
 use bytes::Bytes;
 
 static BUILT: Mutex<BTreeMap<String, Vec<u8>>> = Mutex::new(BTreeMap::new());

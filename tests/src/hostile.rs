@@ -10,16 +10,18 @@ use std::collections::BTreeMap;
 
 use aspen_core::access::{AccessChange, AuditKind, Signature};
 use aspen_core::codec::decode;
+use aspen_core::entry::*;
 use aspen_core::function::{Call, CallScope};
 use aspen_core::ids::*;
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::*;
 use aspen_core::state::{FirstRun, NewSchedule, QuotaLimit, Retention};
 use aspen_core::transaction::{
     Expectation, Expiry, Operation, OperationResult, Read, Transact, WriteOp,
 };
 use aspen_core::val::{Val, encode_vals};
+use aspen_core::view::At;
+use aspen_protocol::*;
 
 use crate::history::Choices;
 
@@ -53,7 +55,7 @@ pub struct Hostile {
 }
 
 fn name(text: &str) -> Name {
-    Name::new(text).expect("it is a name")
+    Name::new(text).expect("valid name")
 }
 
 impl Hostile {
@@ -279,7 +281,7 @@ impl Hostile {
                 bytes: "h".into(),
             }),
             11 => Command::FinishUpload { name, component },
-            12 => Command::SetQuota { prefix: "h/*".parse().expect("it is a pattern"), limit },
+            12 => Command::SetQuota { prefix: "h/*".parse().expect("valid pattern"), limit },
             13 => Command::Retain(Retention { ms: number, bytes: other }),
             14 => Command::Release { owner: Owner::new(number), leases: true },
             _ => self.pick(&[Command::Tick, Command::Unpause, Command::Resume { gap_ms: number }]),
@@ -323,7 +325,7 @@ impl Hostile {
             }),
             5 => Request::OpenView { shard, range },
             6 => Request::OpenHistorical { shard, range, at: self.at() },
-            _ => Request::Passed { shard, range, time },
+            _ => Request::Watermark { shard, range, time },
         }
     }
 
@@ -349,8 +351,8 @@ impl Hostile {
             Request::Describe { component: ComponentRef::Hash(component) },
             Request::History { name: name("vault") },
             Request::Component { component, offset: number },
-            Request::Notes { shard, after: index, of: None },
-            Request::Note { shard, request: self.id(shard) },
+            Request::CallLogs { shard, after: index, of: None },
+            Request::CallLog { shard, request: self.id(shard) },
             Request::Statistics { shard },
             Request::Schedules { shard },
             Request::Quotas { shard },
@@ -381,11 +383,11 @@ impl Hostile {
 /// Panics if it contains another client's key or value, or a result derived from one.
 pub fn check_response(request: &Request, response: &[u8]) {
     let has = |text: &str| response.windows(text.len()).any(|part| part == text.as_bytes());
-    let message = decode::<Timed<Response>>(response).expect("a node answers well").message;
-    assert!(!has(SECRET), "secrecy: {request:?} is answered with {message:?}");
+    let message = decode::<Timed<Response>>(response).expect("valid response").message;
+    assert!(!has(SECRET), "secrecy: {request:?} returned {message:?}");
     let Some(call) = request.call() else { return };
     if call.component.name().is_some_and(|name| name.as_str() == "vault") {
-        assert!(!has("account/"), "secrecy: {request:?} is answered with {message:?}");
+        assert!(!has("account/"), "secrecy: {request:?} returned {message:?}");
         return;
     }
     let outcome = match message {
@@ -396,6 +398,6 @@ pub fn check_response(request: &Request, response: &[u8]) {
     // A repeated request id returns the outcome of an earlier request; only `touch` returns
     // nothing.
     let has_result = matches!(&outcome, Some(Outcome::Returned { values, .. })
-        if *values != encode_vals(&[]).expect("no values are short"));
-    assert!(!has_result, "scope: {request:?} is answered with {outcome:?}");
+        if *values != encode_vals(&[]).expect("empty arguments are valid"));
+    assert!(!has_result, "scope: {request:?} returned {outcome:?}");
 }

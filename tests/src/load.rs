@@ -38,7 +38,7 @@ impl Temper {
 
     fn options(self) -> Options {
         let limit = if self == Temper::Impatient { Duration::from_millis(250) } else { PATIENCE };
-        Options { limit, attempt: limit.min(Duration::from_secs(1)) }
+        Options::default().timeout(limit).attempt_timeout(limit.min(Duration::from_secs(1)))
     }
 }
 
@@ -103,7 +103,7 @@ impl Load {
     async fn wait_for(&self, is_done: impl Fn(&Progress) -> bool) {
         let mut progress = self.progress.subscribe();
         let done = tokio::time::timeout(PATIENCE, progress.wait_for(is_done)).await;
-        assert!(done.is_ok(), "nothing gets done any more: {:?}", *self.progress.borrow());
+        assert!(done.is_ok(), "no progress: {:?}", *self.progress.borrow());
     }
 
     /// Stops the clients, checks their counters and returns the history. The cluster must be
@@ -193,7 +193,7 @@ impl Count {
 
     /// Checks the key at the end of the run.
     async fn check(&self, client: &Client) {
-        let found = client.get(&self.key).await.expect("the cluster serves");
+        let found = client.get(&self.key).await.expect("the cluster is available");
         self.must_be_possible(found.map_or(0, |record| record.version.get()));
     }
 

@@ -10,13 +10,14 @@ use std::time::{Duration, Instant, SystemTime};
 
 use aspen_client::{Client, Secret};
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{RequestId, SessionId, ShardId};
-use aspen_core::protocol::{Command, Outcome, Request, Response};
 use aspen_functions::Options;
 use aspen_net::{BoxFuture, Handler, NetError, PeerAddr, PeerId, Purpose, Transport};
 use aspen_node::{
     Clock, Directory, NodeConfig, NodeHandler, ShardedRaftNode, Timing, WasmFunctions,
 };
+use aspen_protocol::{Request, Response};
 use aspen_store::Log;
 use bytes::Bytes;
 
@@ -89,7 +90,7 @@ impl Store {
             let status = node.shard_status(shard).unwrap();
             node.leads(shard) && status.applied == status.last
         };
-        until("the node leads", async || node.router().all().all(has_all)).await;
+        until("the node is the leader", async || node.router().all().all(has_all)).await;
         node.founded().await;
         let client = node.client().await.unwrap();
         Store { node, client, clock, _directory: directory }

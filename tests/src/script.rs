@@ -54,8 +54,8 @@ mod sessions;
 mod transactions;
 
 use aspen::txn_text::parse_ms;
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::Timestamp;
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::state::{ScheduledRun, State};
 
 use crate::script::cross_shard::Attempts;

@@ -75,7 +75,7 @@ impl FromStr for Share {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Share, String> {
-        let error = || format!("{text} is no share: 2/3 is the second of three");
+        let error = || format!("invalid share {text}; use 2/3 for the second of three");
         let (k, n) = text.split_once('/').ok_or_else(error)?;
         let number = |text: &str| text.parse::<u64>().map_err(|_| error());
         let (k, n) = (number(k)?, number(n)?);

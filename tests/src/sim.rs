@@ -19,7 +19,7 @@
 //! ```
 //!
 //! Out of scope: iroh, torn writes to SQLite files, and unsynced directory entries. Start reading
-//! at `run.rs`, and see `docs/testing.md` for usage.
+//! at `run.rs`, and see `docs/internals/simulator.md` for usage.
 
 mod addresses;
 mod boot;

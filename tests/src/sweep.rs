@@ -162,7 +162,7 @@ impl Sweep {
         match (is_ended, summary) {
             (true, Some(summary)) => Ok(summary),
             (true, None) => Err(errors),
-            (false, _) => Err(format!("hangs: no end after {RUN_LIMIT:?}\n{errors}")),
+            (false, _) => Err(format!("hangs: still running after {RUN_LIMIT:?}\n{errors}")),
         }
     }
 }
@@ -202,7 +202,7 @@ pub fn headline(what: &str) -> String {
     let mut lines = what.lines();
     let panic = lines.find(|line| line.contains("panicked at"));
     let said = panic.and_then(|_| lines.next());
-    let said = said.or(what.lines().last()).unwrap_or("ended without a word");
+    let said = said.or(what.lines().last()).unwrap_or("exited without output");
     said.trim_start_matches("assertion `left == right` failed: ").to_string()
 }
 

@@ -1,13 +1,13 @@
-//! The output of `aspen client-gen`: the modules of `aspen_tests::typed`, and clear errors.
+//! The output of `aspen function client-gen`: generated modules and errors.
 
 #![cfg(not(madsim))]
 
 use std::path::{Path, PathBuf};
 
-use aspen::client_gen::{Language, Options, from_manifest, from_path};
 use aspen_core::function::{Field, FunctionSignature, Manifest, Type};
 use aspen_core::ids::ComponentHash;
 use aspen_tests::guests::component;
+use aspen_toolchain::client_gen::{Language, Options, from_manifest, from_path};
 
 fn wit(example: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples").join(example).join("wit")
@@ -30,7 +30,8 @@ fn client_gen_writes_what_is_checked_in() {
         let written = from_path(&wit(example), &Options::default()).unwrap();
         assert!(
             written == checked_in,
-            "run: aspen client-gen examples/{example}/wit --out tests/src/typed/{example}.rs"
+            "run: aspen function client-gen examples/{example}/wit \
+             --out tests/src/typed/{example}.rs"
         );
     };
     check("bank", include_str!("../src/typed/bank.rs"));
@@ -42,7 +43,7 @@ fn client_gen_writes_what_is_checked_in() {
 
 /// The package tests and an example run these modules against a cluster and type-check them.
 #[test]
-fn client_gen_writes_what_programs_in_other_languages_use() {
+fn client_gen_generates_clients_for_other_languages() {
     let check = |language, example: &str, file: &str| {
         let options = Options { language, ..Options::default() };
         let written = from_path(&wit(example), &options).unwrap();
@@ -50,14 +51,14 @@ fn client_gen_writes_what_programs_in_other_languages_use() {
         let checked_in = std::fs::read_to_string(path).unwrap_or_default();
         assert!(written == checked_in, "{file} should be:\n{written}");
     };
-    check(Language::Typescript, "echo", "host/clients/node/tests/echo.ts");
-    check(Language::Python, "echo", "host/clients/python/tests/echo.py");
+    check(Language::Typescript, "echo", "host/bindings/nodejs/tests/echo.ts");
+    check(Language::Python, "echo", "host/bindings/python/tests/echo.py");
     check(Language::Typescript, "inventory", "examples/shop/inventory.ts");
     check(Language::Python, "inventory", "examples/shop/inventory.py");
 }
 
 #[test]
-fn client_gen_makes_the_same_of_wit_and_of_the_component() {
+fn client_gen_output_is_the_same_for_wit_and_component() {
     for example in ["bank", "echo"] {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join(format!("{example}.wasm"));
@@ -137,7 +138,7 @@ fn client_gen_has_the_types_of_an_interface_that_the_world_uses() {
 }
 
 #[test]
-fn client_gen_says_what_is_wrong() {
+fn client_gen_reports_errors() {
     let check = |file: &str, text: &str, options: Options, message: &str| {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(file);
@@ -159,7 +160,7 @@ fn client_gen_says_what_is_wrong() {
     );
     world("export f: func() -> stream<u8>;", "it uses a future or a stream");
     world("export f: func(m: map<string, u32>);", "it uses a map: use list<tuple<K, V>>");
-    world("export f: func(l: list<u8, 4>);", "it uses a list of fixed length");
+    world("export f: func(l: list<u8, 4>);", "it uses a fixed-length list");
     // Each record contains the previous one twice, so 40 lines of WIT expand to 2^40 parts.
     let twice = |level| format!("record r{} {{ a: r{level}, b: r{level} }}", level + 1);
     let doubled = |levels| (0..levels).map(twice).collect::<Vec<_>>().join(" ");
@@ -167,18 +168,18 @@ fn client_gen_says_what_is_wrong() {
         |levels| format!("record r0 {{ a: u8 }} {} export f: func(r: r{levels});", doubled(levels));
     world(&doubled(40), "\"f\" cannot be called: its types have more than 1000 parts");
     let long = ["u8"; 13].join(", ");
-    world(&format!("export f: func(t: tuple<{long}>);"), "a tuple of more than 12 parts");
+    world(&format!("export f: func(t: tuple<{long}>);"), "a tuple with more than 12 elements");
     world(
         "record w { x: u8 } export f: func(w: w);",
-        "the client of w and type w would both be W in Rust: give the client another name",
+        "the client of w and type w would both be W in Rust; choose a different client name",
     );
     let two = "package a:b; world x { export f: func(); } world y { export f: func(); }";
-    check("two.wit", two, Options::default(), "name one with --world");
+    check("two.wit", two, Options::default(), "select a world with --world");
     let world = Options { world: Some("z".into()), ..Options::default() };
     check("two.wit", two, world.clone(), "World `z` not found in package `a:b`");
     check("two.wit", two, Options { world: Some("y".into()), ..named("no name") }, "\"no name\"");
     check("two.wit", "package a:b;", Options::default(), "contains no worlds");
-    check("a.wasm", "text", Options::default(), "this is not a WebAssembly component");
+    check("a.wasm", "text", Options::default(), "file is not a WebAssembly component");
     check("a.wasm", "\0asm\x01\0\0\0", Options::default(), "a core WebAssembly module");
     let missing = from_path(Path::new("nowhere.wasm"), &world).unwrap_err().to_string();
     assert!(missing.starts_with("cannot read nowhere.wasm: "), "{missing}");

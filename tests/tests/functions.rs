@@ -7,11 +7,11 @@ use std::thread;
 
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Entry, Outcome, Upload};
 use aspen_core::function::{Call, CallInput, Functions};
 use aspen_core::ids::{Caller, ComponentHash, ComponentRef, Name, Revision, ShardId, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Command, Entry, Outcome, Upload};
 use aspen_core::state::Model;
 use aspen_core::val::{Val, decode_vals, encode_vals};
 use aspen_core::view::View;
@@ -138,7 +138,7 @@ fn functions_purchases_add_up_in_webassembly() {
     let field = |name: &str, number: u64| (name.to_string(), Val::U64(number));
     let totals_want = vec![field("purchases", 2), field("cds", 3), field("cents", 4131)];
     assert_eq!(returned(&totals), [Val::Record(totals_want)]);
-    assert_eq!(aborted(&bad), [Val::from("date \"1997-02-29\" is no date like 1997-01-31")]);
+    assert_eq!(aborted(&bad), [Val::from("date \"1997-02-29\" is not a valid YYYY-MM-DD date")]);
     assert_eq!(shard.value("{07592}/total"), Some("2 3 4131".into()));
     assert_eq!(shard.value("{07592}/1997-01"), Some("1 2 2954".into()));
 }

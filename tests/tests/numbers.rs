@@ -42,12 +42,12 @@ fn bytes(number: impl TryInto<u64>) -> String {
 }
 
 fn wit() -> Vec<Phrase> {
-    let fuel = "Every call has fuel: {}, or {} if the component is larger than {}.";
+    let fuel = "The fuel limit per call is {}, or {} if the component is larger than {}.";
     vec![
         (fuel, vec![n(CALL_FUEL_MAX), n(LARGE_CALL_FUEL_MAX), bytes(COMPONENT_BYTES_MAX)]),
         ("a host call costs {}, and {} per byte in and out", vec![n(HOST_CALL_FUEL), n(BYTE_FUEL)]),
         (
-            "a scan costs {}, {} per byte, and {} per key that it passes",
+            "a scan costs {}, {} per byte, and {} per key visited",
             vec![n(SCAN_FUEL), n(BYTE_FUEL), n(SCAN_ENTRY_FUEL)],
         ),
         ("`get-many` costs {}, and the price of a `get` for each key", vec![n(HOST_CALL_FUEL)]),
@@ -105,15 +105,12 @@ fn files() -> Vec<(&'static str, Vec<Phrase>)> {
         ("examples/bank-c/bindings/bank.h", bindings),
         ("guest-sdk/src/store.rs", [store, host_functions()].concat()),
         ("guest-sdk/src/context.rs", vec![host_log()]),
-        (
-            "guest-sdk/src/keys.rs",
-            vec![("The store takes keys of up to {} bytes", vec![n(KEY_BYTES_MAX)])],
-        ),
+        ("guest-sdk/src/keys.rs", vec![("Keys can be at most {} bytes", vec![n(KEY_BYTES_MAX)])]),
         ("examples/inventory/src/lib.rs", may_write()),
         ("examples/order-book/src/lib.rs", may_write()),
         (
             "host/functions/src/check/error.rs",
-            vec![("which one of more than {} may not have", vec![bytes(COMPONENT_BYTES_MAX)])],
+            vec![("components larger than {} cannot have", vec![bytes(COMPONENT_BYTES_MAX)])],
         ),
     ]
 }
@@ -155,7 +152,7 @@ fn documents_on_functions() -> Vec<Phrase> {
             vec![n(SCHEDULES_MAX), bytes(SCHEDULE_ARGS_BYTES_MAX)],
         ),
         ("keeps its parts for {} minutes", vec![n(UPLOAD_IDLE_MS / 60_000)]),
-        ("the last {} of each shard", vec![bytes(CALL_NOTES_BYTES_MAX)]),
+        ("the last {} of each shard", vec![bytes(CALL_LOG_BYTES_MAX)]),
         ("most {} of the keys that the call read", vec![n(QUERY_READS_MAX)]),
         (
             "took more than {} ms of a node's time and {} fuel",
@@ -258,16 +255,15 @@ fn documents_on_data() -> Vec<Phrase> {
         ("limited to {} per shard by default", vec![bytes(CHANGE_LOG_BYTES_DEFAULT)]),
         ("new cluster has {} shards", vec![n(SHARDS_DEFAULT)]),
         ("unless you set `--shards` (1 to {})", vec![n(SHARDS_MAX)]),
-        ("cluster has 1 to {} shards", vec![n(SHARDS_MAX)]),
+        ("shards in the new cluster (1 to {})", vec![n(SHARDS_MAX)]),
         ("| shards | 1 to {}", vec![n(SHARDS_MAX)]),
-        ("Shards of a new cluster (1 to {}) [default: {}]", shards_of_new_cluster()),
+        ("shards in a new cluster (1 to {}) [default: {}]", shards_of_new_cluster()),
         (
-            "Shards of a new cluster (1 to {}), fixed for life [default: {}]",
+            "shards in a new cluster (1 to {}); cannot be changed later [default: {}]",
             shards_of_new_cluster(),
         ),
         ("limited by the node count [default: {}]", vec![n(REPLICATION_FACTOR_DEFAULT)]),
         ("{}, {} or {} replicas", factors()),
-        ("{}, {} or {} of each shard", factors()),
         ("new cluster ({}, {} or {})", factors()),
         ("| replicas per shard | {}, {} or {}", factors()),
         ("up to {} nodes", vec![n(NODES_MAX)]),
@@ -416,7 +412,7 @@ fn documents() -> Vec<(String, String)> {
 }
 
 #[test]
-fn numbers_of_wit_and_sdk_are_those_of_the_code() {
+fn numbers_in_wit_and_sdk_match_the_code() {
     let mut errors = vec![];
     for (path, phrases) in files() {
         let text = one_line(&read(path));
@@ -433,7 +429,7 @@ fn numbers_of_wit_and_sdk_are_those_of_the_code() {
 }
 
 #[test]
-fn numbers_of_documents_and_help_are_those_of_the_code() {
+fn numbers_in_documents_and_help_match_the_code() {
     let phrases =
         [documents_on_functions(), documents_on_large_components(), documents_on_data(), on_disk()]
             .concat();
@@ -451,7 +447,7 @@ fn numbers_of_documents_and_help_are_those_of_the_code() {
 
 /// The SDK depends on no other Aspen crate, so its harness duplicates the limits.
 #[test]
-fn numbers_of_the_harness_are_those_of_the_code() {
+fn numbers_in_the_harness_match_the_code() {
     let check = |path: &str, name: &str, right: usize| {
         let found = constant(path, name);
         assert_eq!(found, right as u64, "{path}: {name} is {found}, in the code it is {right}");

@@ -38,7 +38,7 @@ fn check(area: &str, least: usize) {
     let mut differ = vec![];
     for file in files {
         let wanted = std::fs::read_to_string(&file).unwrap();
-        assert!(wanted.starts_with("# "), "{} does not say what it shows", file.display());
+        assert!(wanted.starts_with("# "), "{} has no header comment", file.display());
         let got = run(&wanted);
         if update {
             std::fs::write(&file, &got).unwrap();
@@ -50,42 +50,42 @@ fn check(area: &str, least: usize) {
 }
 
 #[test]
-fn scripts_of_transactions_print_what_stands_in_them() {
+fn golden_scripts_for_transactions_match() {
     check("txn", 15);
 }
 
 #[test]
-fn scripts_of_two_phase_commit_print_what_stands_in_them() {
+fn golden_scripts_for_two_phase_commit_match() {
     check("two_phase", 8);
 }
 
 #[test]
-fn scripts_of_sessions_print_what_stands_in_them() {
+fn golden_scripts_for_sessions_match() {
     check("sessions", 6);
 }
 
 #[test]
-fn scripts_of_leases_print_what_stands_in_them() {
+fn golden_scripts_for_leases_match() {
     check("leases", 6);
 }
 
 #[test]
-fn scripts_of_names_print_what_stands_in_them() {
+fn golden_scripts_for_names_match() {
     check("names", 6);
 }
 
 #[test]
-fn scripts_of_schedules_print_what_stands_in_them() {
+fn golden_scripts_for_schedules_match() {
     check("schedules", 7);
 }
 
 #[test]
-fn scripts_of_changes_print_what_stands_in_them() {
+fn golden_scripts_for_changes_match() {
     check("changes", 4);
 }
 
 #[test]
-fn scripts_of_placement_print_what_stands_in_them() {
+fn golden_scripts_for_placement_match() {
     check("placement", 7);
 }
 

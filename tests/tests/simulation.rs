@@ -5,7 +5,7 @@
 //! In a normal build this file is empty.
 //!
 //! `cargo sim-test --test simulation -- --nocapture`, or `make test-all` with every seed and bug.
-//! The simulation and the replay of a seed: `docs/testing.md`. Long sweeps are
+//! The simulation and the replay of a seed: `docs/internals/simulator.md`. Long sweeps are
 //! `make sim SEEDS=2000`.
 #![cfg(madsim)]
 
@@ -36,7 +36,7 @@ const CROSS_SHARD_SEEDS: Range<u64> = 1..41;
 const BUG_SEEDS: Range<u64> = 1..2_001;
 
 /// The arguments that best exercise the timestamp rules.
-const MOMENTS: &str = "--workload pointintime --shards 3";
+const POINTS_IN_TIME: &str = "--workload pointintime --shards 3";
 
 /// The arguments under which calls use their context as keys.
 const STAMPS: &str = "--workload stamps --shards 3";
@@ -146,8 +146,8 @@ fn simulation_scenarios_of_the_past_stay_fixed() {
         // Seed 318. The same for uploaded code, whose name is its checksum.
         ("a component changes on the disk", "--fault statelost --workload uploads"),
         // Seed 177 corrupted a log after an unclean shutdown, which is not handled
-        // (docs/testing.md, "What is not covered"). After a clean shutdown redb detects the
-        // corruption, and a new node replaces the halted one.
+        // (docs/internals/testing.md, "What is not covered"). After a clean shutdown redb detects
+        // the corruption, and a new node replaces the halted one.
         ("a log rots after a clean stop", "--fault logrot --fault members"),
         // Seed 10143. The log persisted a commit index covering entries that were not yet durable.
         // A node that crashed at that point could not restart. Now only durable entries are
@@ -247,7 +247,7 @@ fn simulation_backups_through_moves_partitions_and_power_failures_are_restored()
 
 #[test]
 fn simulation_past_and_marks_agree_with_a_model_that_keeps_everything() {
-    Simulator::build().must_pass(&[MOMENTS], CROSS_SHARD_SEEDS);
+    Simulator::build().must_pass(&[POINTS_IN_TIME], CROSS_SHARD_SEEDS);
 }
 
 #[test]
@@ -284,6 +284,7 @@ fn conditions(bug: Bug) -> &'static str {
         // another.
         Bug::OpenGate => "--workload branches --shards 5",
         Bug::GuessedRevision | Bug::EarlyCallTime => STAMPS,
+        Bug::ForgetLostReply => "--workload counters",
         Bug::MixedBatch => "--workload batches",
         Bug::RunAgain => "--workload schedules",
         Bug::OldComponent => "--workload versions",
@@ -306,7 +307,7 @@ fn conditions(bug: Bug) -> &'static str {
         | Bug::EqualTime
         | Bug::UnconfirmedMark
         | Bug::MarkBeforeFinish
-        | Bug::MarkOvertakes => MOMENTS,
+        | Bug::MarkOvertakes => POINTS_IN_TIME,
         // Requires a read of old history on a rebuilt replica.
         Bug::SnapshotGap => "--workload pointintime --shards 3 --fault replicalost",
         Bug::OldPermissions => "--scenario removal",

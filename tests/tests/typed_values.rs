@@ -110,7 +110,7 @@ fn typed_values_are_exact_at_the_edges() {
 }
 
 #[test]
-fn typed_values_of_another_type_say_where() {
+fn typed_value_mismatch_reports_its_location() {
     fn check<T: FromPayload + Debug>(val: impl IntoVal, message: &str) {
         assert_eq!(T::from_payload(Some(val.into_val())).unwrap_err().to_string(), message);
     }
@@ -135,13 +135,13 @@ fn typed_values_of_another_type_say_where() {
     assert_eq!(error, "figure.dot.point.y: expected f64, found u8");
     let case = Val::Variant("circle".into(), None);
     let error = Figure::from_val(case).unwrap_err().to_string();
-    assert_eq!(error, "expected variant figure as this client knows it, found circle");
+    assert_eq!(error, "expected variant figure as defined in the generated client, found circle");
     let error = Figure::from_val(Val::Variant("dot".into(), None)).unwrap_err().to_string();
     assert_eq!(error, "figure.dot: expected a value, found none");
     let error = Color::from_val(Val::Enum("pink".into())).unwrap_err().to_string();
-    assert_eq!(error, "expected enum color as this client knows it, found pink");
+    assert_eq!(error, "expected enum color as defined in the generated client, found pink");
     let error = Rights::from_val(Val::Flags(vec!["fly".into()])).unwrap_err().to_string();
-    assert_eq!(error, "expected flags rights as this client knows it, found fly");
+    assert_eq!(error, "expected flags rights as defined in the generated client, found fly");
     let error = u8::from_payload(None).unwrap_err().to_string();
     assert_eq!(error, "expected a value, found none");
 }

@@ -19,7 +19,7 @@ type Connection = SendRequest<Bytes>;
 fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let [kind, count, connections, seconds, members @ ..] = &args[..] else {
-        return Err("see the header".into());
+        return Err("invalid arguments; see the usage in benches/etcd/src/main.rs".into());
     };
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let (leader, mut all) = (leader(members).await?, vec![]);
@@ -166,7 +166,7 @@ impl Call {
             if let Some(end) = end.filter(|end| *end <= self.read.len()) {
                 return Ok(self.read.split_to(end).split_off(5));
             }
-            let data = self.answers.data().await.ok_or("etcd refuses")??;
+            let data = self.answers.data().await.ok_or("etcd rejected the request")??;
             self.answers.flow_control().release_capacity(data.len())?;
             self.read.extend_from_slice(&data);
         }

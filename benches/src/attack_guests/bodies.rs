@@ -7,38 +7,38 @@ pub const LOOPS: &[(&str, &str)] = &[
     ("integer additions", "(local.set $x (i64.add (local.get $x) (i64.const 3)))"),
     ("multiplications", "(local.set $x (i64.mul (local.get $x) (i64.const 3)))"),
     (
-        "64-bit division, each needs the last",
+        "64-bit division, dependent chain",
         "(local.set $x (i64.div_u (i64.or (local.get $x) (i64.const 0x7000000000000000)) (i64.or \
          (i64.shr_u (local.get $x) (i64.const 40)) (i64.const 3))))",
     ),
     (
-        "64-bit remainder, each needs the last",
+        "64-bit remainder, dependent chain",
         "(local.set $x (i64.rem_s (i64.or (local.get $x) (i64.const 0x7000000000000000)) (i64.or \
          (i64.shr_u (local.get $x) (i64.const 40)) (i64.const 3))))",
     ),
-    ("square roots, each needs the last", "(local.set $f (f64.sqrt (local.get $f)))"),
+    ("square roots, dependent chain", "(local.set $f (f64.sqrt (local.get $f)))"),
     (
-        "float divisions, each needs the last",
+        "float divisions, dependent chain",
         "(local.set $f (f64.div (local.get $f) (f64.const \
         1.0000001)))",
     ),
     (
-        "float additions, each needs the last",
+        "float additions, dependent chain",
         "(local.set $f (f64.add (local.get $f) (f64.const \
         1.1)))",
     ),
     (
-        "float minimum, each needs the last",
+        "float minimum, dependent chain",
         "(local.set $f (f64.min (local.get $f) (f64.const \
         1.1)))",
     ),
     (
-        "nearest, each needs the last",
+        "nearest, dependent chain",
         "(local.set $f (f64.nearest (f64.add (local.get $f) \
         (f64.const 1.1))))",
     ),
     (
-        "32-bit ceil, each needs the last",
+        "32-bit ceil, dependent chain",
         "(local.set $g (f32.ceil (f32.add (local.get $g) \
         (f32.const 1.1))))",
     ),
@@ -118,14 +118,12 @@ pub const LOOPS: &[(&str, &str)] = &[
          3)))",
     ),
     (
-        "random loads of 16 MiB, each needs the \
-        last",
+        "random loads of 16 MiB, dependent chain",
         "(local.set $r (i32.add (i32.mul (local.get $r) (i32.const 1664525)) (i32.add \
             (i32.load (i32.and (local.get $r) (i32.const 0xfffff8))) (i32.const 1013904223))))",
     ),
     (
-        "random loads across lines, each needs the \
-        last",
+        "random loads across lines, dependent chain",
         "(local.set $r (i32.add (i32.mul (local.get $r) (i32.const 1664525)) (i32.add \
             (i32.load (i32.or (i32.and (local.get $r) (i32.const 0xffefc0)) (i32.const 61))) \
             (i32.const 1013904223))))",
@@ -177,13 +175,13 @@ pub const LOOPS: &[(&str, &str)] = &[
         (i32.const 3)))",
     ),
     ("memory.size", "(drop (memory.size))"),
-    ("memory.grow by nothing", "(drop (memory.grow (i32.const 0)))"),
+    ("memory.grow by zero", "(drop (memory.grow (i32.const 0)))"),
     ("memory.grow that is refused", "(drop (memory.grow (i32.const 1)))"),
     ("memory.grow by too much", "(drop (memory.grow (i32.const 65535)))"),
-    ("memory.fill of nothing", "(memory.fill (i32.const 0) (i32.const 1) (i32.const 0))"),
+    ("memory.fill of length zero", "(memory.fill (i32.const 0) (i32.const 1) (i32.const 0))"),
     ("memory.fill of 100 bytes", "(memory.fill (i32.const 0) (i32.const 1) (i32.const 100))"),
     ("memory.fill of 15 MiB", "(memory.fill (i32.const 0) (i32.const 1) (i32.const 0xf00000))"),
-    ("memory.copy of nothing", "(memory.copy (i32.const 0) (i32.const 1) (i32.const 0))"),
+    ("memory.copy of length zero", "(memory.copy (i32.const 0) (i32.const 1) (i32.const 0))"),
     (
         "memory.copy of 7 MiB",
         "(memory.copy (i32.const 0) (i32.const 0x800001) (i32.const \
@@ -199,7 +197,7 @@ pub const LOOPS: &[(&str, &str)] = &[
         "(memory.copy (i32.and (local.get $r) (i32.const 0xffffc0)) \
         (i32.const 0) (i32.const 8))",
     ),
-    ("memory.init of nothing", "(memory.init $d (i32.const 0) (i32.const 0) (i32.const 0))"),
+    ("memory.init of length zero", "(memory.init $d (i32.const 0) (i32.const 0) (i32.const 0))"),
     ("memory.init of 8 bytes", "(memory.init $d (i32.const 0) (i32.const 0) (i32.const 8))"),
     ("data.drop", "(data.drop $d)"),
     ("elem.drop", "(elem.drop $e)"),
@@ -213,14 +211,14 @@ pub const LOOPS: &[(&str, &str)] = &[
     ("table.set of a function", "(table.set $t (i32.const 9) (ref.func $leaf))"),
     ("ref.func", "(drop (ref.is_null (ref.func $leaf)))"),
     ("table.size", "(drop (table.size $t))"),
-    ("table.grow by nothing", "(drop (table.grow $t (ref.null func) (i32.const 0)))"),
+    ("table.grow by zero", "(drop (table.grow $t (ref.null func) (i32.const 0)))"),
     ("table.grow that is refused", "(drop (table.grow $t (ref.null func) (i32.const 99)))"),
-    ("table.fill of nothing", "(table.fill $t (i32.const 0) (ref.null func) (i32.const 0))"),
+    ("table.fill of length zero", "(table.fill $t (i32.const 0) (ref.null func) (i32.const 0))"),
     ("table.fill", "(table.fill $t (i32.const 5) (ref.func $leaf) (i32.const 19000))"),
-    ("table.copy of nothing", "(table.copy $u $t (i32.const 0) (i32.const 0) (i32.const 0))"),
+    ("table.copy of length zero", "(table.copy $u $t (i32.const 0) (i32.const 0) (i32.const 0))"),
     ("table.copy", "(table.copy $u $t (i32.const 0) (i32.const 5) (i32.const 19000))"),
     ("table.copy over itself", "(table.copy $t $t (i32.const 5) (i32.const 6) (i32.const 19000))"),
-    ("table.init of nothing", "(table.init $t $e (i32.const 0) (i32.const 0) (i32.const 0))"),
+    ("table.init of length zero", "(table.init $t $e (i32.const 0) (i32.const 0) (i32.const 0))"),
     ("table.init", "(table.init $t $e (i32.const 5) (i32.const 0) (i32.const 40))"),
 ];
 
@@ -229,7 +227,7 @@ pub const LOOPS: &[(&str, &str)] = &[
 /// offset 0.
 pub const HOST: &[(&str, &str)] = &[
     ("get", "(call $get (i32.const 0) (i32.const 8) (i32.const 128))"),
-    ("get of nothing", "(call $get (i32.const 24) (i32.const 1) (i32.const 128))"),
+    ("get of a missing key", "(call $get (i32.const 24) (i32.const 1) (i32.const 128))"),
     ("get of a key of 1 KiB", "(call $get (i32.const 24) (i32.const 1024) (i32.const 128))"),
     ("get of 1 MiB", "(call $get (i32.const 16) (i32.const 3) (i32.const 128))"),
     ("get-many of none", "(call $get-many (i32.const 0) (i32.const 0) (i32.const 128))"),
@@ -239,21 +237,21 @@ pub const HOST: &[(&str, &str)] = &[
         "(call $get-many (i32.const 0x100000) (i32.const 90000) (i32.const 128))",
     ),
     ("exists", "(drop (call $exists (i32.const 0) (i32.const 8)))"),
-    ("exists of a key too long", "(drop (call $exists (i32.const 0) (i32.const 1100000)))"),
-    ("exists where 1 MiB is", "(drop (call $exists (i32.const 16) (i32.const 3)))"),
+    ("exists with an oversized key", "(drop (call $exists (i32.const 0) (i32.const 1100000)))"),
+    ("exists on a 1 MiB value", "(drop (call $exists (i32.const 16) (i32.const 3)))"),
     ("put", "(call $put (i32.const 0) (i32.const 8) (i32.const 0) (i32.const 0))"),
     ("put of 1 MiB", "(call $put (i32.const 0) (i32.const 8) (i32.const 0) (i32.const 1048576))"),
     (
         "put of a key of 1 KiB",
         "(call $put (i32.const 0) (i32.const 1024) (i32.const 0) (i32.const 0))",
     ),
-    ("delete of nothing", "(drop (call $delete (i32.const 24) (i32.const 1)))"),
+    ("delete of a missing key", "(drop (call $delete (i32.const 24) (i32.const 1)))"),
     (
         "put and delete",
         "(call $put (i32.const 0) (i32.const 8) (i32.const 0) (i32.const 0)) (drop (call $delete \
          (i32.const 0) (i32.const 8)))",
     ),
-    ("delete where 1 MiB is", "(drop (call $delete (i32.const 16) (i32.const 3)))"),
+    ("delete on a 1 MiB value", "(drop (call $delete (i32.const 16) (i32.const 3)))"),
     (
         "scan of an empty range",
         "(call $scan (i32.const 24) (i32.const 1) (i32.const 1) (i32.const 24) (i32.const 1) \
@@ -285,7 +283,7 @@ pub const HOST: &[(&str, &str)] = &[
          (i32.const 0) (i32.const 9) (i32.const 128))",
     ),
     (
-        "scan with long ends",
+        "scan with long bounds",
         "(call $scan (i32.const 0) (i32.const 1000000) (i32.const 0) (i32.const 0) (i32.const 0) \
          (i32.const 0) (i32.const 1) (i32.const 128))",
     ),
@@ -313,7 +311,7 @@ pub const ONCE: &[(&str, &str)] = &[
          (i32.add (local.get $i) (i32.const 0x8000)) (i32.const 1)) (local.set $i (i32.add \
          (local.get $i) (i32.const 65536))) (br 0)))",
     ),
-    ("recursion as deep as it goes", "(func $run (export \"run\") (call $run))"),
+    ("maximum recursion depth", "(func $run (export \"run\") (call $run))"),
     (
         "four tables of 20,000",
         "(table 20000 funcref) (table 20000 funcref) (table 20000 funcref) (table 20000 funcref) \

@@ -19,7 +19,7 @@ typedef struct {
   size_t len;
 } bank_list_u8_t;
 
-// A value and its history.
+// A value with its version and revisions.
 typedef struct aspen_function_store_versioned_t {
   // The value.
   bank_list_u8_t   value;
@@ -27,15 +27,15 @@ typedef struct aspen_function_store_versioned_t {
   uint64_t   version;
   // The revision that created the key.
   uint64_t   create_revision;
-  // The revision that last wrote it; for this call's own writes the revision they will have.
+  // The revision that last modified the key, or the pending revision if this call wrote it.
   uint64_t   mod_revision;
 } aspen_function_store_versioned_t;
 
-// A key of a page, with its value.
+// A key-value pair returned by a scan.
 typedef struct aspen_function_store_entry_t {
   // The key.
   bank_list_u8_t   key;
-  // Its value and history.
+  // The value with its version and revisions.
   aspen_function_store_versioned_t   item;
 } aspen_function_store_entry_t;
 
@@ -46,9 +46,9 @@ typedef struct {
 
 // One page of a scan.
 typedef struct aspen_function_store_page_t {
-  // In order of keys, or against it.
+  // The entries in key order, or in descending order for a reverse scan.
   aspen_function_store_list_entry_t   entries;
-  // The page was full before the range ended: scan on from the last key.
+  // True if the page filled up before the end of the range. Resume after the last key.
   bool   more;
 } aspen_function_store_page_t;
 
@@ -108,9 +108,9 @@ extern bool aspen_function_store_get(bank_list_u8_t *key, aspen_function_store_v
 extern void aspen_function_store_get_many(bank_list_list_u8_t *keys, aspen_function_store_list_option_versioned_t *ret);
 // Returns true if a key exists. This is cheaper than reading its value.
 extern bool aspen_function_store_exists(bank_list_u8_t *key);
-// Returns the keys from `start` (included; empty: the first key) to `end` (excluded; none: the last
-// key), against their order if `reverse`. A page ends after `limit` keys, after 1,000 keys,
-// or after the key that brings it above 1 MiB. Only keys of this call's own shard are seen.
+// Scans from `start` (inclusive) to `end` (exclusive), in descending order if `reverse` is set. An
+// empty `start` or a missing `end` is unbounded. A page ends after `limit` keys, after 1,000 keys,
+// or after the key that brings it above 1 MiB.
 extern void aspen_function_store_scan(bank_list_u8_t *start, bank_list_u8_t *maybe_end, bool reverse, uint32_t limit, aspen_function_store_page_t *ret);
 // Creates or replaces a key. A call writes at most 1,024 keys and 4 MiB of keys and values.
 extern void aspen_function_store_put(bank_list_u8_t *key, bank_list_u8_t *value);
@@ -120,16 +120,14 @@ extern bool aspen_function_store_delete(bank_list_u8_t *key);
 // Imported Functions from `aspen:function/context@0.1.0`
 // Returns the revision that this call's writes will have.
 extern uint64_t aspen_function_context_revision(void);
-// Returns the entry time: milliseconds since 1970-01-01 UTC, stamped by the leader, never going
-// back.
+// Returns the timestamp assigned by the leader, in milliseconds since the Unix epoch.
 extern uint64_t aspen_function_context_time_ms(void);
-// Returns a random number that the leader drew for this entry. Derive all chance from it.
+// Returns the 64-bit random seed that the leader generated for this log entry.
 extern uint64_t aspen_function_context_seed(void);
-// Returns the caller: the 32 bytes of an ed25519 public key; all zero inside the node's own
-// process.
+// Returns the caller's 32-byte ed25519 public key, or all zeros for an in-process call.
 extern void aspen_function_context_caller(bank_list_u8_t *ret);
-// Logs a line for the operator of this node. A node keeps the first 64 lines of a call, 256 bytes
-// of each. They are not replicated and not part of the result.
+// Writes a line to the call log. A node keeps the first 64 lines of a call, 256 bytes of each. The
+// log is not replicated and is not part of the result.
 extern void aspen_function_context_log(bank_string_t *line);
 
 // Exported Functions from `bank`

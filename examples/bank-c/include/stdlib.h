@@ -1,4 +1,4 @@
-// The part of C's <stdlib.h> that ../freestanding.c has.
+// The subset of <stdlib.h> implemented by ../freestanding.c.
 #ifndef BANK_STDLIB_H
 #define BANK_STDLIB_H
 

@@ -1,5 +1,5 @@
-// The part of C's <string.h> that bindings and strings of UTF-8 need. With -mbulk-memory copying and filling are an
-// instruction each, or some loads and stores where the size is known; the compiler calls no function for them.
+// The subset of <string.h> that the bindings need. With -mbulk-memory, copies and fills compile to
+// inline instructions instead of library calls.
 #ifndef BANK_STRING_H
 #define BANK_STRING_H
 

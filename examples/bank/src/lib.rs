@@ -64,7 +64,7 @@ mod tests {
 
     fn two_accounts() -> Harness {
         // Accounts without a common tag live on several shards.
-        let mut shard = Harness::new().across();
+        let mut shard = Harness::new().cross_shard();
         shard.call(|| Bank::open("ada".into(), 100)).unwrap();
         shard.call(|| Bank::open("ben".into(), u64::MAX - 50)).unwrap();
         shard
@@ -113,7 +113,7 @@ mod tests {
         sim: &mut faults::Sim,
         transfer: fn(String, String, u64) -> Result<Receipt, String>,
     ) {
-        sim.across();
+        sim.cross_shard();
         for name in NAMES {
             sim.call(|| Bank::open(name.into(), 100)).unwrap();
         }

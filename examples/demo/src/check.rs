@@ -42,11 +42,11 @@ pub async fn check(client: &Client, purchases: &[Purchase]) -> Result<(), Failur
             expected.entry(format!("{{{customer}}}/{part}")).or_default().add(one);
         }
     }
-    let items = client.scan(KeyRange::prefix("{"), ScanOptions::default()).await?;
+    let items = client.scan_all(KeyRange::prefix("{"), ScanOptions::default()).await?;
     let mut found = Sums::new();
     for item in items {
         let sum = Sum::parse(item.record.value.as_bytes());
-        let sum = sum.ok_or_else(|| format!("{}: not a sum", item.key))?;
+        let sum = sum.ok_or_else(|| format!("{}: malformed totals", item.key))?;
         // Each call writes the key once, so its version also equals the purchase count.
         if item.record.version.get() != sum.purchases {
             return Err(format!("{}: version {}, {sum:?}", item.key, item.record.version).into());
@@ -72,7 +72,7 @@ fn print(found: &Sums) {
         found.iter().partition(|(key, _)| key.ends_with("/total"));
     let mut best = totals.clone();
     best.sort_by_key(|(_, sum)| std::cmp::Reverse(sum.cents));
-    println!("\nbest customers   purchases    CDs      dollars");
+    println!("\ntop customers    purchases    CDs      dollars");
     for (key, sum) in best.iter().take(10) {
         let customer = key.trim_start_matches('{').split('}').next().unwrap_or_default();
         println!("  {customer:<15} {:>8} {:>6} {:>12}", sum.purchases, sum.cds, dollars(sum.cents));
@@ -89,7 +89,7 @@ fn print(found: &Sums) {
     let mut all = Sum::default();
     totals.iter().for_each(|(_, sum)| all.add(**sum));
     println!(
-        "\nchecked   {} keys equal a plain sum over the file: {} purchases, {} CDs, {} dollars",
+        "\nchecked   {} keys match the totals in the input file: {} purchases, {} CDs, {} dollars",
         found.len(),
         all.purchases,
         all.cds,

@@ -45,7 +45,7 @@ impl Cluster {
     /// Kills a node's process with SIGKILL, so it cannot clean up. `node` is 1-based.
     pub async fn kill(&mut self, node: u64) -> Result<(), Failure> {
         let child = self.nodes[node as usize - 1].take();
-        child.ok_or("the node does not run")?.kill().await?;
+        child.ok_or("the node is not running")?.kill().await?;
         Ok(())
     }
 
@@ -66,7 +66,7 @@ impl Cluster {
         for child in self.nodes.iter_mut().flatten() {
             let status = child.wait().await?;
             if !status.success() {
-                return Err(format!("a node ended with {status}").into());
+                return Err(format!("a node exited with {status}").into());
             }
         }
         Ok(())
@@ -81,7 +81,7 @@ impl Cluster {
             .kill_on_drop(true)
             .spawn()
             .map_err(|error| format!("cannot run {}: {error}", self.aspen.display()))?;
-        let stdout = child.stdout.take().ok_or("no output to read")?;
+        let stdout = child.stdout.take().ok_or("cannot read the node's output")?;
         let line = BufReader::new(stdout).lines().next_line().await?;
         match line.filter(|line| line.starts_with("ready")) {
             Some(_) => Ok(child),
@@ -94,30 +94,31 @@ impl Cluster {
 pub async fn wait_for_nodes(client: &Client, nodes: usize) -> Result<(), Failure> {
     let end = Instant::now() + Duration::from_secs(60);
     while Instant::now() < end {
-        let info = client.cluster().await?;
+        let info = client.admin().cluster().await?;
         let placement = &info.placement;
         if placement.nodes.keys().filter(|node| placement.has_arrived(**node)).count() >= nodes {
             return Ok(());
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    Err(format!("the cluster did not get {nodes} nodes").into())
+    Err(format!("the cluster did not reach {nodes} nodes").into())
 }
 
 /// Waits until all replicas have applied the same entries, then checks that their digests match.
 pub async fn wait_for_equal_replicas(client: &Client, nodes: usize) -> Result<Digest, Failure> {
     let end = Instant::now() + Duration::from_secs(60);
     while Instant::now() < end {
-        let all = client.status().await;
+        let all = client.admin().status().await;
         let shards =
             all.into_iter().filter_map(|(_, status)| status.ok()?.shards.into_iter().next());
         let shards: Vec<_> = shards.collect();
         let last = shards.iter().map(|shard| shard.last).max();
         if shards.len() == nodes && shards.iter().all(|shard| Some(shard.applied) == last) {
             let digest = shards[0].digest;
-            return match shards.iter().all(|shard| shard.digest == digest) {
-                true => Ok(digest),
-                false => Err(format!("replicas differ: {shards:?}").into()),
+            return if shards.iter().all(|shard| shard.digest == digest) {
+                Ok(digest)
+            } else {
+                Err(format!("replicas differ: {shards:?}").into())
             };
         }
         tokio::time::sleep(Duration::from_millis(100)).await;

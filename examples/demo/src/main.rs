@@ -55,9 +55,10 @@ async fn run(options: Options) -> Result<(), Failure> {
     let next_to_this = || Ok::<_, Failure>(std::env::current_exe()?.with_file_name("aspen"));
     let aspen = aspen.map_or_else(next_to_this, Ok)?;
     let purchases = purchases::read(&input)?;
-    println!("input     {} purchases of {}", purchases.len(), input.display());
+    println!("input     {} purchases from {}", purchases.len(), input.display());
 
-    let built = aspen::build::build(&function, &aspen::build::BuildOptions::default())?;
+    let built =
+        aspen_toolchain::build::build(&function, &aspen_toolchain::build::BuildOptions::default())?;
     println!("function  {} bytes, built from {}", built.component.len(), function.display());
 
     let directory = tempfile::tempdir()?;
@@ -65,7 +66,7 @@ async fn run(options: Options) -> Result<(), Failure> {
     let client = Client::connect(&cluster.ticket()?).await?;
     cluster::wait_for_nodes(&client, 3).await?;
     println!("cluster   3 nodes, 3 processes, in {}", directory.path().display());
-    let hash = client.upload("purchases", built.component).await?;
+    let hash = client.functions().upload("purchases", built.component).await?;
     println!("upload    purchases is {}", &hash.to_string()[..16]);
 
     let report = replay::replay(&client, &mut cluster, purchases.clone(), in_flight).await?;

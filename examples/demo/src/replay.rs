@@ -85,13 +85,13 @@ async fn stop_and_start_leader(
         }
     };
     reached(purchases / 2).await;
-    let leader =
-        client.cluster().await?.leaders[0].ok_or("no leader in the middle of the replay")?;
+    let leader = client.admin().cluster().await?.leaders[0]
+        .ok_or("no leader in the middle of the replay")?;
     cluster.kill(leader.get()).await?;
     bar.set_message(format!("(leader {leader} killed)"));
     reached(purchases * 3 / 4).await;
     cluster.restart(leader.get()).await?;
-    bar.set_message(format!("(leader {leader} killed at 1/2, started at 3/4)"));
+    bar.set_message(format!("(leader {leader} killed at 50%, restarted at 75%)"));
     Ok(())
 }
 
@@ -107,12 +107,12 @@ impl Report {
             self.in_flight
         );
         println!(
-            "latency   p50 {:.1} ms, p99 {:.1} ms, longest {:.0} ms (the election)",
+            "latency   p50 {:.1} ms, p99 {:.1} ms, max {:.0} ms (during the election)",
             at(500),
             at(990),
             self.longest.as_secs_f64() * 1e3
         );
         println!("fuel      {} per call", self.fuel / calls as u64);
-        println!("durable   each call on the disks of a majority (fsync) before its reply");
+        println!("durable   every call was fsynced on a quorum before it was acknowledged");
     }
 }

@@ -5,7 +5,7 @@
 //! reservation cannot be confirmed, and its units go to the next one. The item is the tag, so all
 //! of its keys are on one shard. Each reservation has an index key that starts with its expiry
 //! time, so expired reservations sort first. Out of scope: multi-item orders; a caller can reserve
-//! each item with `--across`.
+//! each item with `--cross-shard`.
 
 use aspen_guest::keys::{Key, KeyError};
 use aspen_guest::{context, store};
@@ -40,7 +40,7 @@ impl Guest for Inventory {
         let item = tag(&item)?;
         let mut kept = kept(&item);
         let all = kept.free.checked_add(kept.reserved).and_then(|sum| sum.checked_add(kept.sold));
-        all.and_then(|all| all.checked_add(units)).ok_or("more units than can be counted")?;
+        all.and_then(|all| all.checked_add(units)).ok_or("unit count would overflow")?;
         kept.free += units;
         keep(&item, &kept);
         levels(&item)
@@ -59,7 +59,7 @@ impl Guest for Inventory {
         }
         let mut kept = kept(&item);
         let free = kept.free.checked_sub(units).filter(|_| units > 0);
-        kept.free = free.ok_or_else(|| format!("{units} wanted, {} free", kept.free))?;
+        kept.free = free.ok_or_else(|| format!("{units} requested, {} available", kept.free))?;
         kept.reserved += units;
         keep(&item, &kept);
         let until_ms = context::time_ms().saturating_add(for_ms);
@@ -75,7 +75,7 @@ impl Guest for Inventory {
         match found.ok_or_else(|| format!("nothing is reserved for {order}"))? {
             Order::Sold { .. } => {}
             Order::Reserved { until_ms, .. } if until_ms <= context::time_ms() => {
-                return Err(format!("the reservation for {order} is over"));
+                return Err(format!("the reservation for {order} has expired"));
             }
             Order::Reserved { units, until_ms } => {
                 let mut kept = kept(&item);
@@ -126,7 +126,7 @@ fn text_of(error: KeyError) -> String {
 
 fn check_name(name: &str) -> Result<(), String> {
     let is_good = (1..=NAME_BYTES_MAX).contains(&name.len());
-    if is_good { Ok(()) } else { Err(format!("a name has 1 to {NAME_BYTES_MAX} bytes")) }
+    if is_good { Ok(()) } else { Err(format!("name must be 1 to {NAME_BYTES_MAX} bytes")) }
 }
 
 fn order_key(item: &Key, order: &str) -> Key {
@@ -172,7 +172,7 @@ fn lapsed(item: &Key) -> Result<Vec<LapsedReservation>, String> {
             break;
         }
         let Some(Order::Reserved { units, .. }) = store::get_as(order_key(item, &order)) else {
-            return Err(format!("order {order} has an end and is not reserved"));
+            return Err(format!("order {order} has an expiry entry but no reservation"));
         };
         all.push(LapsedReservation { order, until_ms, units });
     }

@@ -27,7 +27,7 @@ fn reserved_units_are_sold_or_come_back() {
     let mut shard = shard_with(10);
     assert_eq!(reserve(&mut shard, "a", 3, 1000), Ok(1000));
     assert_eq!(reserve(&mut shard, "b", 4, 1000), Ok(1000));
-    assert_eq!(reserve(&mut shard, "c", 4, 1000), Err("4 wanted, 3 free".into()));
+    assert_eq!(reserve(&mut shard, "c", 4, 1000), Err("4 requested, 3 available".into()));
     assert_eq!(show(&mut shard), (3, 7, 0));
     shard.call(|| Inventory::confirm("lamp".into(), "a".into())).unwrap();
     assert_eq!(shard.call(|| Inventory::release("lamp".into(), "b".into())), Ok(true));
@@ -59,9 +59,9 @@ fn reservation_ends_at_its_time() {
     shard.set_time(1000);
     assert_eq!(show(&mut shard), (10, 0, 0));
     let confirm = shard.call(|| Inventory::confirm("lamp".into(), "a".into()));
-    assert_eq!(confirm.unwrap_err(), "the reservation for a is over");
+    assert_eq!(confirm.unwrap_err(), "the reservation for a has expired");
     reserve(&mut shard, "b", 10, 1000).unwrap();
-    assert_eq!(shard.scan("").len(), 3, "levels, order b and its end");
+    assert_eq!(shard.scan("").len(), 3, "levels, order b and its expiry entry");
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn units_are_conserved_under_faults() {
         sim.invariant(move || {
             let levels = Inventory::show("lamp".into()).unwrap();
             assert_eq!(levels.free + levels.reserved + levels.sold, 5);
-            assert!(reported.get() <= levels.sold, "a sale that was confirmed is not there");
+            assert!(reported.get() <= levels.sold, "a confirmed sale is missing");
         });
         for customer in 0..4u64 {
             let reported_sold = reported_sold.clone();

@@ -37,7 +37,7 @@ impl Guest for Jobs {
         let queue = Queue::new(&queue)?;
         let bytes = payload.len();
         if bytes > PAYLOAD_BYTES_MAX {
-            return Err(format!("payload is {bytes} bytes, limit is {PAYLOAD_BYTES_MAX}"));
+            return Err(format!("payload is {bytes} bytes; the limit is {PAYLOAD_BYTES_MAX}"));
         }
         let last = queue.last_id();
         let id = store::get_u64(&last).unwrap_or(0) + 1;
@@ -79,7 +79,7 @@ aspen_guest::export!(Jobs);
 impl Queue {
     fn new(name: &str) -> Result<Self, String> {
         if name.len() > NAME_BYTES_MAX {
-            return Err(format!("a queue's name has at most {NAME_BYTES_MAX} bytes"));
+            return Err(format!("name must be at most {NAME_BYTES_MAX} bytes"));
         }
         Key::try_tagged(name).map(Self).map_err(text_of)
     }

@@ -75,7 +75,7 @@ fn text_of(error: KeyError) -> String {
 
 fn check_name(name: &str) -> Result<(), String> {
     let is_good = (1..=NAME_BYTES_MAX).contains(&name.len());
-    if is_good { Ok(()) } else { Err(format!("a name has 1 to {NAME_BYTES_MAX} bytes")) }
+    if is_good { Ok(()) } else { Err(format!("name must be 1 to {NAME_BYTES_MAX} bytes")) }
 }
 
 impl Board {
@@ -218,9 +218,10 @@ mod tests {
                         // Scores that differ in each of the four bytes, and equal ones.
                         let score = (client.pick(3) << (8 * client.pick(4))) as u32;
                         let is_removed = client.pick(5) == 0;
-                        let call = move || match is_removed {
-                            true => Leaderboard::remove("b".into(), player.into()).map(drop),
-                            false => {
+                        let call = move || {
+                            if is_removed {
+                                Leaderboard::remove("b".into(), player.into()).map(drop)
+                            } else {
                                 Leaderboard::submit("b".into(), player.into(), score).map(drop)
                             }
                         };

@@ -43,7 +43,7 @@ impl Guest for OrderBook {
         let market = Market::new(&market)?;
         check_name(&trader)?;
         if quantity == 0 {
-            return Err("an order is of at least one".into());
+            return Err("quantity must be at least 1".into());
         }
         let id = market.next_id();
         let (trades, left) = market.trade(side, price, quantity).map_err(text_of)?;
@@ -63,9 +63,9 @@ impl Guest for OrderBook {
         let (is_buy, price) = place.ok_or_else(|| format!("order {id} is not in the book"))?;
         let key = market.order(if is_buy { Side::Buy } else { Side::Sell }, price, id);
         let order: Option<Order> = store::get_as(&key);
-        let order = order.ok_or_else(|| format!("order {id} is not at its place"))?;
+        let order = order.ok_or_else(|| format!("order {id} is missing from its price level"))?;
         if order.trader != trader {
-            return Err(format!("order {id} is not of {trader}"));
+            return Err(format!("order {id} does not belong to {trader}"));
         }
         store::delete(key);
         store::delete(market.place(id));
@@ -91,7 +91,7 @@ aspen_guest::export!(OrderBook);
 
 fn check_name(name: &str) -> Result<(), String> {
     let is_good = (1..=NAME_BYTES_MAX).contains(&name.len());
-    if is_good { Ok(()) } else { Err(format!("a name has 1 to {NAME_BYTES_MAX} bytes")) }
+    if is_good { Ok(()) } else { Err(format!("name must be 1 to {NAME_BYTES_MAX} bytes")) }
 }
 
 fn text_of(error: KeyError) -> String {

@@ -49,7 +49,7 @@ fn cancelled_order_trades_no_more() {
     place(&mut shard, "ada", Side::Sell, 10, 5);
     place(&mut shard, "ben", Side::Buy, 10, 2);
     let cancel = |trader: &'static str| move || OrderBook::cancel("m".into(), trader.into(), 1);
-    assert_eq!(shard.call(cancel("ben")), Err("order 1 is not of ben".into()));
+    assert_eq!(shard.call(cancel("ben")), Err("order 1 does not belong to ben".into()));
     assert_eq!(shard.call(cancel("ada")), Ok(3));
     assert_eq!(shard.call(cancel("ada")), Err("order 1 is not in the book".into()));
     assert_eq!(outcome(place(&mut shard, "ben", Side::Buy, 10, 2)), (vec![], 2));

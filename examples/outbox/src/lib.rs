@@ -40,7 +40,7 @@ impl Keys {
     /// Returns the keys of a shop.
     pub fn new(shop: &str) -> Result<Keys, String> {
         if shop.len() > NAME_BYTES_MAX {
-            return Err(format!("a shop's name has at most {NAME_BYTES_MAX} bytes"));
+            return Err(format!("name must be at most {NAME_BYTES_MAX} bytes"));
         }
         Key::try_tagged(shop).map(Keys).map_err(|error| error.to_string())
     }

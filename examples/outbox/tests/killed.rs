@@ -1,6 +1,6 @@
 //! Kills the worker process at random and checks that every order is delivered and counted once.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by a panic, also in its helper functions")]
+#![allow(clippy::unwrap_used, reason = "test helpers fail by panicking")]
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -38,7 +38,7 @@ async fn outbox_delivers_every_order_though_workers_are_killed() {
     let cluster = Cluster::start(3).await;
     std::fs::write(directory.path().join("ticket"), cluster.ticket()).unwrap();
     let client = cluster.client().await;
-    client.upload("outbox", component("outbox")).await.unwrap();
+    client.functions().upload("outbox", component("outbox")).await.unwrap();
     let call = async |function: &str, arguments: &[Val]| {
         client.call("outbox", function, "{shop}", arguments).await.unwrap().value.unwrap()
     };

@@ -53,7 +53,7 @@ aspen_guest::export!(Purchases);
 fn check_customer(customer: &str) -> Result<(), String> {
     let is_good = (1..=CUSTOMER_BYTES_MAX).contains(&customer.len())
         && customer.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    if is_good { Ok(()) } else { Err(format!("customer {customer:?} is not letters and digits")) }
+    if is_good { Ok(()) } else { Err(format!("customer {customer:?} must be alphanumeric")) }
 }
 
 fn check_date(date: &str) -> Result<(), String> {
@@ -64,7 +64,7 @@ fn check_date(date: &str) -> Result<(), String> {
         });
     let part = |from: usize, to: usize| date[from..to].parse::<u32>().unwrap_or(0);
     let is_date = is_format && (1..=days(part(0, 4), part(5, 7))).contains(&part(8, 10));
-    if is_date { Ok(()) } else { Err(format!("date {date:?} is no date like 1997-01-31")) }
+    if is_date { Ok(()) } else { Err(format!("date {date:?} is not a valid YYYY-MM-DD date")) }
 }
 
 /// Returns the number of days in a month, or 0 for an invalid month.
@@ -102,7 +102,7 @@ fn read(key: &str) -> Result<Totals, String> {
 }
 
 fn stored(key: &[u8], value: &[u8]) -> Result<Totals, String> {
-    parse(value).ok_or_else(|| format!("{} holds no totals", key.escape_ascii()))
+    parse(value).ok_or_else(|| format!("{} contains malformed totals", key.escape_ascii()))
 }
 
 fn parse(value: &[u8]) -> Option<Totals> {
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn totals_of_all_add_up_the_customers_whose_numbers_begin_so() {
-        let mut shard = Harness::new().across();
+        let mut shard = Harness::new().cross_shard();
         record(&mut shard, "1997-01-01", 2, 2954).unwrap();
         for customer in ["07", "075", "08"] {
             let bought =
@@ -152,9 +152,9 @@ mod tests {
         let mut cents =
             |begin: &str| shard.call(|| Purchases::totals_of_all(begin.into())).unwrap().cents;
         assert_eq!(["", "07", "0759", "9"].map(&mut cents), [5_954, 4_954, 2_954, 0]);
-        let mut shard = Harness::new().across().with("{9}/total", "x");
+        let mut shard = Harness::new().cross_shard().with("{9}/total", "x");
         let error = shard.call(|| Purchases::totals_of_all("".into())).unwrap_err();
-        assert_eq!(error, "{9}/total holds no totals");
+        assert_eq!(error, "{9}/total contains malformed totals");
     }
 
     #[test]

@@ -32,7 +32,7 @@ impl Guest for RateLimiter {
     fn configure(bucket: String, capacity: u32, per_second: u32) -> Result<(), String> {
         let key = key(&bucket)?;
         if capacity == 0 {
-            return Err("a bucket holds at least one token".into());
+            return Err("capacity must be at least 1".into());
         }
         let full = u64::from(capacity) * TOKEN;
         let level = match store::get_as::<Bucket>(&key) {
@@ -63,7 +63,7 @@ aspen_guest::export!(RateLimiter);
 
 fn key(bucket: &str) -> Result<Key, String> {
     if bucket.len() > NAME_BYTES_MAX {
-        return Err(format!("a name has at most {NAME_BYTES_MAX} bytes"));
+        return Err(format!("name must be at most {NAME_BYTES_MAX} bytes"));
     }
     let tagged = Key::try_tagged(bucket).map_err(|error| error.to_string())?;
     Ok(tagged.part("bucket"))
@@ -84,7 +84,7 @@ impl Bucket {
     /// Takes tokens if the bucket has them.
     fn take(&mut self, tokens: u32) -> Result<Verdict, String> {
         if tokens > self.capacity {
-            return Err(format!("{tokens} tokens wanted, the bucket holds {}", self.capacity));
+            return Err(format!("{tokens} tokens requested; the capacity is {}", self.capacity));
         }
         let (has, wanted) = (self.level_now(), u64::from(tokens) * TOKEN);
         let Some(level) = has.checked_sub(wanted) else {
@@ -138,7 +138,7 @@ mod tests {
         let revision = shard.revision();
         assert_eq!(take(&mut shard, 1), (false, 0, u64::MAX));
         let too_much = shard.call(|| RateLimiter::take("api".into(), 2));
-        assert_eq!(too_much.unwrap_err(), "2 tokens wanted, the bucket holds 1");
+        assert_eq!(too_much.unwrap_err(), "2 tokens requested; the capacity is 1");
         shard.call(|| RateLimiter::peek("api".into(), 1)).unwrap();
         assert_eq!(shard.revision(), revision);
     }

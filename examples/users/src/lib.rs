@@ -4,7 +4,7 @@
 //! the users, because one call writes all three atomically. No retries are needed: two clients
 //! competing for an address cost two calls. The directory is the tag, so all of its keys are on one
 //! shard. Multiple directories, such as one per customer, are spread across shards. Out of scope:
-//! uniqueness across directories, which needs an index with its own tag and an `--across` call.
+//! uniqueness across directories, which needs an index with its own tag and a cross-shard call.
 
 use aspen_guest::keys::{Key, KeyError};
 use aspen_guest::store;
@@ -79,7 +79,7 @@ aspen_guest::export!(Users);
 impl Directory {
     fn new(name: &str) -> Result<Self, String> {
         if name.len() > FIELD_BYTES_MAX {
-            return Err(format!("a directory's name has at most {FIELD_BYTES_MAX} bytes"));
+            return Err(format!("directory name must be at most {FIELD_BYTES_MAX} bytes"));
         }
         Key::try_tagged(name).map(Self).map_err(text_of)
     }
@@ -108,8 +108,7 @@ impl Directory {
 
     /// Returns the user that an index entry refers to.
     fn found(&self, id: u64) -> Result<Found, String> {
-        let record =
-            self.get(id).ok_or_else(|| format!("an index names user {id}, who is gone"))?;
+        let record = self.get(id).ok_or_else(|| format!("an index refers to deleted user {id}"))?;
         Ok(Found { id, user: user(record) })
     }
 
@@ -139,7 +138,7 @@ fn text_of(error: KeyError) -> String {
 
 fn check_field(name: &str, text: String) -> Result<String, String> {
     let is_good = (1..=FIELD_BYTES_MAX).contains(&text.len());
-    if is_good { Ok(text) } else { Err(format!("{name} has 1 to {FIELD_BYTES_MAX} bytes")) }
+    if is_good { Ok(text) } else { Err(format!("{name} must be 1 to {FIELD_BYTES_MAX} bytes")) }
 }
 
 /// Addresses are case-insensitive for ASCII only, because Unicode tables would double the
@@ -147,7 +146,7 @@ fn check_field(name: &str, text: String) -> Result<String, String> {
 fn record(User { name, email, city }: User) -> Result<Record, String> {
     let email = check_field("e-mail", email)?.to_ascii_lowercase();
     if !email.contains('@') {
-        return Err(format!("{email} is no e-mail address"));
+        return Err(format!("{email} is not a valid email address"));
     }
     Ok(Record { name: check_field("name", name)?, email, city: check_field("city", city)? })
 }

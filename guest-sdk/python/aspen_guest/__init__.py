@@ -1,15 +1,15 @@
 """The Python SDK for Aspen functions.
 
-A function runs inside the replicated state machine, next to the data. `store` has the keys of its
-shard; `context` has the timestamp, the random seed and the caller. `raise Err("why")` returns an
-error: nothing is written, and the caller gets the value. Any other exception ends the call with a
-fault that names the exception, and its traceback goes to the call log.
+A function runs inside the replicated state machine, next to the data. `store` reads and writes
+keys; `context` provides the timestamp, random seed and caller. `raise Err(value)` discards the
+call's writes and returns the value to the caller as an error. Any other exception faults the call,
+and its traceback is written to the call log.
 """
 
 import sys
 
 if sys.platform == "wasi":
-    # First, so that no other module keeps a reference to the system's clock or random source.
+    # Imported first, so that no module captures the system clock or random source.
     from . import _sandbox  # noqa: F401
 
 from componentize_py_types import Err

@@ -18,9 +18,9 @@ from componentize_py_types import Err
 from . import _sandbox, context
 from ._wit import Function
 
-# A call cannot read a module's file, but the standard library imports some modules on first use.
-# If a module on the left is loaded, the build loads those on the right. Each costs memory, and so
-# fuel in every call.
+# A call cannot load modules from disk, but the standard library imports some lazily. If a module on
+# the left is loaded, the build preloads those on the right. Each one adds memory, which costs fuel
+# in every call.
 _LAZY_IMPORTS = {
     "builtins": ["_pylong", "_strptime", "copy", "decimal", "heapq", "warnings"],
     "encodings": [
@@ -124,7 +124,7 @@ def _load() -> type:
         if module in sys.modules:
             for name in needed:
                 importlib.import_module(name)
-    # Otherwise a full collection during a call spends fuel on every object of the build.
+    # Keeps a garbage collection during a call from spending fuel on build-time objects.
     gc.collect()
     _unawaited.clear()
     gc.freeze()

@@ -78,7 +78,7 @@ def _install_clocks() -> None:
     _replace([time], "strftime", lambda pattern, at=None: strftime(pattern, at or time.localtime()))
 
     def sleep(_seconds: float) -> None:
-        raise RuntimeError("a function cannot sleep: time stands still during a call")
+        raise RuntimeError("sleep is not available: the clock does not advance during a call")
 
     _replace([time], "sleep", sleep)
 
@@ -104,7 +104,7 @@ def _install_randomness() -> None:
         if size < 0:
             raise ValueError("negative argument not allowed")
         _draws += 1
-        # Not the revision: a cross-shard call has none.
+        # The revision is not mixed in, because a cross-shard call has none.
         return shake_128(b"%d %d %d" % (context.seed(), context.time_ms(), _draws)).digest(size)
 
     _replace([posix, os], "urandom", urandom)
@@ -149,7 +149,7 @@ class _LogStream(io.TextIOBase):
 
 
 class _LateImports:
-    """An import finder that answers before the one that searches the file system."""
+    """An import finder that runs before the file system finder."""
 
     @staticmethod
     def find_spec(name: str, _path: Any = None, _target: Any = None) -> None:

@@ -22,7 +22,7 @@ INTEGERS = {f"U{bits}": (0, (1 << bits) - 1) for bits in (8, 16, 32, 64)} | {
 }
 
 _CLASSES = {"F32": float, "F64": float, "Char": str, "String": str, "Unit": type(None)}
-_F32_OVERFLOW = 2.0**128 - 2.0**103  # The least value that rounds to infinity.
+_F32_OVERFLOW = 2.0**128 - 2.0**103  # The smallest value that rounds to infinity.
 
 
 class Type:

@@ -24,7 +24,7 @@ PIP = [VENV / "bin/python", "-m", "pip", "install", "--quiet", "--disable-pip-ve
 
 def main() -> None:
     if sys.version_info < (3, 11):
-        sys.exit("Python 3.11 or later is needed")
+        sys.exit("Python 3.11 or later is required")
     functions = os.environ.get("ASPEN_FUNCTIONS") or sys.exit("run `aspen build` instead")
     BUILD.mkdir(exist_ok=True)
     (BUILD / "functions.json").write_text(functions, encoding="utf-8")
@@ -37,7 +37,7 @@ def main() -> None:
     print(f"building {world} with the Python interpreter", file=sys.stderr)
     shutil.rmtree(BUILD / "bindings", ignore_errors=True)
     run(*compiler, "bindings", "build/bindings")
-    # componentize-py packs the `site-packages` below VIRTUAL_ENV, or else the machine's.
+    # componentize-py bundles `site-packages` from VIRTUAL_ENV, or from the system if it is unset.
     arguments = ["componentize", "--stub-wasi", "aspen_guest._entry", "--output", component]
     run(*compiler, *arguments, VIRTUAL_ENV=str(BUILD))
     print(component)

@@ -1,6 +1,6 @@
-"""What the log entry gives a call: revision, timestamp, random seed and caller.
+"""Call metadata from the log entry: revision, timestamp, random seed and caller.
 
-Every replica sees the same values. In a test they come from `aspen_guest.testing.Harness`.
+Every replica sees the same values. In tests, they are set on the `Harness`.
 """
 
 from functools import cache
@@ -17,12 +17,12 @@ def revision() -> int:
 
 
 def time_ms() -> int:
-    """Returns the entry time: milliseconds since 1970-01-01 UTC, stamped by the leader, never going back."""
+    """Returns the leader-assigned timestamp in Unix milliseconds. It never decreases."""
     return _host.time_ms()
 
 
 def seed() -> int:
-    """Returns a random number of 64 bits that the leader drew for this entry."""
+    """Returns the 64-bit random seed that the leader generated for this log entry."""
     return _host.seed()
 
 
@@ -37,22 +37,25 @@ def random() -> Random:
 
 
 def caller() -> bytes:
-    """Returns the caller: an ed25519 public key of 32 bytes; all zero inside the node's own process."""
+    """Returns the caller's 32-byte ed25519 public key, or all zeros for an in-process call."""
     return _host.caller()
 
 
 def principal() -> str | None:
-    """Returns the name that the access list gives the caller; None if no access list has the caller."""
+    """Returns the caller's principal name, if the caller is in the access list."""
     return _host.principal()
 
 
 def roles() -> list[str]:
-    """Returns the roles of the caller's principal, in order."""
+    """Returns the caller's roles, sorted by name."""
     return _host.roles()
 
 
 def log(line: str) -> None:
-    """Logs a line for the operator of this node. A node keeps the first 64 lines of a call, 256 bytes of each."""
+    """Writes a line to the call log.
+
+    A node keeps the first 64 lines of each call and truncates them to 256 bytes.
+    """
     if not isinstance(line, str):
         raise wrong_type("line", "str", line)
     # A lone surrogate would trap.

@@ -15,7 +15,7 @@ from typing import Any
 from ._arguments import to_int, wrong_type
 
 NESTING_MAX = 128
-"""Lists and dicts inside each other. The limit also stops at a value that contains itself."""
+"""Maximum nesting depth of lists and dicts. It also catches circular references."""
 
 _PREFIX = b"\xd9\xd9\xf7"
 _UNSIGNED, _NEGATIVE, _BYTES, _TEXT, _ARRAY, _MAP, _TAG, _SIMPLE = range(8)
@@ -24,7 +24,7 @@ _CONSTANTS = {20: False, 21: True, 22: None}
 _FLOATS = {25: ">e", 26: ">f", 27: ">d"}
 _JSON_SCALARS = {int, float, str, bool, type(None)}
 _JSON_KEYS = {str}
-_JSON_NESTING_MAX = 127  # The most that serde_json, and so the Rust SDK, reads.
+_JSON_NESTING_MAX = 127  # The maximum depth that serde_json (the Rust SDK) can read.
 _NAN = b"\xfb\x7f\xf8\0\0\0\0\0\0"
 
 
@@ -41,7 +41,7 @@ def decode_record(data: bytes) -> Any:
         raise ValueError("it was not written by put_as")
     value, end = _read(data, len(_PREFIX), 0)
     if end != len(data):
-        raise ValueError("bytes follow the record")
+        raise ValueError("unexpected trailing bytes")
     return value
 
 

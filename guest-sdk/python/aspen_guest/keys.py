@@ -1,8 +1,9 @@
-"""Composite keys that keep order: a tag, then typed parts.
+"""Order-preserving composite keys: a tag followed by typed parts.
 
-A key is `{TAG}` followed by its parts in the encoding of FoundationDB's tuple layer
-(https://github.com/apple/foundationdb/blob/main/design/tuple.md): bytes, text, integers, booleans, in this order. Keys
-of one tag are on one shard, and sort by their parts from left to right. The SDK for Rust reads and writes the same keys.
+A key is `{TAG}` followed by its parts in the FoundationDB tuple encoding
+(https://github.com/apple/foundationdb/blob/main/design/tuple.md). Keys with the same tag are stored
+on the same shard and sort by their parts, from left to right. Parts of different types sort in this
+order: bytes, text, integers, booleans. All three SDKs use the same encoding.
 """
 
 from __future__ import annotations
@@ -10,35 +11,36 @@ from __future__ import annotations
 from ._arguments import Bytes, to_bytes, to_int, wrong_type
 
 Part = bytes | str | int | bool
+"""One part of a composite key."""
 
 _BYTES, _TEXT, _ZERO, _FALSE, _TRUE = 0x01, 0x02, 0x14, 0x26, 0x27
 
 
 class Key(bytes):
-    """A key made of a tag and parts, or the start of such keys."""
+    """A composite key or key prefix, consisting of a tag and zero or more parts."""
 
     def __new__(cls, key: Bytes) -> Key:
         return super().__new__(cls, to_bytes("key", key))
 
     @classmethod
     def tagged(cls, tag: Bytes) -> Key:
-        """Returns the key of a tag alone, to add parts to. A tag is not empty and has no `}`."""
+        """Creates a key with no parts. The tag must be non-empty and must not contain `}`."""
         tag = to_bytes("tag", tag)
         if not tag or b"}" in tag:
-            raise ValueError("a tag is not empty and has no }")
+            raise ValueError("tag must be non-empty and must not contain }")
         return cls(b"{" + tag + b"}")
 
     def part(self, part: Part) -> Key:
-        """Returns the key with one more part. An integer is from -2^63 to 2^64 - 1."""
+        """Returns a new key with `part` appended. Integers range from -2^63 to 2^64 - 1."""
         return Key(self + _encode(part))
 
 
 def parts(key: bytes) -> tuple[bytes, list[Part]]:
-    """Returns the tag of a key, and its parts. Raises `ValueError` if the key is not made of parts."""
+    """Splits a composite key into its tag and parts. Raises `ValueError` if it is malformed."""
     key = to_bytes("key", key)
     close = key.find(b"}")
     if key[:1] != b"{" or close < 2:
-        raise ValueError("key has no tag in front")
+        raise ValueError("key does not start with a tag")
     found: list[Part] = []
     rest = key[close + 1 :]
     while rest:
@@ -53,7 +55,7 @@ def _encode(part: Part) -> bytes:
     if isinstance(part, int):
         to_int("key part", part, -(1 << 63), (1 << 64) - 1)
         size = (abs(part).bit_length() + 7) // 8
-        # A negative one is the complement of its amount, so that a greater amount sorts lower.
+        # Negative numbers use the ones' complement, so that larger magnitudes sort first.
         shown = part if part >= 0 else part + (1 << 8 * size) - 1
         return bytes([_ZERO + size if part >= 0 else _ZERO - size]) + shown.to_bytes(size, "big")
     if not isinstance(part, Bytes):
@@ -79,4 +81,4 @@ def _decode(rest: bytes) -> tuple[Part, bytes]:
         number = shown if code >= _ZERO else shown - (1 << 8 * size) + 1
         if _encode(number)[0] == code:
             return number, rest[size + 1 :]
-    raise ValueError("key is not made of parts")
+    raise ValueError("malformed composite key")

@@ -1,8 +1,14 @@
-"""The keys of the shard that runs the call.
+"""Access to the keys on the shard that runs the call.
 
-A call sees its own writes, and nothing of calls that come later. A key is 1 to 1,024 bytes, a value up to 1 MiB. A call
-that breaks a limit, or uses a key of another shard, ends at once and keeps nothing that it wrote. Text, as a key or a
-value, counts as UTF-8. An argument of any other type raises `TypeError`.
+A call sees its own writes and none from later calls. Keys are 1 to 1,024 bytes, and values are at
+most 1 MiB. Exceeding a limit or accessing a key on another shard aborts the call and discards its
+writes. Strings are encoded as UTF-8. An argument of the wrong type causes a `TypeError`.
+
+`Bytes` is `bytes`, `bytearray`, `memoryview` or `str`. Results use these dataclasses:
+
+- `Versioned`: `value`, `version`, `create_revision` and `mod_revision`.
+- `Entry`: `key` and `item`, a `Versioned`.
+- `Page`: `entries` and `more`, which is true if the page filled up before the end of the range.
 """
 
 from __future__ import annotations
@@ -41,7 +47,7 @@ __all__ = [
 
 _PAGE_FIRST, _PAGE_MAX = 4, 1000
 
-# The keys that the call wrote so far.
+# The keys written so far by this call.
 _written: list[bytes] = []
 
 
@@ -52,12 +58,12 @@ def get(key: Bytes) -> bytes | None:
 
 
 def get_versioned(key: Bytes) -> Versioned | None:
-    """Returns the value of a key with its history, if the key exists."""
+    """Returns a key's value, version and revisions, if the key exists."""
     return _host.get(to_bytes("key", key))
 
 
 def get_many(keys: Iterable[Bytes]) -> list[Versioned | None]:
-    """Returns the values of up to 1,024 keys, in the order of the keys."""
+    """Returns the values of up to 1,024 keys, in the order given."""
     if isinstance(keys, Bytes):
         raise wrong_type("keys", "a list of keys", keys)
     return _host.get_many([to_bytes("key", key) for key in keys])
@@ -85,18 +91,22 @@ def delete(key: Bytes) -> bool:
 def scan(
     start: Bytes = b"", end: Bytes | None = None, *, reverse: bool = False, limit: int = _PAGE_MAX
 ) -> Page:
-    """Returns a page of the keys from `start` (included) to `end` (excluded; `None`: unbounded).
+    """Returns one page of keys from `start` (inclusive) to `end` (exclusive).
 
-    The range must lie within one `{tag}`, or the call faults. A cross-shard call may scan any.
+    An omitted bound is unbounded. The range must be within one `{tag}` unless the call is
+    cross-shard.
     """
     limit = to_int("limit", limit, 0, (1 << 32) - 1)
     return _host.scan(*_bounds(start, end), to_bool("reverse", reverse), limit)
 
 
-def range(start: Bytes = b"", end: Bytes | None = None, *, reverse: bool = False) -> Iterator[Entry]:
-    """Returns the keys from `start` (included) to `end` (excluded), one by one, each as it is at that moment.
+def range(
+    start: Bytes = b"", end: Bytes | None = None, *, reverse: bool = False
+) -> Iterator[Entry]:
+    """Iterates over the keys from `start` (inclusive) to `end` (exclusive).
 
-    Fetches pages as it goes. A loop may write and delete keys. Bound a loop over data that grows: fuel is limited.
+    Pages are fetched on demand, and the iterator reflects writes made during iteration. Every key
+    costs fuel, so limit the number of iterations if the range can grow.
     """
     return _entries(*_bounds(start, end), to_bool("reverse", reverse))
 
@@ -106,38 +116,40 @@ def _entries(first: bytes, beyond: bytes | None, reverse: bool) -> Iterator[Entr
     while True:
         page, seen = _host.scan(first, beyond, reverse, limit), len(_written)
         limit = min(2 * limit, _PAGE_MAX)
-        is_old = False
+        is_stale = False
         for entry in page.entries:
             if reverse:
                 beyond = entry.key
             else:
                 first = entry.key + b"\0"
             yield entry
-            is_old = any(first <= key and (beyond is None or key < beyond) for key in _written[seen:])
+            is_stale = any(
+                first <= key and (beyond is None or key < beyond) for key in _written[seen:]
+            )
             seen = len(_written)
-            if is_old:
-                # The call has written among the keys that follow.
+            if is_stale:
+                # A write to the remaining range has invalidated this page.
                 limit = _PAGE_FIRST
                 break
-        if not (is_old or page.more):
+        if not (is_stale or page.more):
             return
 
 
 def prefix_iter(prefix: Bytes, *, reverse: bool = False) -> Iterator[Entry]:
-    """Returns the keys that begin with `prefix`, as `range` does."""
+    """Iterates over the keys that start with `prefix`. See `range`."""
     begin = to_bytes("prefix", prefix)
     stem = begin.rstrip(b"\xff")
     return range(begin, stem[:-1] + bytes([stem[-1] + 1]) if stem else None, reverse=reverse)
 
 
 def below(key: Key, *, reverse: bool = False) -> Iterator[Entry]:
-    """Returns the keys that have the parts of `key` and at least one more, as `range` does."""
+    """Iterates over the keys that extend `key` by at least one part. See `range`."""
     begin = to_bytes("key", key)
     return range(begin + b"\0", begin + b"\xff", reverse=reverse)
 
 
 def get_as(key: Bytes) -> Any:
-    """Returns the record that `put_as` of any SDK wrote; `None` if the key does not exist."""
+    """Reads a record written by `put_as` in any SDK. Returns `None` if the key does not exist."""
     return _get_decoded(key, "a record", formats.decode_record)
 
 
@@ -150,17 +162,17 @@ def put_as(key: Bytes, value: Any) -> None:
 
 
 def get_json(key: Bytes) -> Any:
-    """Returns a JSON value; `None` if the key does not exist."""
+    """Reads a JSON value. Returns `None` if the key does not exist."""
     return _get_decoded(key, "JSON", formats.decode_json)
 
 
 def put_json(key: Bytes, value: Any) -> None:
-    """Stores a value as JSON. NaN, infinity, tuples and keys that are not str are refused."""
+    """Stores a value as JSON. Rejects NaN, infinity, tuples and non-string dict keys."""
     put(key, formats.encode_json(value))
 
 
 def get_u64(key: Bytes) -> int | None:
-    """Returns the number that `put_u64` wrote. A value of another length raises `ValueError`."""
+    """Reads a number written by `put_u64`. Raises `ValueError` if the value is not 8 bytes."""
     return _get_decoded(key, "a u64", formats.decode_u64)
 
 

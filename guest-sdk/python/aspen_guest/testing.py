@@ -38,12 +38,17 @@ class Harness:
     def __init__(self, *, cross_shard: bool = False) -> None:
         """With `cross_shard`, a call may use keys of any tag."""
         self.revision = 0
+        """The revision of the last commit."""
         self.time_ms = 0
+        """The timestamp for the next call, in Unix milliseconds."""
         self.seed = 0
         """The seed of the next call. It increases with each call, so random values differ."""
         self.caller = bytes(32)
+        """The caller's public key."""
         self.principal: str | None = None
+        """The caller's principal name."""
         self.roles: list[str] = []
+        """The caller's roles."""
         self.log: list[str] = []
         """The lines that the last call logged."""
         self.fuel = 0
@@ -114,7 +119,7 @@ class Harness:
         return [Entry(key, self._records[key]) for key in keys]
 
     def put(self, key: Bytes, value: Bytes) -> None:
-        """Writes a key in a commit of its own."""
+        """Writes a key and commits it as a new revision."""
         key, value = to_bytes("key", key), to_bytes("value", value)
         self.revision += 1
         old = self._records.get(key) or Versioned(b"", 0, self.revision, 0)

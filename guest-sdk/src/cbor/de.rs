@@ -12,10 +12,11 @@ use super::token::{DEPTH_MAX, Error, NULL, PREFIX, Token, check_unique};
 
 /// Reads a whole record.
 pub(crate) fn from_bytes<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Error> {
-    let input = bytes.strip_prefix(&PREFIX).ok_or_else(|| Error::new("put_as did not write it"))?;
+    let input =
+        bytes.strip_prefix(&PREFIX).ok_or_else(|| Error::new("it was not written by put_as"))?;
     let mut reader = Reader { input, depth: 0 };
     let value = T::deserialize(&mut reader)?;
-    if reader.input.is_empty() { Ok(value) } else { Err(Error::new("bytes are left over")) }
+    if reader.input.is_empty() { Ok(value) } else { Err(Error::new("unexpected trailing bytes")) }
 }
 
 struct Reader<'de> {

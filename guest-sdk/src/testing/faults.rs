@@ -52,7 +52,7 @@ const SEED_VARIABLE: &str = "ASPEN_SEED";
 /// then resumes the panic. `ASPEN_SEED=n cargo test NAME` runs only seed `n`.
 pub fn check(seeds: impl IntoIterator<Item = u64>, scenario: impl Fn(&mut Sim)) {
     let failure = match std::env::var(SEED_VARIABLE) {
-        Ok(seed) => find([seed.parse().expect("ASPEN_SEED is a number")], scenario),
+        Ok(seed) => find([seed.parse().expect("ASPEN_SEED must be a number")], scenario),
         Err(_) => find(seeds, scenario),
     };
     if let Some(Failure { seed, steps, panic }) = failure {

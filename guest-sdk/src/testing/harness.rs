@@ -26,10 +26,10 @@ impl Harness {
         Self::default()
     }
 
-    /// Allows subsequent calls to use keys with any tag, like `--across`; `context::revision` then
+    /// Runs subsequent calls as cross-shard calls, which can use any tag; `context::revision` then
     /// faults. By default, a call panics if it uses a second tag, because that key could be on
     /// another shard.
-    pub fn across(mut self) -> Self {
+    pub fn cross_shard(mut self) -> Self {
         self.set_cross_shard();
         self
     }
@@ -80,7 +80,7 @@ impl Harness {
         }
     }
 
-    /// Returns the fuel of the last call; `None` if it ran natively. A fault costs the whole
+    /// Returns the last call's fuel usage, or `None` if it ran natively. A fault costs the whole
     /// budget.
     pub fn fuel(&self) -> Option<u64> {
         self.world.fuel
@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn error_and_panic_throw_the_writes_away() {
-        let mut shard = Harness::new().across().with("key", "old");
+        let mut shard = Harness::new().cross_shard().with("key", "old");
         let change = || {
             store::put("key", "new");
             store::put("other", "new");
@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn versions_count_as_in_the_state_machine() {
-        let mut shard = Harness::new().across().with("key", "1");
+        let mut shard = Harness::new().cross_shard().with("key", "1");
         shard.run(|| {
             store::delete("key");
             store::put("key", "2");
@@ -259,7 +259,7 @@ mod tests {
 
     #[test]
     fn scans_merge_and_page() {
-        let mut shard = Harness::new().across().with("a/1", "").with("a/2", "").with("b", "");
+        let mut shard = Harness::new().cross_shard().with("a/1", "").with("a/2", "").with("b", "");
         let keys = |page: Page| {
             let keys = page.items.into_iter().map(|item| String::from_utf8(item.key).unwrap());
             (keys.collect::<Vec<_>>().join(" "), page.more)
@@ -293,13 +293,13 @@ mod tests {
     #[test]
     #[should_panic = "a cross-shard call has no revision"]
     fn cross_shard_call_has_no_revision() {
-        Harness::new().across().run(context::revision);
+        Harness::new().cross_shard().run(context::revision);
     }
 
     #[test]
     fn limits_hold() {
         let fails = |call: fn()| {
-            let mut shard = Harness::new().across();
+            let mut shard = Harness::new().cross_shard();
             catch_unwind(AssertUnwindSafe(|| shard.run(call))).unwrap_err();
             assert_eq!(shard.revision(), 0);
         };
@@ -316,7 +316,7 @@ mod tests {
         let mut fails = |call: fn()| {
             let panic = catch_unwind(AssertUnwindSafe(|| shard.run(call))).unwrap_err();
             let text = panic.downcast::<String>().unwrap();
-            assert!(text.contains("another tag"), "{text}");
+            assert!(text.contains("different tag"), "{text}");
         };
         fails(|| {
             store::get("{a}/1");
@@ -328,6 +328,6 @@ mod tests {
         fails(|| drop(store::prefix("{e", 9)));
         shard.run(|| store::put("{a}/2", store::get("{a}/1").unwrap()));
         shard.run(|| assert_eq!(store::prefix_iter("{b}/").count(), 1));
-        shard.across().run(|| assert_eq!(store::range("", None).count(), 3));
+        shard.cross_shard().run(|| assert_eq!(store::range("", None).count(), 3));
     }
 }

@@ -28,14 +28,14 @@ pub(super) fn enter(world: World) {
 /// Takes the world back at the end of the call.
 pub(super) fn leave() -> World {
     let world = RUNNING.with_borrow_mut(Option::take);
-    world.expect("the world was put there before the call")
+    world.expect("the harness installs the world before the call")
 }
 
 /// Passes the running call's world to `use_world`. Counts as one host call.
 fn with<T>(use_world: impl FnOnce(&mut World) -> T) -> T {
     RUNNING.with_borrow_mut(|running| {
         let running = running.as_mut();
-        let world = running.expect("store and context work inside Harness::call and run");
+        let world = running.expect("store and context work only inside Harness::call and run");
         if let Some(left) = &mut world.host_calls_left {
             *left = left.checked_sub(1).unwrap_or_else(|| resume_unwind(Box::new(NodeCrash)));
         }
@@ -46,7 +46,7 @@ fn with<T>(use_world: impl FnOnce(&mut World) -> T) -> T {
 fn check_key(key: &[u8]) {
     let bytes = key.len();
     let is_good = (1..=KEY_BYTES_MAX).contains(&bytes);
-    assert!(is_good, "key is {bytes} bytes, allowed are 1 to {KEY_BYTES_MAX}");
+    assert!(is_good, "key is {bytes} bytes; the valid range is 1 to {KEY_BYTES_MAX}");
 }
 
 pub(crate) fn get(key: &[u8]) -> Option<Versioned> {
@@ -58,7 +58,7 @@ pub(crate) fn get(key: &[u8]) -> Option<Versioned> {
 }
 
 pub(crate) fn get_many(keys: &[Vec<u8>]) -> Vec<Option<Versioned>> {
-    assert!(keys.len() <= KEYS_ASKED_MAX, "at most {KEYS_ASKED_MAX} keys are read at once");
+    assert!(keys.len() <= KEYS_ASKED_MAX, "get_many accepts at most {KEYS_ASKED_MAX} keys");
     keys.iter().map(|key| get(key)).collect()
 }
 
@@ -76,7 +76,7 @@ pub(crate) fn scan(start: &[u8], end: Option<&[u8]>, reverse: bool, limit: u32) 
 pub(crate) fn put(key: &[u8], value: &[u8]) {
     check_key(key);
     let bytes = value.len();
-    assert!(bytes <= VALUE_BYTES_MAX, "value is {bytes} bytes, limit is {VALUE_BYTES_MAX}");
+    assert!(bytes <= VALUE_BYTES_MAX, "value is {bytes} bytes; the limit is {VALUE_BYTES_MAX}");
     with(|world| {
         world.touch(key);
         world.write(key, Some(value.to_vec()));
@@ -85,10 +85,13 @@ pub(crate) fn put(key: &[u8], value: &[u8]) {
 
 pub(crate) fn delete(key: &[u8]) -> bool {
     let existed = exists(key);
-    with(|world| match world.records.contains_key(key) {
-        true => world.write(key, None),
-        // The key did not exist before this call, so there is nothing to write.
-        false => drop(world.writes.remove(key)),
+    with(|world| {
+        if world.records.contains_key(key) {
+            world.write(key, None);
+        } else {
+            // The key did not exist before this call, so there is nothing to write.
+            world.writes.remove(key);
+        }
     });
     existed
 }

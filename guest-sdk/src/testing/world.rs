@@ -65,9 +65,8 @@ impl World {
         let (first_text, text) = (first.escape_ascii(), key.escape_ascii());
         assert!(
             tag(first) == tag(key),
-            "key {text} has another tag than {first_text}, which the call used before: they may \
-             live on different shards. Give both one {{tag}}, or test calls across shards: \
-             Harness::across"
+            "key {text} has a different tag from {first_text}, so they may be on different \
+             shards; use the same {{tag}} for both, or use Harness::cross_shard"
         );
     }
 
@@ -82,8 +81,8 @@ impl World {
         let is_within_tag = end.zip(tag_end).is_some_and(|(end, tag_end)| *end <= *tag_end);
         assert!(
             is_one_key || is_within_tag,
-            "the scan from \"{}\" can reach another tag: start the range with a whole {{tag}}, or \
-             test calls across shards: Harness::across",
+            "scan from \"{}\" may include keys with a different tag; start the range with a \
+             complete {{tag}}, or use Harness::cross_shard",
             start.escape_ascii()
         );
         self.touch(start);

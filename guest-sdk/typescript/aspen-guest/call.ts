@@ -43,13 +43,13 @@ export function wrap(work: (...args: unknown[]) => unknown, signature: Signature
         outcome = { tag: 'err', val: cases[1] === null ? undefined : thrown };
       }
       const lowered = named('result', lower, outcome);
-      // An `err` commits nothing, so the other promises do not matter then.
+      // An `err` commits nothing, so pending promises can be ignored.
       const commits = !cases || (outcome as Tagged).tag === 'ok';
       for (let promise; commits && (promise = nextUnobserved()); ) {
         try {
           await promise;
         } catch (cause) {
-          throw new Error(`a promise that nobody awaits was rejected: ${inspect(cause)}`, { cause });
+          throw new Error(`unhandled promise rejection: ${inspect(cause)}`, { cause });
         }
       }
       return lowered;
@@ -83,7 +83,7 @@ function hasTag(type: Type | null): boolean {
   return casesOf(type)?.some(([tag]) => tag === 'ok' || tag === 'err') ?? false;
 }
 
-/** Logs the stack and the causes of an exception, then the line that the caller gets. */
+/** Logs an exception's stack and causes, followed by the message reported to the caller. */
 function report(error: unknown): void {
   const oneLine = (value: unknown) => inspect(value).replace(/\s+/g, ' ');
   if (!isError(error)) return log(`failed: uncaught ${oneLine(error)}`);

@@ -1,6 +1,6 @@
-// What the log entry gives a call: revision, timestamp, random seed and caller.
+// Call metadata from the log entry: revision, timestamp, random seed and caller.
 //
-// Every replica sees the same values. In a test they come from `Harness`.
+// Every replica sees the same values. In tests, they are set on the `Harness`.
 import * as host from 'aspen:function/context@0.1.0';
 
 import { randomFloat } from './entry.ts';
@@ -10,51 +10,44 @@ export function revision(): bigint {
   return host.revision();
 }
 
-/**
- * Returns the entry time: milliseconds since 1970-01-01 UTC, stamped by the leader, never going
- * back.
- */
+/** Returns the leader-assigned timestamp in Unix milliseconds. It never decreases. */
 export function timeMs(): number {
   return Number(host.timeMs());
 }
 
-/** Returns a random number of 64 bits that the leader drew for this entry. */
+/** Returns the 64-bit random seed that the leader generated for this log entry. */
 export function seed(): bigint {
   return host.seed();
 }
 
 /**
- * Returns the call's random number generator, for libraries that take one. It is the same as
- * `Math.random`: each draw continues one sequence, which is seeded from the entry and is no secret.
+ * Returns the call's random number generator, for libraries that accept one. It shares its sequence
+ * with `Math.random`. The seed is stored in the log entry, so do not use it for secrets.
  */
 export function random(): () => number {
   return randomFloat;
 }
 
-/**
- * Returns the caller: an ed25519 public key of 32 bytes; all zero inside the node's own process.
- */
+/** Returns the caller's 32-byte ed25519 public key, or all zeros for an in-process call. */
 export function caller(): Uint8Array {
   // A copy in this realm: see store.ts.
   return new Uint8Array(host.caller());
 }
 
-/**
- * Returns the name that the access list gives the caller; undefined if no access list has the
- * caller.
- */
+/** Returns the caller's principal name, if the caller is in the access list. */
 export function principal(): string | undefined {
   return host.principal();
 }
 
-/** Returns the roles of the caller's principal, in order. */
+/** Returns the caller's roles, sorted by name. */
 export function roles(): string[] {
   return Array.from(host.roles());
 }
 
 /**
- * Logs a line for the operator of this node. A node keeps the first 64 lines of a call, 256 bytes
- * of each.
+ * Writes a line to the call log.
+ *
+ * A node keeps the first 64 lines of each call and truncates them to 256 bytes.
  */
 export function log(line: string): void {
   host.log(line);

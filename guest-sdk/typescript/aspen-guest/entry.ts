@@ -27,7 +27,7 @@ export function now(): number {
   return isRunning ? Number(host.timeMs()) : 0;
 }
 
-/** Returns a random number from 0 (included) to 1 (excluded), with 53 random bits. */
+/** Returns a random number in [0, 1) with 53 random bits. */
 export function randomFloat(): number {
   return ((randomWord() >>> 5) * 2 ** 26 + (randomWord() >>> 6)) / 2 ** 53;
 }
@@ -58,7 +58,7 @@ function randomWord(): number {
 function seed(): void {
   const first = splitMix(isRunning ? host.seed() : 0n);
   const second = splitMix(first ^ BigInt(now()));
-  // The first word that is drawn depends on s1 alone, so s1 gets both the seed and the time.
+  // The first output depends only on s1, so s1 must mix in both the seed and the time.
   [s0, s1] = halves(second);
   [s2, s3] = halves(first);
   isSeeded = true;

@@ -11,7 +11,7 @@ import { isInCall, now, randomFill, randomFloat } from './entry.ts';
 const COLLATION =
   '\t\n\v\f\r _-,;:!?.\'"()[]{}@*/\\&#%`^+<=>|~$0123456789abcdefghijklmnopqrstuvwxyz';
 
-/** How deep `console.log` looks into a value, as in Node.js. */
+/** Maximum depth to which `console.log` prints nested values, as in Node.js. */
 const INSPECT_DEPTH_MAX = 2;
 
 installClock();
@@ -57,7 +57,7 @@ function installClock(): void {
   define(Date, 'now', now);
   define(Date.prototype, 'constructor', date);
   define(globalThis, 'Date', date);
-  // Time stands still during a call.
+  // The clock does not advance during a call.
   define(performance, 'now', () => 0);
   Object.defineProperty(performance, 'timeOrigin', { get: now, configurable: true });
 }

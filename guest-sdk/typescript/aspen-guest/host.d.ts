@@ -1,26 +1,26 @@
-// The imports of a function, as componentize-js gives them: see wit/deps/aspen-function/aspen.wit.
+// Host imports as exposed by componentize-js. See wit/deps/aspen-function/aspen.wit.
 
 declare module 'aspen:function/store@0.1.0' {
-  /** A value and its history. */
+  /** A value with its version and revisions. */
   export interface Versioned {
     value: Uint8Array;
     /** The number of writes to the key since it was created: 1, 2, 3, ... */
     version: bigint;
     /** The revision that created the key. */
     createRevision: bigint;
-    /** The revision that last wrote it; for this call's own writes the revision they will have. */
+    /** The revision that last modified the key, or the pending revision if this call wrote it. */
     modRevision: bigint;
   }
-  /** A key of a page, with its value. */
+  /** A key-value pair returned by a scan. */
   export interface Entry {
     key: Uint8Array;
     item: Versioned;
   }
   /** One page of a scan. */
   export interface Page {
-    /** In order of keys, or against it. */
+    /** The entries in key order, or in descending order for a reverse scan. */
     entries: Entry[];
-    /** The page was full before the range ended: scan on from the last key. */
+    /** True if the page filled up before the end of the range. Resume after the last key. */
     more: boolean;
   }
   export function get(key: Uint8Array): Versioned | undefined;

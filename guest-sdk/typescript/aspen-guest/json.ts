@@ -11,7 +11,7 @@ const DEPTH_MAX = 127;
 
 const SAFE_MAX = Number.MAX_SAFE_INTEGER;
 
-/** Marks a text that JSON.stringify writes as it is. TypeScript has no type for it yet. */
+/** Wraps text that JSON.stringify emits verbatim. TypeScript does not declare it yet. */
 const { rawJSON } = JSON as unknown as { rawJSON(text: string): unknown };
 
 /** Matches each number that JSON.parse may round or overflow. Other documents need no reviver. */
@@ -76,5 +76,5 @@ function prepare(value: unknown, depth: number): unknown {
     }
     return copy;
   }
-  return refuse(value, 'JSON cannot hold it');
+  return refuse(value, 'JSON cannot represent it');
 }

@@ -1,9 +1,9 @@
-// Composite keys that keep order: a tag, then typed parts.
+// Order-preserving composite keys: a tag followed by typed parts.
 //
-// A key is `{TAG}` followed by its parts in the encoding of FoundationDB's tuple layer
-// (https://github.com/apple/foundationdb/blob/main/design/tuple.md): bytes, text, integers,
-// booleans, in this order. Keys of one tag are on one shard, and sort by their parts from left to
-// right. The SDK for Rust reads and writes the same keys.
+// A key is `{TAG}` followed by its parts in the FoundationDB tuple encoding
+// (https://github.com/apple/foundationdb/blob/main/design/tuple.md). Keys with the same tag are
+// stored on the same shard and sort by their parts, from left to right. Parts of different types
+// sort in this order: bytes, text, integers, booleans. All three SDKs use the same encoding.
 import { fromUtf8, refuse, toUtf8 } from './values.ts';
 
 /**
@@ -20,33 +20,34 @@ const TRUE = 0x27;
 const OPEN = 0x7b;
 const CLOSE = 0x7d;
 
-/** A key made of a tag and parts, or the start of such keys. */
+/** A composite key or key prefix, consisting of a tag and zero or more parts. */
 export class Key {
+  /** The encoded key. */
   readonly bytes: Uint8Array;
 
   private constructor(bytes: Uint8Array) {
     this.bytes = bytes;
   }
 
-  /** Returns the key of a tag alone, to add parts to. A tag is not empty and has no `}`. */
+  /** Creates a key with no parts. The tag must be non-empty and must not contain `}`. */
   static tagged(tag: string | Uint8Array): Key {
     const bytes = typeof tag === 'string' ? toUtf8(tag) : tag;
     if (!(bytes instanceof Uint8Array)) refuse(tag, 'expected a string or a Uint8Array', 'tag');
     if (bytes.length === 0 || bytes.includes(CLOSE))
-      throw new RangeError('a tag is not empty and has no }');
+      throw new RangeError('tag must be non-empty and must not contain }');
     return new Key(Uint8Array.of(OPEN, ...bytes, CLOSE));
   }
 
-  /** Returns the key with one more part. */
+  /** Returns a new key with `part` appended. */
   part(part: Part): Key {
     return new Key(Uint8Array.of(...this.bytes, ...encode(part)));
   }
 }
 
-/** A key or a value. A string stands for its UTF-8 bytes. */
+/** A key or value. Strings are encoded as UTF-8. */
 export type Bytes = string | Uint8Array | Key;
 
-/** Returns the bytes of a key or a value. Throws a `TypeError` for any other type. */
+/** @internal Converts a key or value to bytes. Throws a `TypeError` for any other type. */
 export function toBytes(given: Bytes, name = 'key'): Uint8Array {
   if (typeof given === 'string') return toUtf8(given);
   if (given instanceof Uint8Array) return given;
@@ -54,12 +55,10 @@ export function toBytes(given: Bytes, name = 'key'): Uint8Array {
   return refuse(given, 'expected a string, a Uint8Array or a Key', name);
 }
 
-/**
- * Returns the tag of a key, and its parts. Throws a `RangeError` if the key is not made of parts.
- */
+/** Splits a composite key into its tag and parts. Throws a `RangeError` if it is malformed. */
 export function parts(key: Uint8Array): { tag: Uint8Array; parts: Part[] } {
   const close = key.indexOf(CLOSE);
-  if (key[0] !== OPEN || close < 2) throw new RangeError('key has no tag in front');
+  if (key[0] !== OPEN || close < 2) throw new RangeError('key does not start with a tag');
   const found: Part[] = [];
   let at = close + 1;
   while (at < key.length) {
@@ -83,20 +82,20 @@ function encode(part: Part): number[] {
 
 function encodeInteger(part: number | bigint): number[] {
   if (typeof part === 'number' && !Number.isSafeInteger(part))
-    throw new RangeError(`${part} is no safe integer`);
+    throw new RangeError(`${part} is not a safe integer`);
   const number = BigInt(part);
   if (number < -(1n << 63n) || number >= 1n << 64n)
     throw new RangeError(`${number} has more than 64 bits`);
   const bytes: number[] = [];
   for (let amount = number < 0n ? -number : number; amount > 0n; amount >>= 8n)
     bytes.unshift(Number(amount & 0xffn));
-  // A negative one is the complement of its amount, so that a greater amount sorts lower.
+  // Negative numbers use the ones' complement, so that larger magnitudes sort first.
   return number < 0n
     ? [ZERO - bytes.length, ...bytes.map((byte) => byte ^ 0xff)]
     : [ZERO + bytes.length, ...bytes];
 }
 
-/** Returns the part that begins at a place, and the place after it. */
+/** Decodes the part at offset `at`. Returns it with the offset of the next part. */
 function decode(key: Uint8Array, at: number): [Part, number] {
   const code = key[at]!;
   if (code === FALSE || code === TRUE) return [code === TRUE, at + 1];
@@ -116,7 +115,7 @@ function decode(key: Uint8Array, at: number): [Part, number] {
     code < ZERO ? byte ^ 0xff : byte,
   );
   if (size > 8 || bytes.length < size || bytes[0] === 0)
-    throw new RangeError('key is not made of parts');
+    throw new RangeError('malformed composite key');
   const amount = bytes.reduce((sum, byte) => (sum << 8n) | BigInt(byte), 0n);
   return [code < ZERO ? -amount : amount, at + 1 + size];
 }

@@ -35,7 +35,7 @@ export function decodeRecord(bytes: Uint8Array): unknown {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   const from = { bytes, view, at: PREFIX.length, end: bytes.length };
   const value = read(from, 1);
-  if (from.at < from.end) throw new Error('bytes are left over');
+  if (from.at < from.end) throw new Error('unexpected trailing bytes');
   return value;
 }
 
@@ -78,7 +78,7 @@ function write(to: Cursor, value: unknown, depth: number): void {
   } else if (value instanceof Map) {
     writeMap(to, value, depth);
   } else {
-    refuse(value, 'a record cannot hold it');
+    refuse(value, 'a record cannot represent it');
   }
 }
 
@@ -140,7 +140,7 @@ function writeString(to: Cursor, major: number, bytes: ArrayLike<number>): void 
   to.at += length;
 }
 
-/** The caller has made space for a head. */
+/** The caller must have reserved space for the head. */
 function writeHead(to: Cursor, major: number, argument: number | bigint): void {
   const number = typeof argument === 'number' ? argument : Number(argument);
   const info =
@@ -181,7 +181,7 @@ function read(from: Cursor, depth: number): unknown {
   return major === MAP ? toObject(items) : items;
 }
 
-/** `items` are the keys and values of a map, in turns. */
+/** `items` holds alternating keys and values. */
 function toObject(items: unknown[]): unknown {
   const object: Record<string, unknown> = {};
   for (let index = 0; index < items.length; index += 2) {

@@ -1,8 +1,8 @@
-// The keys of the shard that runs the call.
+// Access to the keys on the shard that runs the call.
 //
-// A call sees its own writes, and nothing of calls that come later. A key is 1 to 1,024 bytes, a
-// value up to 1 MiB. A call that breaks a limit, or uses a key of another shard, ends at once and
-// keeps nothing that it wrote. Text, as a key or a value, counts as UTF-8.
+// A call sees its own writes and none from later calls. Keys are 1 to 1,024 bytes, and values are
+// at most 1 MiB. Exceeding a limit or accessing a key on another shard aborts the call and discards
+// its writes. Strings are encoded as UTF-8. An argument of the wrong type causes a `TypeError`.
 import * as host from 'aspen:function/store@0.1.0';
 import type { Entry, Page, Versioned } from 'aspen:function/store@0.1.0';
 
@@ -16,7 +16,7 @@ export type { Bytes, Entry, Page, Versioned };
 const PAGE_FIRST = 4;
 const PAGE_MAX = 1000;
 
-/** The keys that the call wrote so far. */
+/** The keys written so far by this call. */
 const written: Uint8Array[] = [];
 
 /** Returns the value of a key, if the key exists. */
@@ -25,13 +25,13 @@ export function get(key: Bytes): Uint8Array | undefined {
   return found && new Uint8Array(found.value);
 }
 
-/** Returns the value of a key with its history, if the key exists. */
+/** Returns a key's value, version and revisions, if the key exists. */
 export function getVersioned(key: Bytes): Versioned | undefined {
   const found = host.get(toBytes(key));
   return found && ownVersioned(found);
 }
 
-/** Returns the values of up to 1,024 keys, in the order of the keys. */
+/** Returns the values of up to 1,024 keys, in the order given. */
 export function getMany(keys: Bytes[]): (Versioned | undefined)[] {
   const all = host.getMany(keys.map((key) => toBytes(key)));
   return Array.from(all, (found) => found && ownVersioned(found));
@@ -57,22 +57,24 @@ function remove(key: Bytes): boolean {
 
 export { remove as delete };
 
-/** The direction and the length of a page. */
+/** Options for `scan`. */
 export interface ScanOptions {
-  /** From the end of the range to its start. */
+  /** Scan in descending key order. */
   reverse?: boolean;
-  /** At most 1,000. */
+  /** Maximum number of keys to return. The default and upper limit is 1,000. */
   limit?: number;
 }
 
 /**
- * Returns a page of the keys from `start` (included; empty: the first) to `end` (excluded; none:
- * the last).
+ * Returns one page of keys from `start` (inclusive) to `end` (exclusive).
+ *
+ * An omitted bound is unbounded. The range must be within one `{tag}` unless the call is
+ * cross-shard.
  */
 export function scan(start: Bytes = '', end?: Bytes, options: ScanOptions = {}): Page {
   const { reverse = false, limit = PAGE_MAX } = checkOptions(options, ['reverse', 'limit']);
   if (!Number.isSafeInteger(limit) || limit < 0)
-    refuse(limit, 'expected an integer from 0', 'limit');
+    refuse(limit, 'expected a non-negative integer', 'limit');
   const { entries, more } = host.scan(
     toBytes(start),
     end === undefined ? undefined : toBytes(end),
@@ -83,11 +85,10 @@ export function scan(start: Bytes = '', end?: Bytes, options: ScanOptions = {}):
 }
 
 /**
- * Returns the keys from `start` (included) to `end` (excluded), one by one, each as it is at that
- * moment.
+ * Iterates over the keys from `start` (inclusive) to `end` (exclusive).
  *
- * Fetches pages as it goes. A loop may write and delete keys. Bound a loop over data that grows:
- * fuel is limited.
+ * Pages are fetched on demand, and the iterator reflects writes made during iteration. Every key
+ * costs fuel, so limit the number of iterations if the range can grow.
  */
 export function* range(
   start: Bytes = '',
@@ -101,7 +102,7 @@ export function* range(
   for (;;) {
     const page = host.scan(first, beyond, reverse, limit);
     let seen = written.length;
-    let isOld = false;
+    let isStale = false;
     limit = Math.min(2 * limit, PAGE_MAX);
     for (const entry of page.entries) {
       if (reverse) beyond = entry.key;
@@ -109,19 +110,19 @@ export function* range(
       yield ownEntry(entry);
       const isAhead = (key: Uint8Array) =>
         compare(first, key) <= 0 && (!beyond || compare(key, beyond) < 0);
-      isOld = written.slice(seen).some(isAhead);
+      isStale = written.slice(seen).some(isAhead);
       seen = written.length;
-      if (isOld) {
-        // The call has written among the keys that follow.
+      if (isStale) {
+        // A write to the remaining range has invalidated this page.
         limit = PAGE_FIRST;
         break;
       }
     }
-    if (!isOld && !page.more) return;
+    if (!isStale && !page.more) return;
   }
 }
 
-/** Returns the keys that begin with `prefix`, as `range` does. */
+/** Iterates over the keys that start with `prefix`. See `range`. */
 export function prefixIter(
   prefix: Bytes,
   options: { reverse?: boolean } = {},
@@ -135,7 +136,7 @@ export function prefixIter(
   return range(start, end, options);
 }
 
-/** Returns the keys that have the parts of `key` and at least one more, as `range` does. */
+/** Iterates over the keys that extend `key` by at least one part. See `range`. */
 export function below(key: Key, options: { reverse?: boolean } = {}): Generator<Entry, void> {
   if (!(key instanceof Key)) refuse(key, 'expected a Key', 'key');
   return range(Uint8Array.of(...key.bytes, 0), Uint8Array.of(...key.bytes, 0xff), options);
@@ -145,15 +146,15 @@ export function below(key: Key, options: { reverse?: boolean } = {}): Generator<
 export function getU64(key: Bytes): bigint | undefined {
   const value = get(key);
   if (value === undefined) return undefined;
-  if (value.length !== 8) throw new RangeError('the value is no number of 8 bytes');
+  if (value.length !== 8) throw new RangeError('value is not 8 bytes long');
   return new DataView(value.buffer, value.byteOffset).getBigUint64(0, true);
 }
 
-/** Keeps a number from 0 to 2^64 - 1 as 8 bytes, little endian. */
+/** Stores a number from 0 to 2^64 - 1 as 8 little-endian bytes. */
 export function putU64(key: Bytes, number: bigint): void {
   if (typeof number !== 'bigint') refuse(number, 'expected a bigint', 'value');
   if (BigInt.asUintN(64, number) !== number)
-    throw new RangeError(`${number} is not from 0 to 2^64 - 1`);
+    throw new RangeError(`${number} is out of range for u64`);
   const value = new Uint8Array(8);
   new DataView(value.buffer).setBigUint64(0, number, true);
   put(key, value);
@@ -177,14 +178,14 @@ export function putAs(key: Bytes, value: unknown): void {
 }
 
 /**
- * Returns a value that is JSON; `undefined` if the key does not exist. An integer beyond
- * `Number.MAX_SAFE_INTEGER` is a `bigint`, every other number a `number`. `T` is not checked.
+ * Reads a JSON value, or returns `undefined` if the key does not exist. Integers beyond
+ * `Number.MAX_SAFE_INTEGER` are returned as `bigint`. `T` is not checked.
  */
 export function getJson<T = unknown>(key: Bytes): T | undefined {
   return getDecoded(key, 'JSON', decodeJson) as T | undefined;
 }
 
-/** Writes a value as JSON. Throws for what JSON cannot hold, such as NaN, a `Map` or a `Date`. */
+/** Stores a value as JSON. Throws for unsupported values such as NaN, a `Map` or a `Date`. */
 export function putJson(key: Bytes, value: unknown): void {
   put(key, encodeJson(value));
 }

@@ -26,7 +26,7 @@ const withoutHost = {
 process.chdir(fileURLToPath(new URL('..', import.meta.url)));
 const tests = readdirSync('.').filter((name) => name.endsWith('.test.ts'));
 if (tests.length === 0) {
-  console.error('there are no tests: no file is named *.test.ts');
+  console.error('no tests found: no file matches *.test.ts');
   process.exit(1);
 }
 run('node_modules/.bin/tsc', []);

@@ -32,10 +32,10 @@ export class Aborted extends Error {
   }
 }
 
-/** The call faulted: an uncaught exception, no fuel left, a broken limit. Nothing was written. */
+/** The call threw an `Error`, ran out of fuel or exceeded a limit. Nothing was written. */
 export class Faulted extends Error {
   override name = 'Faulted';
-  /** The lines that the call logged, with the stack of an exception. */
+  /** The call log, including the stack trace of any exception. */
   readonly log: string[];
 
   constructor(message: string, log: string[]) {
@@ -60,10 +60,13 @@ export class Harness<App = Untyped> {
   revision = 0n;
   /** The time of the next call, in milliseconds since 1970-01-01 UTC. */
   timeMs = 0;
-  /** The seed of the next call. Each call increments it, so each draws other random numbers. */
+  /** The random seed for the next call. It is incremented after each call. */
   seed = 0n;
+  /** The caller's public key. */
   caller: Uint8Array = new Uint8Array(32);
+  /** The caller's principal name. */
   principal: string | undefined;
+  /** The caller's roles. */
   roles: string[] = [];
   /** The lines that the last call logged. */
   log: string[] = [];
@@ -73,7 +76,7 @@ export class Harness<App = Untyped> {
   readonly #records = new Map<string, WireRecord>();
   #last: Promise<unknown> = Promise.resolve();
 
-  /** With `crossShard`, calls may use keys of any tag, as calls with `--across` do. */
+  /** With `crossShard`, calls may use keys of any tag, as calls with `--cross-shard` do. */
   constructor({ crossShard = false, ...unknown }: { crossShard?: boolean } = {}) {
     for (const name in unknown) throw new TypeError(`unknown option ${name}`);
     this.#crossShard = crossShard;
@@ -89,11 +92,11 @@ export class Harness<App = Untyped> {
   ): Promise<Returned<App[Name]>> {
     const result = this.#last.then(() => this.#call(name, args));
     this.#last = result.catch(() => {});
-    // A promise of its own, so that the rejection of a call that nobody awaits fails the test.
+    // Return a separate promise, so that an unawaited rejection fails the test.
     return result.then((value) => value as Returned<App[Name]>);
   }
 
-  /** Writes a key in a commit of its own. */
+  /** Writes a key and commits it as a new revision. */
   put(key: Bytes, value: Bytes): void {
     const [name, bytes] = [toHex(toBytes(key)), toHex(toBytes(value, 'value'))];
     const old = this.#records.get(name);
@@ -128,7 +131,7 @@ export class Harness<App = Untyped> {
     return value && (decodeRecord(value) as T);
   }
 
-  /** Returns a value that is JSON, as `store.getJson` does. */
+  /** Reads a JSON value, as `store.getJson` does. */
   getJson<T = unknown>(key: Bytes): T | undefined {
     const value = this.get(key);
     return value && (decodeJson(value) as T);

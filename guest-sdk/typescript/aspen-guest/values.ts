@@ -43,7 +43,7 @@ function describe(value: unknown): string {
   }
 }
 
-/** A value that does not fit: `value.items[2] is NaN; JSON cannot hold it`. */
+/** A value that does not fit: `value.items[2] is NaN; JSON cannot represent it`. */
 class Refusal extends TypeError {
   #path: (string | number)[] = [];
   readonly #problem: string;
@@ -75,7 +75,7 @@ export function within(error: unknown, step: string | number): unknown {
   return error;
 }
 
-/** Returns `convert(value)`. An error calls the value `name`. */
+/** Returns `convert(value)`. Error messages refer to the value as `name`. */
 export function named<Result>(
   name: string,
   convert: (value: unknown) => Result,

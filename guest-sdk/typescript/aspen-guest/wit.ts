@@ -116,21 +116,21 @@ function record(fields: Field[], isArgument: boolean): Convert {
   const names = parts.map(({ name }) => name);
   const optional = names.filter((_, index) => !isArgument && isNullable(fields[index]!.ty));
   return (value) => {
-    if (typeof value !== 'object' || value === null || isNoData(value))
+    if (typeof value !== 'object' || value === null || isOpaque(value))
       return refuse(value, 'expected a record');
     const copy = copyParts(parts, value, {});
     // An omitted option is `none`, and a surplus field is ignored. Together they suggest a typo.
     for (let index = 0; index < optional.length; index += 1) {
       const name = optional[index]!;
       const surplus = !(name in value) && Object.keys(value).find((key) => !names.includes(key));
-      if (surplus) refuse(value, `it has the unknown field ${surplus}, and lacks ${name}`);
+      if (surplus) refuse(value, `it has the unknown field ${surplus} and is missing ${name}`);
     }
     return copy;
   };
 }
 
 /** Such an object has no fields of its own, so it would pass for a record of options. */
-function isNoData(value: object): boolean {
+function isOpaque(value: object): boolean {
   return value instanceof Promise || value instanceof Error || Symbol.iterator in value;
 }
 
@@ -183,7 +183,7 @@ function variant(cases: Case[], isArgument: boolean): Convert {
     const check = checks.get(tag) ?? refuse(value, expected);
     if (val === undefined && !isArgument) {
       const surplus = Object.keys(value as object).find((key) => key !== 'tag' && key !== 'val');
-      if (surplus) refuse(value, `it has the unknown field ${surplus}, and lacks val`);
+      if (surplus) refuse(value, `it has the unknown field ${surplus} and is missing val`);
     }
     try {
       const payload = check(val);
@@ -199,7 +199,7 @@ function flags(names: string[]): Convert {
   const isFlag = ([name, flag]: [string, unknown]) =>
     names.includes(name) && (flag === undefined || typeof flag === 'boolean');
   return (value) => {
-    const isObject = typeof value === 'object' && value !== null && !isNoData(value);
+    const isObject = typeof value === 'object' && value !== null && !isOpaque(value);
     return isObject && Object.entries(value).every(isFlag) ? { ...value } : refuse(value, expected);
   };
 }

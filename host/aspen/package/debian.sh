@@ -1,6 +1,9 @@
 #!/usr/bin/env bash
-# Makes a Debian package: debian.sh PROGRAM DIRECTORY [OPTION OF dpkg-deb ...]. Prints the package's file.
-# It has the program, its manual pages and completions, and a node as a service, which waits for the node's directory.
+# Builds a Debian package and prints its path. Usage: debian.sh BINARY DIRECTORY
+# [DPKG_DEB_OPTION...]
+#
+# The package contains the binary, man pages, shell completions and a systemd service, which starts
+# only if the data directory has been initialized.
 set -euo pipefail
 program=$1 directory=$2
 shift 2
@@ -12,7 +15,7 @@ chmod 755 "$root"
 install -D -m 755 "$program" "$root/usr/bin/aspen"
 strip --strip-debug "$root/usr/bin/aspen"
 install -D -m 644 "$here/../../../LICENSE" "$root/usr/share/doc/aspen/copyright"
-"$program" manual "$root/usr/share/man/man1"
+"$program" debug manual "$root/usr/share/man/man1"
 gzip -9n "$root"/usr/share/man/man1/*
 complete() {
   mkdir -p "$(dirname "$root/usr/share/$2")"
@@ -27,7 +30,7 @@ sed 's|/usr/local/bin|/usr/bin|' "$here/../../../docs/systemd/aspen.service" > "
 echo 'u aspen - "Aspen node" /var/lib/aspen' > "$root/usr/lib/sysusers.d/aspen.conf"
 echo 'd /var/lib/aspen 0700 aspen aspen' > "$root/usr/lib/tmpfiles.d/aspen.conf"
 
-# The oldest C library that has every function which the program uses.
+# The minimum glibc version that the binary requires.
 libc=$(objdump -T "$program" | grep -o 'GLIBC_2[0-9.]*' | sort -Vu | tail -1)
 version=$("$program" --version)
 cat > "$root/DEBIAN/control" <<END
@@ -39,8 +42,8 @@ Depends: libc6 (>= ${libc#GLIBC_}), libgcc-s1, systemd
 Section: database
 Priority: optional
 Description: Key-value store that you program with WebAssembly functions
- A distributed, strictly serializable key-value store. Its transaction functions run next to the data, on
- every replica alike.
+ A distributed, strictly serializable key-value store. Transaction functions run next to the data,
+ deterministically on every replica.
 END
 cat > "$root/DEBIAN/postinst" <<'END'
 #!/bin/sh

@@ -2,9 +2,11 @@
 //!
 //! Guarantees an exit code for every client error. Out of scope: printing (`main.rs`).
 
-use aspen_client::{CallError, ConnectError, RequestError, WriteError};
-use aspen_core::protocol::ErrorReply;
+use aspen_client::{Error, ErrorKind};
 use aspen_core::refusal::Refusal;
+use aspen_protocol::ErrorReply;
+use aspen_toolchain::client_gen::error::ClientGenError;
+use aspen_toolchain::scaffold::ScaffoldError;
 
 /// A command's failure, by its exit code.
 #[derive(Debug)]
@@ -44,32 +46,62 @@ pub enum Failure {
         /// The message for the user.
         message: String,
     },
+    /// Any other kind of error.
+    Other { kind: ErrorKind, message: String },
 }
 
 /// The exit codes, for the help of `aspen`.
 pub const EXIT_CODES: &str = "\
 Exit codes:
-  0  done
-  1  refused
-  2  wrong usage
-  3  cluster not reached, or not within --timeout
-  4  not found
-  5  conflict: an expectation does not hold, nothing was written
-  6  the function returned its error, nothing was written
-  7  the function failed (panic, out of fuel), nothing was written";
+  0  success               4  not found        8  write outcome unknown
+  1  other failure         5  conflict         9  permission denied
+  2  invalid argument      6  function error  10  resource exhausted
+  3  cluster unavailable   7  function fault  11  history compacted";
+
+/// Returns the exit code for a kind of error.
+pub fn exit_code(kind: ErrorKind) -> u8 {
+    match kind {
+        ErrorKind::InvalidArgument => 2,
+        ErrorKind::Unavailable => 3,
+        ErrorKind::NotFound => 4,
+        ErrorKind::Conflict => 5,
+        ErrorKind::FunctionError => 6,
+        ErrorKind::FunctionFault => 7,
+        ErrorKind::OutcomeUnknown => 8,
+        ErrorKind::PermissionDenied => 9,
+        ErrorKind::ResourceExhausted => 10,
+        ErrorKind::Compacted => 11,
+        _ => 1,
+    }
+}
 
 impl Failure {
+    /// Creates a failure of the given kind.
+    pub fn new(kind: ErrorKind, message: String) -> Self {
+        match kind {
+            ErrorKind::FailedPrecondition => Failure::Refused { message },
+            ErrorKind::InvalidArgument => Failure::Usage { message },
+            ErrorKind::Unavailable => Failure::NotReached { message },
+            ErrorKind::NotFound => Failure::NotFound { message },
+            ErrorKind::Conflict => Failure::Conflict { message },
+            ErrorKind::FunctionError => Failure::Returned { message },
+            ErrorKind::FunctionFault => Failure::Faulted { message },
+            kind => Failure::Other { kind, message },
+        }
+    }
+
     /// Returns the exit code.
     pub fn code(&self) -> u8 {
-        match self {
-            Failure::Refused { .. } => 1,
-            Failure::Usage { .. } => 2,
-            Failure::NotReached { .. } => 3,
-            Failure::NotFound { .. } => 4,
-            Failure::Conflict { .. } => 5,
-            Failure::Returned { .. } => 6,
-            Failure::Faulted { .. } => 7,
-        }
+        exit_code(match self {
+            Failure::Refused { .. } => ErrorKind::FailedPrecondition,
+            Failure::Usage { .. } => ErrorKind::InvalidArgument,
+            Failure::NotReached { .. } => ErrorKind::Unavailable,
+            Failure::NotFound { .. } => ErrorKind::NotFound,
+            Failure::Conflict { .. } => ErrorKind::Conflict,
+            Failure::Returned { .. } => ErrorKind::FunctionError,
+            Failure::Faulted { .. } => ErrorKind::FunctionFault,
+            Failure::Other { kind, .. } => *kind,
+        })
     }
 
     /// Returns the text for the user.
@@ -80,73 +112,35 @@ impl Failure {
         | Failure::NotFound { message }
         | Failure::Conflict { message }
         | Failure::Returned { message }
-        | Failure::Faulted { message }) = self;
+        | Failure::Faulted { message }
+        | Failure::Other { message, .. }) = self;
         message
     }
 }
 
-impl From<RequestError> for Failure {
-    fn from(error: RequestError) -> Self {
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let hint = match (error.reply(), error.refusal()) {
+            (Some(ErrorReply::Malformed { .. }), _) => " (is the node running another version?)",
+            (_, Some(Refusal::WrongShard { .. })) => "; all keys must be on the same shard",
+            _ => "",
+        };
+        Failure::new(error.kind(), format!("{error}{hint}"))
+    }
+}
+
+impl From<ClientGenError> for Failure {
+    fn from(error: ClientGenError) -> Self {
+        Failure::Usage { message: error.to_string() }
+    }
+}
+
+impl From<ScaffoldError> for Failure {
+    fn from(error: ScaffoldError) -> Self {
         let message = error.to_string();
         match error {
-            RequestError::Unreachable { .. } => Failure::NotReached { message },
-            RequestError::Refused { refused: ErrorReply::Malformed { .. } } => {
-                Failure::Refused { message: format!("{message} (is the node of another version?)") }
-            }
-            RequestError::Refused { refused: ErrorReply::NotFound { .. } } => {
-                Failure::NotFound { message }
-            }
-            RequestError::Invalid { .. } => Failure::Usage { message },
+            ScaffoldError::InvalidName { .. } => Failure::Usage { message },
             _ => Failure::Refused { message },
-        }
-    }
-}
-
-impl From<ConnectError> for Failure {
-    fn from(error: ConnectError) -> Self {
-        match error {
-            ConnectError::Request { source } if source.is_denied() => source.into(),
-            ConnectError::Request { source } => {
-                let message = format!("cannot reach the cluster: {source}");
-                Failure::NotReached { message }
-            }
-            error => Failure::NotReached { message: error.to_string() },
-        }
-    }
-}
-
-/// Returns the failure for a command that the state machine rejected.
-fn refused(refusal: &Refusal, message: String) -> Failure {
-    match refusal {
-        Refusal::ComponentUnknown | Refusal::FunctionUnknown => Failure::NotFound { message },
-        _ => Failure::Refused { message },
-    }
-}
-
-impl From<WriteError> for Failure {
-    fn from(error: WriteError) -> Self {
-        let message = error.to_string();
-        match error {
-            WriteError::Request { source } => source.into(),
-            WriteError::Conflict { .. } => Failure::Conflict { message },
-            WriteError::Refusal { refusal } => refused(&refusal, message),
-        }
-    }
-}
-
-impl From<CallError> for Failure {
-    fn from(error: CallError) -> Self {
-        let message = error.to_string();
-        match error {
-            CallError::CallRequest { source } => source.into(),
-            CallError::CallConflict { .. } => Failure::Conflict { message },
-            CallError::CallRefusal { refusal: Refusal::WrongShard { .. } } => {
-                let message = format!("{message}: --key must live with the keys it uses");
-                Failure::Refused { message }
-            }
-            CallError::CallRefusal { refusal } => refused(&refusal, message),
-            CallError::Aborted { .. } => Failure::Returned { message },
-            CallError::Faulted { .. } => Failure::Faulted { message },
         }
     }
 }

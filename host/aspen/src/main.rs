@@ -4,10 +4,9 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use aspen::cli::{Cli, LogFormat};
-use aspen::commands::open_files::allow_all;
+use aspen::cli::{LogFormat, parse};
 use aspen::failure::Failure;
-use clap::Parser;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio_real as tokio;
 use tracing_subscriber::EnvFilter;
 
@@ -16,30 +15,33 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Logs Aspen's errors and, if enabled, slow requests. Excludes requests rejected by a stopping
 /// replica, iroh sockets closing at exit, and membership changes that will be retried.
-const LOG_DEFAULT: &str = "error,aspen_node::slow=warn,openraft::raft::raft_inner=off,iroh::socket=off,openraft::raft::api::management=off";
+const LOG_DEFAULT: &str = "error,aspen_node::slow=warn,openraft::raft::raft_inner=off,\
+    iroh::socket=off,openraft::raft::api::management=off";
 
 /// How long shutdown waits for blocking work. Killing a compiler process takes milliseconds, but a
 /// host name lookup can take much longer.
-const END_WAIT: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
-    // Nodes need many open files, and `restore` and `backup from-node` also run a node.
-    allow_all();
-    if let Some(code) = cli.run_alone() {
+    let cli = parse(&Vec::from_iter(std::env::args_os())).unwrap_or_else(|error| error.exit());
+    // Raise the open file limit: 140 shards exhaust the common default of 1,024. On failure the
+    // old limit remains, which may still be enough.
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    if let Some(code) = cli.run_without_runtime() {
         return code;
     }
     let wanted = cli.log.clone().or_else(|| std::env::var("RUST_LOG").ok());
     let filter = match EnvFilter::try_new(wanted.as_deref().unwrap_or(LOG_DEFAULT)) {
         Ok(filter) => filter,
         Err(error) => {
-            eprintln!("aspen: --log or RUST_LOG is not a filter: {error}");
+            eprintln!("aspen: --log or RUST_LOG is not a valid filter: {error}");
             return ExitCode::from(2);
         }
     };
-    let has_colours = std::io::stderr().is_terminal()
+    let has_colors = std::io::stderr().is_terminal()
         && std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty());
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(has_colours);
+    let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(has_colors);
     let log = log.with_writer(std::io::stderr);
     match cli.log_format {
         LogFormat::Text => log.init(),
@@ -49,10 +51,12 @@ fn main() -> ExitCode {
     let done = match runtime {
         Ok(runtime) => {
             let done = runtime.block_on(cli.run());
-            runtime.shutdown_timeout(END_WAIT);
+            runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
             done
         }
-        Err(error) => Err(Failure::Refused { message: format!("cannot start threads: {error}") }),
+        Err(error) => {
+            Err(Failure::Refused { message: format!("cannot start the async runtime: {error}") })
+        }
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

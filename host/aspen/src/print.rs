@@ -1,38 +1,43 @@
 //! Printing: lines, bytes, sizes, times, and records as JSON.
 
+use std::fmt::{self, Display};
 use std::io::Write;
 
-use aspen_client::{Key, LeaseId, Manifest, Record, Timestamp, wave};
-use aspen_core::val::decode_vals;
-use bytes::Bytes;
+use aspen_client::{Key, LeaseId, Manifest, Record, Timestamp};
+use comfy_table::{CellAlignment, presets};
 use serde_json::{Value as Json, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::failure::Failure;
 
+pub use aspen_client::wave::print_encoded as vals;
+pub use aspen_protocol::exact_time;
+
 /// Prints a line.
-pub fn say(line: &str) -> Result<(), Failure> {
+pub fn print_line(line: &str) -> Result<(), Failure> {
     print_bytes(format!("{line}\n").as_bytes())
 }
 
 /// Prints a result as human-readable text or JSON.
 pub fn emit(as_json: bool, text: &str, json: &Json) -> Result<(), Failure> {
-    if as_json { say(&json.to_string()) } else { say(text) }
+    if as_json { print_line(&json.to_string()) } else { print_line(text) }
 }
 
 /// Prints bytes. A closed pipe (`| head`) is not an error.
 pub fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
-    print_on(bytes).map(|_| ())
+    try_print(bytes).map(|_| ())
 }
 
 /// Prints bytes. Returns false if the reader has closed the pipe.
-pub fn print_on(bytes: &[u8]) -> Result<bool, Failure> {
+pub fn try_print(bytes: &[u8]) -> Result<bool, Failure> {
     let mut out = std::io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => Err(Failure::Refused { message: format!("cannot print: {error}") }),
+        Err(error) => {
+            Err(Failure::Refused { message: format!("cannot write to standard output: {error}") })
+        }
     }
 }
 
@@ -43,12 +48,44 @@ pub fn warn(component: &[u8], manifest: &Manifest) {
     }
 }
 
-/// Returns a number of bytes as text, in the largest unit that leaves three digits or more.
+/// Formats a size in binary units. Size arguments accept the same format.
 pub fn size(bytes: u64) -> String {
-    match bytes {
-        0..10_000 => format!("{bytes} B"),
-        10_000..10_000_000 => format!("{} kB", bytes / 1000),
-        _ => format!("{} MB", bytes / 1_000_000),
+    bytesize::ByteSize(bytes).to_string()
+}
+
+/// A borderless table with two spaces between columns.
+#[derive(Debug)]
+pub struct Table(comfy_table::Table);
+
+impl Table {
+    /// Creates a table from comma-separated headings. A leading `>` right-aligns the column.
+    pub fn new(headings: &str) -> Table {
+        let mut table = comfy_table::Table::new();
+        table.load_preset(presets::NOTHING);
+        table.set_header(headings.split(", ").map(|it| it.trim_start_matches('>')));
+        for (column, heading) in table.column_iter_mut().zip(headings.split(", ")) {
+            column.set_padding((0, 2));
+            if heading.starts_with('>') {
+                column.set_cell_alignment(CellAlignment::Right);
+            }
+        }
+        Table(table)
+    }
+
+    /// Appends a row. Missing cells are left blank.
+    pub fn row(&mut self, cells: &[&dyn Display]) {
+        self.0.add_row(cells.iter().map(ToString::to_string));
+    }
+
+    /// Prints the table, unless it has no rows.
+    pub fn print(&self) -> Result<(), Failure> {
+        if self.0.is_empty() { Ok(()) } else { print_line(&self.to_string()) }
+    }
+}
+
+impl Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.trim_fmt())
     }
 }
 
@@ -61,31 +98,11 @@ pub fn time(time: Timestamp) -> String {
     seconds.and_then(time_of).unwrap_or_else(|| format!("{} ms", time.get()))
 }
 
-/// Like [`time()`], but with milliseconds, so the exact timestamp can be passed to a command.
-pub fn exact_time(at: Timestamp) -> String {
-    let text = time(at);
-    match text.strip_suffix('Z') {
-        Some(seconds) => format!("{seconds}.{:03}Z", at.get() % 1000),
-        None => text,
-    }
-}
-
-/// Returns encoded values as WAVE.
-pub fn vals(bytes: &Bytes) -> String {
-    match decode_vals(bytes) {
-        Ok(vals) => vals.iter().map(wave::print).collect::<Vec<_>>().join(", "),
-        Err(error) => format!("({error})"),
-    }
-}
-
 /// Returns text as a JSON string and binary data as `{"hex": "..."}`.
 pub fn bytes_json(bytes: &[u8]) -> Json {
     match std::str::from_utf8(bytes) {
         Ok(text) => json!(text),
-        Err(_) => {
-            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            json!({ "hex": hex })
-        }
+        Err(_) => json!({ "hex": data_encoding::HEXLOWER.encode(bytes) }),
     }
 }
 
@@ -99,4 +116,17 @@ pub fn record_json(key: &Key, record: &Record) -> Json {
         "mod_revision": record.mod_revision.get(),
         "lease": (record.lease != LeaseId::NONE).then(|| record.lease.to_string()),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn table_columns_fit_their_contents() {
+        let mut table = Table::new("name, >keys, state");
+        table.row(&[&"orders", &7, &"ok"]);
+        table.row(&[&"a"]);
+        assert_eq!(table.to_string(), "name    keys  state\norders     7  ok\na");
+    }
 }

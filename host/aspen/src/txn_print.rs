@@ -3,9 +3,9 @@
 //! Guarantees that `txn_text.rs` can parse the output of [`print()`]. Each result echoes its
 //! operation. Out of scope: JSON (`commands/txn.rs`).
 
+use aspen_core::entry::Outcome;
 use aspen_core::ids::LeaseId;
 use aspen_core::key::{Key, KeyRange};
-use aspen_core::protocol::Outcome;
 use aspen_core::transaction::{
     Compare, ConflictError, Expectation, Expiry, Operation, OperationResult, Read, Transact,
     WriteOp,
@@ -98,12 +98,17 @@ fn print_expiry(expiry: Expiry) -> String {
     }
 }
 
-/// Returns milliseconds in the largest unit that divides them.
+/// Formats milliseconds as a single word, such as `1h30m`.
 pub fn print_ms(ms: u64) -> String {
-    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")];
-    let unit = units.into_iter().find(|(unit_ms, _)| ms >= *unit_ms && ms.is_multiple_of(*unit_ms));
-    let (unit_ms, unit) = unit.unwrap_or((1, "ms"));
-    format!("{}{unit}", ms / unit_ms)
+    // humantime would convert days to months of 30.44 days.
+    let (days, ms) = (ms / 86_400_000, ms % 86_400_000);
+    let time = humantime::format_duration(std::time::Duration::from_millis(ms));
+    let time = time.to_string().replace(' ', "");
+    match (days, ms) {
+        (0, _) => time,
+        (_, 0) => format!("{days}d"),
+        _ => format!("{days}d{time}"),
+    }
 }
 
 /// Formats a transaction's results and revision, or its conflicts, one per line.

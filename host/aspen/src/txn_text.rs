@@ -34,7 +34,7 @@ use crate::txn_words::{Problem, Word, expected, split};
 
 const STATEMENT: &str =
     "read, unchanged, if, then, else, set, get, delete, expire, grant, keepalive or revoke";
-const EXPECTATIONS_FIRST: &str = "an operation, as expectations come before all of them";
+const EXPECTATIONS_FIRST: &str = "an operation (conditions must come first)";
 
 /// A line that is not a valid statement.
 #[derive(Clone, Debug, PartialEq, Eq, Snafu)]
@@ -70,7 +70,9 @@ fn read_line(line: &str, part: &mut Part, transact: &mut Transact) -> Result<(),
     let Some(first) = words.0.next() else { return Ok(()) };
     match (first.keyword(), *part) {
         ("then", Part::Expectations) => *part = Part::Then,
-        ("then", _) => return expected("operations, as `then` comes before all of them", "then"),
+        ("then", _) => {
+            return expected("an operation (`then` must precede all operations)", "then");
+        }
         ("else", Part::Else) => return expected("one `else`", "another"),
         ("else", _) => {
             *part = Part::Else;
@@ -144,7 +146,7 @@ impl Words {
     }
 
     fn ttl(&mut self) -> Result<u64, Problem> {
-        let wanted = "a time such as 500ms, 30s, 5m, 2h or 1d";
+        let wanted = "a duration such as 500ms, 30s, 1h30m or 7d";
         let word = self.next(wanted)?;
         parse_ms(word.keyword()).map_or_else(|| expected(wanted, &word.shown()), Ok)
     }
@@ -248,19 +250,14 @@ fn range(word: Word) -> KeyRange {
     if end.is_empty() { range } else { KeyRange { end: Some(end.to_vec().into()), ..range } }
 }
 
-/// Parses `500ms`, `30s`, `5m`, `2h` or `1d` into milliseconds. A bare number means seconds.
+/// Parses a duration such as `500ms` or `1h30m` into milliseconds. A bare number means seconds.
 pub fn parse_ms(text: &str) -> Option<u64> {
-    let unit = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(unit);
-    let unit_ms = match unit {
-        "ms" => 1,
-        "s" | "" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(unit_ms)
+    if let Ok(seconds) = text.parse::<u64>() {
+        return seconds.checked_mul(1_000);
+    }
+    // Truncating a fraction of a millisecond could yield 0, which disables some settings.
+    let duration = humantime::parse_duration(text).ok();
+    duration.filter(|it| it.subsec_nanos().is_multiple_of(1_000_000))?.as_millis().try_into().ok()
 }
 
 #[cfg(test)]
@@ -289,7 +286,7 @@ mod tests {
             "if a lease != 7:2",
             "set a b",
             "set \"\\x00\\\"\\\\\\n\" \"\"",
-            "set a b ttl 1500ms",
+            "set a b ttl 1s500ms",
             "set a b ttl 30s",
             "set a b lease 7:2",
             "set a b keep",
@@ -351,8 +348,8 @@ mod tests {
         check("set a 1 for 3s", "line 1: expected ttl, lease or keep, found for");
         check("expire a soon", "line 1: expected never, keep, ttl or lease, found soon");
         assert_eq!(parse("grant ttl 30"), parse("grant ttl 30s"));
-        for time in ["s", "1w", "-1s", "1.5s", "99999999999999999d"] {
-            let want = "a time such as 500ms, 30s, 5m, 2h or 1d";
+        for time in ["s", "1x", "-1s", "500us", "99999999999999999d"] {
+            let want = "a duration such as 500ms, 30s, 1h30m or 7d";
             check(&format!("grant ttl {time}"), &format!("line 1: expected {want}, found {time}"));
         }
         check("read a version x", "line 1: expected a version, found x");
@@ -367,13 +364,13 @@ mod tests {
         );
         check(
             "then\nthen",
-            "line 2: expected operations, as `then` comes before all of them, found then",
+            "line 2: expected an operation (`then` must precede all operations), found then",
         );
         check("else\nelse", "line 2: expected one `else`, found another");
         check("get \"a", &format!("line 1: expected a closing quote, found {end}"));
-        let escapes = r#"those are \n \r \t \" \' \xNN \u{N}, and \\ for a backslash"#;
+        let escapes = r#"expected \n \r \t \" \' \xNN \u{N}, or \\ for a backslash"#;
         check(r#"get "\q""#, &format!(r"line 1: \q is not an escape: {escapes}"));
         check(r"get \xg0", &format!(r"line 1: \xg0 is not an escape: {escapes}"));
-        check("get \"\"", "line 1: key is 0 bytes, allowed are 1 to 1024");
+        check("get \"\"", "line 1: key is 0 bytes; the valid range is 1 to 1024");
     }
 }

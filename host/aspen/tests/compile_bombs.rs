@@ -116,7 +116,7 @@ fn bomb_within_the_limits_is_stopped_by_its_memory() {
 }
 
 #[test]
-fn good_component_passes_and_a_bad_one_says_why() {
+fn valid_component_passes_and_invalid_one_reports_the_cause() {
     run(apart(), Level::None, &component(""), &|| false).unwrap();
     run(apart(), Level::Speed, &component(""), &|| false).unwrap();
     let error = run(apart(), Level::None, b"\0asm\x0d\0\x01\0\xff", &|| false).unwrap_err();
@@ -127,7 +127,7 @@ fn good_component_passes_and_a_bad_one_says_why() {
 }
 
 #[test]
-fn upload_that_nobody_waits_for_leaves_no_process() {
+fn abandoned_upload_leaves_no_process() {
     // A unique limit identifies this test's process.
     let apart = apart().with_limits(37, COMPILE_MEMORY_MIB);
     let ours = || {
@@ -220,7 +220,7 @@ fn node_serves_while_it_compiles_a_bomb_and_stops_without_waiting_for_it() {
         served += 1;
     }
     let uploaded = uploading.wait_with_output().unwrap();
-    assert_eq!(uploaded.status.code(), Some(1));
+    assert_eq!(uploaded.status.code(), Some(2));
     assert!(text(&uploaded).contains("takes more than 10 s to compile"), "{}", text(&uploaded));
     assert!(served > 3, "{served} requests served meanwhile");
 
@@ -239,7 +239,7 @@ fn node_serves_while_it_compiles_a_bomb_and_stops_without_waiting_for_it() {
 
 /// The node cannot clean up, so its child must detect the kill.
 #[test]
-fn process_ends_with_the_node_that_was_killed() {
+fn process_exits_when_its_node_is_killed() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("cluster");
     let file = directory.path().join("bomb.wasm");

@@ -38,7 +38,7 @@ impl Drop for Cluster {
 }
 
 #[test]
-fn process_scripts_of_the_examples_come_to_what_they_say() {
+fn process_example_scripts_produce_the_expected_output() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("cluster");
     let _cluster = Cluster::start(&dir, "3", "8");
@@ -162,11 +162,11 @@ fn process_typescript_function_does_the_same_in_its_tests_and_on_a_node() {
         let (_, returned, refused) = call(&["tour", "t", &step.to_string()]);
         assert!(returned == result || refused.contains(&result), "{step}: {returned} {refused}");
     }
-    assert_eq!(aspen(&["access", "role", "reader", "read"]).0, Some(0));
+    assert_eq!(aspen(&["auth", "role", "reader", "read"]).0, Some(0));
     assert_eq!(call(&["tour", "t", "0"]).1, "founder admin");
     assert_eq!(aspen(&["put", "{t}", "x"]).0, Some(0));
     let (_, _, fault) = call(&["add", "{t}", "5"]);
-    assert!(fault.contains("app.ts:5: RangeError: the value is no number of 8 bytes"), "{fault}");
+    assert!(fault.contains("app.ts:5: RangeError: value is not 8 bytes long"), "{fault}");
 
     let source = std::fs::read_to_string(project.join("app.ts")).unwrap();
     for (mistake, message) in [

@@ -5,16 +5,16 @@ use aspen_core::key::{Key, Value};
 use aspen_core::transaction::BuildError;
 use bytes::Bytes;
 
-use crate::error::Invalid;
+use crate::error::Error;
 
-pub fn to_key(key: impl AsRef<[u8]>) -> Result<Key, Invalid> {
+pub fn to_key(key: impl AsRef<[u8]>) -> Result<Key, Error> {
     Ok(Key::new(Bytes::copy_from_slice(key.as_ref())).map_err(BuildError::from)?)
 }
 
-pub fn to_value(value: impl AsRef<[u8]>) -> Result<Value, Invalid> {
+pub fn to_value(value: impl AsRef<[u8]>) -> Result<Value, Error> {
     Ok(Value::new(Bytes::copy_from_slice(value.as_ref())).map_err(BuildError::from)?)
 }
 
-pub fn to_name(name: &str) -> Result<Name, Invalid> {
+pub fn to_name(name: &str) -> Result<Name, Error> {
     Ok(Name::new(name)?)
 }

@@ -1,56 +1,40 @@
 //! The client: connecting to a cluster, and the parts that all its requests share.
 //!
-//! [`Client`] methods are grouped by topic. Single-shard requests are in `client/requests.rs` and
-//! all-shard requests in `client/every_shard.rs`. Writes, reads, scans, transactions, leases,
-//! functions and membership have their own modules. Clones share one link and its sessions.
+//! [`Client`] methods are grouped by topic. Requests to shards are in `client/requests.rs`, and
+//! each feature has its own module. Clones share one link and its sessions.
 
-mod every_shard;
 pub(crate) mod requests;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::access::is_audit_range;
+use aspen_core::error_text::text_of;
 use aspen_core::ids::ShardId;
 use aspen_core::key::KeyRange;
 use aspen_core::placement::ShardRouter;
 use aspen_net::{IrohConfig, IrohTransport, PeerAddr, Ticket, Transport};
-use snafu::{OptionExt, ResultExt};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::error::*;
+use crate::error::{Error, ErrorKind};
 use crate::link::Link;
+use crate::options::Options;
 use crate::session::Session;
 
-/// Client timeouts.
-#[derive(Clone, Copy, Debug)]
-pub struct Options {
-    /// Timeout for an operation, including retries: 30 s. Finishing a large upload may take longer.
-    pub limit: Duration,
-    /// Timeout of the first attempt at one node: 5 s. It doubles after each attempt that times out.
-    /// An upload, which is compiled first, gets at least 45 s.
-    pub attempt: Duration,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self { limit: Duration::from_secs(30), attempt: Duration::from_secs(5) }
-    }
-}
-
 /// Longer timeouts are clamped to this, so that deadlines do not overflow.
-const LIMIT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// How long a client that failed to connect waits for its connections to close.
-const LEAVE_WAIT: Duration = Duration::from_millis(100);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Closes a socket, in the background if necessary: an unresponsive node would cost a second.
-async fn leave(socket: Arc<IrohTransport>) {
+async fn close_socket(socket: Arc<IrohTransport>) {
     let closed = tokio::spawn(async move { socket.close().await });
-    let _ = timeout(LEAVE_WAIT, closed).await;
+    let _ = timeout(CLOSE_TIMEOUT, closed).await;
 }
 
 /// A connection to a cluster, or to an embedded node. Cheap to clone; clones share sessions.
@@ -71,54 +55,78 @@ struct Inner {
 
 impl Client {
     /// Connects with a ticket string, as written by `aspen dev` and `aspen node`.
-    pub async fn connect(ticket: &str) -> Result<Client, ConnectError> {
-        let ticket: Ticket = ticket.trim().parse().context(BadTicketSnafu)?;
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the ticket is invalid, `Unavailable` if no node responds,
+    /// `PermissionDenied` if the nodes reject its key, and `FailedPrecondition` if they belong to
+    /// another cluster.
+    pub async fn connect(ticket: &str) -> Result<Client, Error> {
+        let ticket: Ticket = ticket.trim().parse()?;
         Self::connect_with(&ticket, Options::default()).await
     }
 
     /// Connects with a ticket and custom timeouts.
-    pub async fn connect_with(ticket: &Ticket, options: Options) -> Result<Client, ConnectError> {
-        let secret = ticket.secret().context(NoSecretSnafu)?.clone();
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the ticket is invalid, `Unavailable` if no node responds,
+    /// `PermissionDenied` if the nodes reject its key, and `FailedPrecondition` if they belong to
+    /// another cluster.
+    pub async fn connect_with(ticket: &Ticket, options: Options) -> Result<Client, Error> {
+        let secret = ticket.secret().cloned();
+        let secret = secret.ok_or_else(|| Error::invalid("ticket has no secret key"))?;
         let bind = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-        let is_here = |node: &PeerAddr| node.addr.socket().is_some_and(|at| at.ip().is_loopback());
-        let local = ticket.nodes().iter().all(is_here);
+        let is_loopback =
+            |node: &PeerAddr| node.addr.socket().is_some_and(|at| at.ip().is_loopback());
+        let local = ticket.nodes().iter().all(is_loopback);
         let bind = if local { SocketAddr::from((Ipv4Addr::LOCALHOST, 0)) } else { bind };
-        let socket = IrohTransport::bind(IrohConfig { secret, bind }).await.context(BindSnafu)?;
-        let made =
-            Self::make(socket.clone(), Some(socket.clone()), ticket.nodes().to_vec(), options);
-        let found = match made.await {
+        let socket = IrohTransport::bind(IrohConfig { secret, bind }).await;
+        let socket = socket.map_err(|error| Error::new(ErrorKind::Unavailable, text_of(&error)))?;
+        let connected =
+            Self::new(socket.clone(), Some(socket.clone()), ticket.nodes().to_vec(), options);
+        let found = match connected.await {
             Ok(client) if client.inner.cluster == ticket.cluster() => return Ok(client),
             Ok(client) => client.inner.cluster,
             Err(error) => {
-                leave(socket).await;
+                close_socket(socket).await;
                 return Err(error);
             }
         };
-        leave(socket).await;
-        OtherClusterSnafu { expected: ticket.cluster(), found }.fail()
+        close_socket(socket).await;
+        let expected = ticket.cluster();
+        Err(Error::precondition(format!(
+            "ticket is for cluster {expected:032x}, but the nodes belong to cluster {found:032x}"
+        )))
     }
 
     /// Connects over a custom transport, for an embedded node or a simulation. `nodes` must not be
     /// empty.
-    pub async fn over(
+    ///
+    /// # Errors
+    /// `Unavailable` if no node responds.
+    pub async fn with_transport(
         transport: Arc<dyn Transport>,
         nodes: Vec<PeerAddr>,
         options: Options,
-    ) -> Result<Client, ConnectError> {
-        Self::make(transport, None, nodes, options).await
+    ) -> Result<Client, Error> {
+        Self::new(transport, None, nodes, options).await
     }
 
-    async fn make(
+    async fn new(
         transport: Arc<dyn Transport>,
         socket: Option<Arc<IrohTransport>>,
         nodes: Vec<PeerAddr>,
         options: Options,
-    ) -> Result<Client, ConnectError> {
-        let (limit, attempt) = (options.limit.min(LIMIT_MAX), options.attempt.min(LIMIT_MAX));
-        let link = Link::new(transport, nodes, limit, attempt);
-        let info = link.find_cluster().await.context(RequestSnafu)?;
-        let router = ShardRouter::new(info.shards).ok().context(ProtocolSnafu);
-        let router = router.context(RequestSnafu)?;
+    ) -> Result<Client, Error> {
+        if nodes.is_empty() {
+            return Err(Error::invalid("at least one node address is required"));
+        }
+        let attempt = options.attempt_timeout.min(TIMEOUT_MAX);
+        let link = Link::new(transport, nodes, options.timeout.min(TIMEOUT_MAX), attempt);
+        let info = link.discover().await.map_err(|error| match error.kind() {
+            ErrorKind::Unavailable => error.context("cannot reach the cluster"),
+            _ => error,
+        })?;
+        let router = ShardRouter::new(info.shards).map_err(|_| Error::protocol())?;
         let shards = router.all().chain([ShardId::SYSTEM]);
         let sessions = shards.map(|shard| (shard, Mutex::new(None))).collect();
         Ok(Client {
@@ -126,7 +134,8 @@ impl Client {
         })
     }
 
-    /// Closes the connection. In-flight requests fail; later ones return [`RequestError::Closed`].
+    /// Closes the connection. Writes that were already sent fail with `OutcomeUnknown`, and all
+    /// other requests with `Closed`.
     pub async fn close(&self) {
         self.inner.link.close();
         if let Some(socket) = &self.inner.socket {
@@ -154,5 +163,11 @@ impl Client {
 
     pub(crate) fn link(&self) -> &Link {
         &self.inner.link
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").field("cluster", &self.inner.cluster).finish_non_exhaustive()
     }
 }

@@ -10,44 +10,27 @@
 //! clocks. The lease only avoids wasted work. Out of scope: external side effects. If a worker
 //! crashes between such an effect and its commit, the change is redelivered. Receivers can
 //! deduplicate by shard and revision.
-//!
-//! ```no_run
-//! # async fn example(client: aspen_client::Client) -> Result<(), aspen_client::ConsumerError> {
-//! use aspen_client::{ConsumerOptions, KeyRange, TransactionOutcome};
-//! let orders = KeyRange::prefix("order/");
-//! let mut totals = client.consumer("totals", orders, ConsumerOptions::default())?;
-//! loop {
-//!     let set = totals.next().await?;
-//!     let seen = client.get("orders").await?;
-//!     let stored = seen.as_ref().map(|it| String::from_utf8_lossy(it.value.as_bytes()));
-//!     let before: usize = stored.and_then(|it| it.parse().ok()).unwrap_or(0);
-//!     let count = before + set.changes.len();
-//!     let effects = client.transaction().read("orders", &seen).write("orders", count.to_string());
-//!     let TransactionOutcome::Committed(_) = totals.commit(effects).await? else { continue };
-//! }
-//! # }
-//! ```
 
 mod paused;
 mod progress;
 
+use std::fmt;
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
 use aspen_core::ids::Version;
 use aspen_core::key::{Key, KeyRange};
-use aspen_core::protocol::{TokenError, WatchToken};
 use aspen_core::transaction::OperationResult;
-use snafu::{OptionExt, ensure};
+use aspen_protocol::{TokenError, WatchToken};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::arguments::{to_key, to_name};
 use crate::client::Client;
-use crate::error::*;
+use crate::error::{Error, ErrorKind};
 use crate::leases::Lease;
-use crate::transaction::{ClientTransaction, TransactionOutcome};
+use crate::transaction::ClientTransaction;
 use crate::watch::{Watch, WatchFrom, WatchOptions};
 use crate::writes::Commit;
 
@@ -65,19 +48,40 @@ const QUIET_MAX: Duration = Duration::from_secs(60);
 
 /// The options of a consumer.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct ConsumerOptions {
     /// The start position of a new consumer. An existing consumer resumes from its cursor.
     pub from: WatchFrom,
     /// Include the previous record with each change.
     pub before: bool,
     /// The takeover delay after a worker stops without calling [`Consumer::close`].
-    pub takeover: Duration,
+    pub takeover_timeout: Duration,
 }
 
 impl Default for ConsumerOptions {
     /// Starts now, omits previous records, and takes over after 10 s.
     fn default() -> Self {
-        Self { from: WatchFrom::Now, before: false, takeover: Duration::from_secs(10) }
+        Self { from: WatchFrom::Now, before: false, takeover_timeout: Duration::from_secs(10) }
+    }
+}
+
+impl ConsumerOptions {
+    /// Sets [`from`](field@Self::from).
+    #[must_use]
+    pub fn from(self, from: WatchFrom) -> Self {
+        Self { from, ..self }
+    }
+
+    /// Sets [`before`](field@Self::before).
+    #[must_use]
+    pub fn before(self, before: bool) -> Self {
+        Self { before, ..self }
+    }
+
+    /// Sets [`takeover_timeout`](field@Self::takeover_timeout).
+    #[must_use]
+    pub fn takeover_timeout(self, takeover_timeout: Duration) -> Self {
+        Self { takeover_timeout, ..self }
     }
 }
 
@@ -89,18 +93,18 @@ pub struct Consumer {
     options: ConsumerOptions,
     cursor: Key,
     owner: Key,
-    /// The lease of the last turn, which may outlive it.
+    /// The lease of the last ownership, which may outlive it.
     lease: Option<Lease>,
-    turn: Option<Turn>,
+    ownership: Option<Ownership>,
 }
 
 /// A worker's period of ownership.
-struct Turn {
+struct Ownership {
     watch: Watch,
     /// The cursor's version, which changes when another worker takes over.
     version: Version,
     /// The cursor's position.
-    place: WatchToken,
+    position: WatchToken,
     /// When the cursor last moved.
     moved: Instant,
     reported: PendingChanges,
@@ -114,10 +118,10 @@ enum PendingChanges {
     Done,
     Open,
     /// Their effects conflicted.
-    Refused,
+    Conflicted,
 }
 
-impl Drop for Turn {
+impl Drop for Ownership {
     fn drop(&mut self) {
         self.kept_alive.abort();
     }
@@ -126,17 +130,40 @@ impl Drop for Turn {
 impl Client {
     /// Returns a worker for the consumer `name` on `range`. Naming rules are the same as for
     /// functions.
+    ///
+    /// ```no_run
+    /// # async fn example(client: aspen_client::Client) -> Result<(), aspen_client::Error> {
+    /// use aspen_client::{ConsumerOptions, ErrorKind, KeyRange};
+    /// let orders = KeyRange::prefix("order/");
+    /// let mut totals = client.consumer("totals", orders, ConsumerOptions::default())?;
+    /// loop {
+    ///     let set = totals.recv().await?;
+    ///     let seen = client.get("orders").await?;
+    ///     let stored = seen.as_ref().map(|it| String::from_utf8_lossy(it.value.as_bytes()));
+    ///     let before: usize = stored.and_then(|it| it.parse().ok()).unwrap_or(0);
+    ///     let count = before + set.changes.len();
+    ///     let effects = client.transaction().expect("orders", &seen);
+    ///     match totals.commit(effects.put("orders", count.to_string())).await {
+    ///         Err(error) if error.kind() != ErrorKind::Conflict => return Err(error),
+    ///         _ => {} // After a conflict, the change set is redelivered.
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the name is invalid.
     pub fn consumer(
         &self,
         name: &str,
         range: impl Into<KeyRange>,
         options: ConsumerOptions,
-    ) -> Result<Consumer, ConsumerError> {
+    ) -> Result<Consumer, Error> {
         let key = |part| to_key(format!("{TAG}{name}}}{part}"));
         let (cursor, owner) = (key("cursor")?, key("owner")?);
         to_name(name)?;
         let (client, range) = (self.clone(), range.into());
-        Ok(Consumer { client, range, options, cursor, owner, lease: None, turn: None })
+        Ok(Consumer { client, range, options, cursor, owner, lease: None, ownership: None })
     }
 }
 
@@ -145,39 +172,45 @@ impl Consumer {
     ///
     /// Can be retried after an error. If this worker loses ownership before committing, the change
     /// set is redelivered to the new owner.
-    pub async fn next(&mut self) -> Result<ChangeSet, ConsumerError> {
+    ///
+    /// # Errors
+    /// `FailedPrecondition` if the consumer is paused, was taken over or has a different range.
+    /// `Compacted` if the requested history is no longer retained.
+    pub async fn recv(&mut self) -> Result<ChangeSet, Error> {
         loop {
-            let turn = match &mut self.turn {
-                Some(turn) => turn,
+            let ownership = match &mut self.ownership {
+                Some(ownership) => ownership,
                 None => {
-                    let turn = self.take_turn().await?;
-                    self.turn.insert(turn)
+                    let ownership = self.acquire().await.map_err(Error::in_read)?;
+                    self.ownership.insert(ownership)
                 }
             };
-            if turn.reported == PendingChanges::Refused {
-                let from = WatchFrom::Token(turn.place.clone());
-                turn.watch = watch(&self.client, &self.range, &self.options, from).await?;
-                turn.reported = PendingChanges::Done;
+            if ownership.reported == PendingChanges::Conflicted {
+                let from = WatchFrom::Token(ownership.position.clone());
+                ownership.watch = watch(&self.client, &self.range, &self.options, from).await?;
+                ownership.reported = PendingChanges::Done;
             }
             // Counted from the last move, so that neither a cancelled call nor the commits of other
             // consumers restart the wait.
-            let is_idle = turn.reported == PendingChanges::Done;
-            let quiet = self.options.takeover.saturating_mul(QUIET_TAKEOVERS).min(QUIET_MAX);
-            let quiet = if is_idle { quiet.saturating_sub(turn.moved.elapsed()) } else { quiet };
-            match timeout(quiet, turn.watch.next()).await {
+            let is_idle = ownership.reported == PendingChanges::Done;
+            let quiet =
+                self.options.takeover_timeout.saturating_mul(QUIET_TAKEOVERS).min(QUIET_MAX);
+            let quiet =
+                if is_idle { quiet.saturating_sub(ownership.moved.elapsed()) } else { quiet };
+            match timeout(quiet, ownership.watch.recv()).await {
                 Ok(Ok(set)) => {
                     if let Some(set) = without_consumers(set) {
-                        turn.reported = PendingChanges::Open;
+                        ownership.reported = PendingChanges::Open;
                         return Ok(set);
                     }
                 }
                 Ok(Err(error)) => {
                     // The next call reads the cursor again, which an operator may have removed.
-                    self.turn.take_if(|_| matches!(error, RequestError::Compacted { .. }));
-                    return Err(error.into());
+                    self.ownership.take_if(|_| error.kind() == ErrorKind::Compacted);
+                    return Err(error);
                 }
                 Err(_) if is_idle => {
-                    self.commit(self.client.transaction()).await?;
+                    self.commit(self.client.transaction()).await.map_err(Error::in_read)?;
                 }
                 Err(_) => {}
             }
@@ -187,103 +220,118 @@ impl Consumer {
     /// Atomically commits `effects` and acknowledges all change sets delivered so far.
     ///
     /// If the effects conflict, nothing is committed. Either commit different effects, or call
-    /// [`Self::next`] to have the change sets redelivered.
-    pub async fn commit(
-        &mut self,
-        effects: ClientTransaction,
-    ) -> Result<TransactionOutcome, ConsumerError> {
-        // Take the turn out, because the cursor's state is unknown after an error.
-        let mut turn = self.turn.take().context(TakenOverSnafu)?;
-        let place = turn.watch.token();
+    /// [`Self::recv`] to have the change sets redelivered.
+    ///
+    /// # Errors
+    /// `Conflict` if the effects conflict, and `FailedPrecondition` if another worker has taken
+    /// over. After `OutcomeUnknown`, [`Self::recv`] redelivers the changes only if the commit was
+    /// not applied.
+    pub async fn commit(&mut self, effects: ClientTransaction) -> Result<Commit, Error> {
+        // Take the ownership out, because the cursor's state is unknown after an error.
+        let mut ownership = self.ownership.take().ok_or_else(taken_over)?;
+        let position = ownership.watch.token();
         let is_checked = !is_injected(Bug::UncheckedCursor);
-        let effects = if is_checked { effects.read(&self.cursor, turn.version) } else { effects };
-        let effects = match is_injected(Bug::CursorApart) {
-            true => match effects.commit().await? {
-                TransactionOutcome::Committed(_) => {
-                    self.client.transaction().read(&self.cursor, turn.version)
-                }
-                conflict => return Ok(conflict),
-            },
-            false => effects,
-        };
-        let effects = effects.write(&self.cursor, place.to_string());
-        let outcome = effects.commit().await?;
-        match &outcome {
-            TransactionOutcome::Committed(commit) => {
-                (turn.version, turn.place) = (last_version(commit)?, place);
-                (turn.moved, turn.reported) = (Instant::now(), PendingChanges::Done);
+        let effects =
+            if is_checked { effects.expect(&self.cursor, ownership.version) } else { effects };
+        let outcome = async {
+            let mut effects = effects;
+            if is_injected(Bug::CursorApart) {
+                effects.commit().await?;
+                effects = self.client.transaction().expect(&self.cursor, ownership.version);
             }
-            TransactionOutcome::Conflict { keys, .. } => {
-                let is_taken = keys.iter().any(|conflict| conflict.key == self.cursor);
-                ensure!(!is_taken, TakenOverSnafu);
-                turn.reported = PendingChanges::Refused;
+            effects.put(&self.cursor, position.to_string()).commit().await
+        };
+        let outcome = outcome.await;
+        match &outcome {
+            Ok(commit) => {
+                (ownership.version, ownership.position) = (last_version(commit)?, position);
+                (ownership.moved, ownership.reported) = (Instant::now(), PendingChanges::Done);
+            }
+            Err(error) if error.kind() != ErrorKind::Conflict => return outcome,
+            Err(error) => {
+                let is_taken = error.conflicts().iter().any(|conflict| conflict.key == self.cursor);
+                if is_taken {
+                    return Err(taken_over());
+                }
+                ownership.reported = PendingChanges::Conflicted;
             }
         }
-        self.turn = Some(turn);
-        Ok(outcome)
+        self.ownership = Some(ownership);
+        outcome
     }
 
     /// Releases ownership so that another worker can take over immediately.
     pub async fn close(mut self) {
-        self.end_turn().await;
+        self.release().await;
     }
 
-    async fn end_turn(&mut self) {
-        self.turn = None;
+    async fn release(&mut self) {
+        self.ownership = None;
         if let Some(lease) = self.lease.take() {
             // If this fails, the lease expires anyway.
-            let _ = self.client.revoke_lease(lease).await;
+            let _ = self.client.leases().revoke(lease).await;
         }
     }
 
     /// Waits until no other worker is active.
-    async fn take_turn(&mut self) -> Result<Turn, ConsumerError> {
-        self.end_turn().await;
+    async fn acquire(&mut self) -> Result<Ownership, Error> {
+        self.release().await;
         let owner = KeyRange::from(self.owner.as_bytes()..).up_to(&self.owner, false);
         loop {
             // Start watching before reading the owner, so that its release is not missed.
             let mut ends = self.client.watch(owner.clone(), WatchOptions::default()).await?;
-            if let Some(turn) = self.try_turn().await? {
-                return Ok(turn);
+            if let Some(ownership) = self.try_acquire().await? {
+                return Ok(ownership);
             }
-            while ends.next().await?.changes.iter().any(|change| change.after.is_some()) {}
+            while ends.recv().await?.changes.iter().any(|change| change.after.is_some()) {}
         }
     }
 
     /// Acquires ownership unless another worker holds it.
-    async fn try_turn(&mut self) -> Result<Option<Turn>, ConsumerError> {
+    async fn try_acquire(&mut self) -> Result<Option<Ownership>, Error> {
         while self.client.get(&self.owner).await?.is_none() {
             let seen = self.client.get(&self.cursor).await?;
             let from = match &seen {
                 Some(cursor) => {
-                    let place = place_of(cursor.value.as_bytes())?;
-                    ensure!(place.cluster() == self.client.cluster_id(), PausedSnafu);
-                    WatchFrom::Token(place)
+                    let position = parse_cursor(cursor.value.as_bytes())?;
+                    if position.cluster() != self.client.cluster_id() {
+                        return Err(Error::precondition(
+                            "consumer is paused after a restore; run `aspen cluster unpause`",
+                        ));
+                    }
+                    WatchFrom::Token(position)
                 }
                 None => self.options.from.clone(),
             };
             let watch = watch(&self.client, &self.range, &self.options, from).await?;
-            let place = watch.token();
-            ensure!(*watch.range() == self.range, OtherRangeSnafu { cursor: self.cursor.clone() });
-            let takeover = self.options.takeover;
-            let lease = self.client.grant_lease(&self.owner, takeover).await?;
+            let position = watch.token();
+            if *watch.range() != self.range {
+                return Err(Error::precondition(format!(
+                    "cursor {} belongs to a different range; delete it or rename the consumer",
+                    self.cursor
+                )));
+            }
+            let takeover = self.options.takeover_timeout;
+            let lease = self.client.leases().grant(&self.owner, takeover).await?;
             self.lease = Some(lease);
-            let taken = self.client.transaction().read(&self.cursor, &seen).absent(&self.owner);
-            let taken = taken.write_expiring(&self.owner, "", lease.into());
-            let taken = taken.write(&self.cursor, place.to_string());
-            if let TransactionOutcome::Committed(commit) = taken.commit().await? {
-                let version = last_version(&commit)?;
+            let taken =
+                self.client.transaction().expect(&self.cursor, &seen).expect_absent(&self.owner);
+            let taken = taken.put_expiring(&self.owner, "", lease.into());
+            let taken = taken.put(&self.cursor, position.to_string());
+            let taken = taken.commit().await;
+            if !taken.as_ref().is_err_and(|error| error.kind() == ErrorKind::Conflict) {
+                let version = last_version(&taken?)?;
                 let kept_alive = tokio::spawn(keep_alive(self.client.clone(), lease, takeover / 3));
-                return Ok(Some(Turn {
+                return Ok(Some(Ownership {
                     watch,
                     version,
-                    place,
+                    position,
                     moved: Instant::now(),
                     reported: PendingChanges::Done,
                     kept_alive,
                 }));
             }
-            self.end_turn().await;
+            self.release().await;
         }
         Ok(None)
     }
@@ -294,8 +342,8 @@ async fn watch(
     range: &KeyRange,
     options: &ConsumerOptions,
     from: WatchFrom,
-) -> Result<Watch, RequestError> {
-    let options = WatchOptions { from, before: options.before, keys_only: false };
+) -> Result<Watch, Error> {
+    let options = WatchOptions::default().from(from).before(options.before);
     client.watch(range.clone(), options).await
 }
 
@@ -303,29 +351,39 @@ async fn keep_alive(client: Client, lease: Lease, every: Duration) {
     loop {
         sleep(every).await;
         // If the lease has expired, the next commit detects any takeover.
-        let _ = client.keep_alive(lease).await;
+        let _ = client.leases().keep_alive(lease).await;
     }
 }
 
-fn place_of(cursor: &[u8]) -> Result<WatchToken, Invalid> {
+fn parse_cursor(cursor: &[u8]) -> Result<WatchToken, Error> {
     let text = std::str::from_utf8(cursor).map_err(|_| TokenError::Corrupt)?;
     Ok(text.parse()?)
 }
 
 /// Returns the version created by a transaction's last write.
-fn last_version(commit: &Commit) -> Result<Version, RequestError> {
+fn last_version(commit: &Commit) -> Result<Version, Error> {
     match commit.results.last() {
         Some(OperationResult::Written { version }) => Ok(*version),
-        _ => ProtocolSnafu.fail(),
+        _ => Err(Error::bad_outcome()),
     }
 }
 
 /// Filters out consumer keys. Otherwise two consumers would react to each other's cursors forever.
 fn without_consumers(mut set: ChangeSet) -> Option<ChangeSet> {
-    set.changes.retain(|change| !is_of_consumer(change.key.as_bytes()));
+    set.changes.retain(|change| !is_consumer_key(change.key.as_bytes()));
     (!set.changes.is_empty()).then_some(set)
 }
 
-fn is_of_consumer(key: &[u8]) -> bool {
+fn is_consumer_key(key: &[u8]) -> bool {
     key.starts_with(TAG.as_bytes()) && (key.ends_with(b"}cursor") || key.ends_with(b"}owner"))
+}
+
+impl fmt::Debug for Consumer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Consumer").field("cursor", &self.cursor).finish_non_exhaustive()
+    }
+}
+
+fn taken_over() -> Error {
+    Error::precondition("another worker has taken over; uncommitted changes will be redelivered")
 }

@@ -3,11 +3,11 @@
 pub(crate) mod calls;
 
 mod aliases;
-mod notes;
+mod logs;
 mod schedules;
 mod upload;
 
 pub use calls::{CallReply, DryRunReply, QueryReply};
-pub use notes::LogPosition;
+pub use logs::LogPosition;
 pub use schedules::ScheduledCall;
 pub use upload::UploadProgress;

@@ -1,26 +1,15 @@
 //! Leases: keys that are removed together when no client keeps the lease alive.
-//!
-//! ```no_run
-//! # async fn example(client: aspen_client::Client) -> Result<(), Box<dyn std::error::Error>> {
-//! use std::time::Duration;
-//! let lease = client.grant_lease("workers/7", Duration::from_secs(10)).await?;
-//! client.put_expiring("workers/7", "10.0.0.7", lease.into()).await?;
-//! client.keep_alive(lease).await?; // within every 10 s, or the key is removed
-//! client.put_expiring("code/1234", "ada", aspen_client::after(Duration::from_secs(300))).await?;
-//! # Ok(()) }
-//! ```
 
 use std::time::Duration;
 
 use aspen_core::ids::{LeaseId, ShardId, Timestamp};
-use aspen_core::protocol::{LeaseInfo, Request, Response};
 use aspen_core::state::LeaseImage;
 use aspen_core::transaction::{Expiry, Operation, OperationResult, Transact};
-use snafu::OptionExt;
+use aspen_protocol::{LeaseInfo, request};
 
 use crate::arguments::to_key;
-use crate::client::Client;
-use crate::error::*;
+use crate::error::Error;
+use crate::handles::Leases;
 
 /// A lease on one shard. Only keys on that shard can be attached to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +27,7 @@ impl From<Lease> for Expiry {
 }
 
 /// Returns an expiry with this TTL, at millisecond resolution.
-pub fn after(ttl: Duration) -> Expiry {
+pub fn ttl(ttl: Duration) -> Expiry {
     Expiry::After(millis(ttl))
 }
 
@@ -46,60 +35,69 @@ fn millis(ttl: Duration) -> u64 {
     u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl Client {
+impl Leases<'_> {
     /// Grants a lease on the shard that owns `near`, which need not exist. The lease expires `ttl`
     /// (1 ms to ten years) after it was granted or last renewed, and its keys are then deleted.
-    pub async fn grant_lease(
-        &self,
-        near: impl AsRef<[u8]>,
-        ttl: Duration,
-    ) -> Result<Lease, WriteError> {
-        let shard = self.router().shard(to_key(near)?.as_bytes());
+    ///
+    /// ```no_run
+    /// # async fn example(client: aspen_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// use std::time::Duration;
+    /// let lease = client.leases().grant("workers/7", Duration::from_secs(10)).await?;
+    /// client.put_expiring("workers/7", "10.0.0.7", lease.into()).await?;
+    /// client.leases().keep_alive(lease).await?; // Renew within 10 s, or the key is deleted.
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the TTL is out of range.
+    pub async fn grant(self, near: impl AsRef<[u8]>, ttl: Duration) -> Result<Lease, Error> {
+        let shard = self.client.router().shard(to_key(near)?.as_bytes());
         let grant = Operation::GrantNamed { ttl_ms: millis(ttl) };
         match self.lease_operation(shard, grant).await? {
             OperationResult::Granted { lease } => Ok(Lease { shard, id: lease }),
-            _ => Err(RequestError::Protocol.into()),
+            _ => Err(Error::bad_outcome()),
         }
     }
 
     /// Renews a lease for its full TTL. Returns the entry time at which it will expire.
-    pub async fn keep_alive(&self, lease: Lease) -> Result<Timestamp, WriteError> {
+    ///
+    /// # Errors
+    /// `NotFound` if the lease has expired or was revoked.
+    pub async fn keep_alive(self, lease: Lease) -> Result<Timestamp, Error> {
         match self.lease_operation(lease.shard, Operation::KeepAlive(lease.id)).await? {
             OperationResult::KeptAlive { due } => Ok(due),
-            _ => Err(RequestError::Protocol.into()),
+            _ => Err(Error::bad_outcome()),
         }
     }
 
     /// Revokes a lease and deletes its keys. Returns the number of keys deleted.
-    pub async fn revoke_lease(&self, lease: Lease) -> Result<u64, WriteError> {
+    ///
+    /// # Errors
+    /// `NotFound` if the lease has expired or was revoked.
+    pub async fn revoke(self, lease: Lease) -> Result<u64, Error> {
         match self.lease_operation(lease.shard, Operation::Revoke(lease.id)).await? {
             OperationResult::Revoked { keys } => Ok(keys),
-            _ => Err(RequestError::Protocol.into()),
+            _ => Err(Error::bad_outcome()),
         }
     }
 
     /// Returns a lease's remaining time and keys, or `None` if it no longer exists.
-    pub async fn lease(&self, lease: Lease) -> Result<Option<LeaseInfo>, RequestError> {
-        let request = Request::Lease { shard: lease.shard, lease: lease.id };
-        match self.ask(lease.shard, &request).await? {
-            Response::Lease(info) => Ok(info),
-            _ => ProtocolSnafu.fail(),
-        }
+    pub async fn get(self, lease: Lease) -> Result<Option<LeaseInfo>, Error> {
+        let request = request::Lease { shard: lease.shard, lease: lease.id };
+        self.client.send(lease.shard, request).await
     }
 
     /// Returns a shard's leases with ids above `after`, including those that back TTLs, and a
     /// timestamp no earlier than any commit that preceded this call.
-    pub async fn leases(
-        &self,
+    pub async fn list(
+        self,
         shard: ShardId,
         mut after: LeaseId,
-    ) -> Result<(Timestamp, Vec<LeaseImage>), RequestError> {
+    ) -> Result<(Timestamp, Vec<LeaseImage>), Error> {
         let mut all = vec![];
         loop {
-            let request = Request::Leases { shard, after };
-            let Response::Leases(page) = self.ask(shard, &request).await? else {
-                return ProtocolSnafu.fail();
-            };
+            let request = request::Leases { shard, after };
+            let page = self.client.send(shard, request).await?;
             after = page.leases.last().map_or(after, |last| last.lease);
             all.extend(page.leases);
             if !page.more {
@@ -109,12 +107,12 @@ impl Client {
     }
 
     async fn lease_operation(
-        &self,
+        self,
         shard: ShardId,
         operation: Operation,
-    ) -> Result<OperationResult, WriteError> {
+    ) -> Result<OperationResult, Error> {
         let transact = Transact { then: vec![operation], ..Transact::default() };
-        let mut committed = self.write_to(shard, transact).await?;
-        Ok(committed.results.pop().context(ProtocolSnafu)?)
+        let mut committed = self.client.commit_on(shard, transact).await?;
+        committed.results.pop().ok_or_else(Error::bad_outcome)
     }
 }

@@ -20,16 +20,19 @@
 //! - `wave`: the text format for arguments and results
 //! - `error`: the errors that applications see
 //! - `arguments`: validation of keys, values and names
+//! - `options`: timeouts, read modes and scan options
 //! - `link`, `session`: request routing and request ids
 //! - `client`: connecting, and requests to one shard or to every shard
+//! - `handles`: the entry points for leases, functions and administration
 //! - `writes`, `reads`: commits and snapshot reads
 //! - `scan`: ranges over all shards, in order
+//! - `get`: point reads
 //! - `watch`: live and historical key changes
 //! - `transaction`: atomic groups of reads and writes
 //! - `leases`: keys that are removed together
 //! - `consumer`: exactly-once change processing
 //! - `functions`: components, calls, schedules and call logs
-//! - `cluster`: nodes, placement, access, quotas, profiles, verification
+//! - `admin`: nodes, placement, access, quotas, profiles, verification
 //! - `store`: the operations common to all Aspen stores
 //! - `typed`: statically typed calls
 
@@ -42,15 +45,18 @@ pub mod wave;
 mod error;
 
 mod arguments;
+mod options;
 mod link;
 mod session;
 
 mod client;
+mod handles;
 
 mod writes;
 mod reads;
 
 mod scan;
+mod get;
 
 mod watch;
 
@@ -62,17 +68,22 @@ mod consumer;
 
 mod functions;
 
-mod cluster;
+mod admin;
 
 mod store;
 
 pub mod typed;
 
+pub use admin::{
+    Profiles, QuotaUsage, ReplicaVerification, ShardVerification, VerificationError, VerifyProgress,
+};
 pub use aspen_core::access::{
-    AUDIT_PREFIX, AccessChange, AccessList, AuditEvent, AuditKind, Permission, Principal, Signature,
+    AUDIT_PREFIX, AccessChange, AccessList, AuditEvent, AuditKind, Permission, Policy, Principal,
+    Signature,
 };
 pub use aspen_core::change::{Cause, Change, ChangeSet, Image};
 pub use aspen_core::digest::Digest;
+pub use aspen_core::entry::DryRun;
 pub use aspen_core::function::{
     CallEndKind, CallNote, FunctionStatistics, GuestFault, Histogram, Manifest,
 };
@@ -81,39 +92,37 @@ pub use aspen_core::ids::{
     Revision, ShardId, Timestamp, Version,
 };
 pub use aspen_core::key::{Key, KeyRange, Pattern, Value};
-pub use aspen_core::protocol::{
-    At, ComponentInfo, Consistency, DiskUse, DryRun, Holdings, Item, LeaseInfo, NodeStatus,
-    ScanToken, TokenError, WatchToken,
-};
+pub use aspen_core::placement::{Placement, ShardRouter};
 pub use aspen_core::refusal::Refusal;
 pub use aspen_core::state::{
-    Amount, ChangeLogStatus, FirstRun, LastRun, QuotaLimit, Retention, Schedule, StateHash,
+    Amount, CatalogChange, ChangeLogStatus, FirstRun, LastRun, LeaseImage, QuotaLimit, Retention,
+    Schedule, StateHash,
 };
 pub use aspen_core::transaction::{
     Actual, BuildError, Compare, ConflictError, Expectation, Expiry, Operation, OperationResult,
     Read, Relation, Transact, TransactionBuilder, WriteCommand, WriteOp,
 };
 pub use aspen_core::val::Val;
+pub use aspen_core::view::Item;
 pub use aspen_core::view::{Alias, AliasTarget, Canary, Record};
-pub use aspen_net::{PeerAddr, PeerId, Secret, Ticket, TicketError};
-pub use client::{Client, Options};
-pub use cluster::{
-    Profiles, QuotaUsage, ReplicaVerification, ShardVerification, VerificationError, VerifyProgress,
+pub use aspen_net::{PeerAddr, PeerId, Secret, Ticket, TicketError, Transport};
+pub use aspen_protocol::{
+    BudgetUsage, ClientUsage, ClusterInfo, ComponentInfo, DiskUse, ErrorReply, Holdings, LeaseInfo,
+    NodeMetrics, NodeStatus, ReplicaStatus, ScanToken, TokenError, WatchToken,
 };
+pub use bytes::Bytes;
+pub use client::Client;
 pub use consumer::{Consumer, ConsumerOptions, ConsumerProgress, PausedConsumer};
-pub use error::{
-    CallError, ConnectError, ConsumerError, Invalid, RequestError, TransactionError, WriteError,
-    text_of,
-};
+pub use error::{Error, ErrorKind};
 pub use functions::{
     CallReply, DryRunReply, LogPosition, QueryReply, ScheduledCall, UploadProgress,
 };
-pub use leases::{Lease, after};
-pub use reads::{Records, stale};
-pub use scan::{SCAN_BUFFER_BYTES, Scan, ScanOptions, ScanPage};
+pub use handles::{Admin, Functions, Leases};
+pub use leases::{Lease, ttl};
+pub use options::{Options, ReadAt, SCAN_BUFFER_BYTES, ScanOptions};
+pub use reads::Records;
+pub use scan::{Scan, ScanPage};
 pub use store::KeyValueStore;
-pub use transaction::{
-    Attempts, ClientTransaction, Transaction, TransactionOutcome, TransactionReply,
-};
-pub use watch::{Cut, Cuts, Mark, Versions, Watch, WatchFrom, WatchOptions};
+pub use transaction::{Attempts, ClientTransaction, Transaction, TransactionReply};
+pub use watch::{ChangeBatch, OrderedWatch, Versions, Watch, WatchFrom, WatchOptions, Watermark};
 pub use writes::{Commit, WriteReply};

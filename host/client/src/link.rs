@@ -4,12 +4,12 @@
 //! through the replicas, and refreshes the placement map. A node without a replica returns the
 //! nodes that have one, so requests succeed even with a stale map. If one node denies a request,
 //! others are tried. Retries are safe because reads have no effect and writes carry request ids.
-//! See `link/routing.rs` for the routing table, `link/find.rs` for discovery, and
-//! `link/successor.rs` for leader failover.
+//! See `link/routing.rs` for the routing table, `link/discovery.rs` for discovery, and
+//! `link/failover.rs` for leader failover.
 
-mod find;
+mod discovery;
 mod routing;
-mod successor;
+mod failover;
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -19,19 +19,15 @@ use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::{CodecError, decode, encode};
+use aspen_core::entry::{Outcome, OutcomeKind};
 use aspen_core::ids::{NodeId, ShardId, Timestamp};
-use aspen_core::protocol::{
-    ClusterInfo, ErrorReply, Outcome, OutcomeKind, Request, Response, Timed,
-};
 use aspen_net::limits::IDLE_TIMEOUT;
 use aspen_net::{Backoff, NetError, PeerAddr, Purpose, Transport};
+use aspen_protocol::{ClusterInfo, ErrorReply, Request, Response, Timed, TypedRequest, request};
 use bytes::Bytes;
-use snafu::ensure;
 use tokio::time::Instant;
 
-use crate::error::{
-    ClosedSnafu, DeniedSnafu, ProtocolSnafu, RefusedSnafu, RequestError, UnreachableSnafu,
-};
+use crate::error::{Error, ErrorKind};
 use crate::link::routing::{RoutingTable, Target};
 
 /// Initial retry backoff; doubles up to [`PAUSE_MAX`], with jitter.
@@ -44,11 +40,11 @@ pub struct Link {
     transport: Arc<dyn Transport>,
     table: Mutex<RoutingTable>,
     /// Held by the request that looks up the leader on behalf of all waiters.
-    asks_who_leads: tokio::sync::Mutex<()>,
+    leader_lookup: tokio::sync::Mutex<()>,
     /// The latest entry time seen in a response.
     time: AtomicU64,
     is_closed: AtomicBool,
-    limit: Duration,
+    timeout: Duration,
     attempt: Duration,
 }
 
@@ -56,20 +52,22 @@ pub struct Link {
 enum Attempt {
     Done(Response),
     /// Retry, immediately if `pause` is false.
-    Again {
+    Retry {
         pause: bool,
         why: Reason,
     },
     /// Retry after the delay that the node specified.
-    Later {
+    Throttled {
         wait: Duration,
         refused: ErrorReply,
     },
-    /// Like `Again`, but the request may have been executed.
-    Unsure {
+    /// Like `Retry`, but the request may have been executed.
+    Ambiguous {
         why: Reason,
     },
-    Fail(RequestError),
+    /// The node refused the connection.
+    Denied(String),
+    Fail(Error),
 }
 
 /// The reason an attempt failed, for the final error.
@@ -77,6 +75,20 @@ struct Reason {
     text: String,
     /// True if a node reported the reason, which takes precedence over other nodes' timeouts.
     is_reported: bool,
+}
+
+impl Reason {
+    /// Returns the more informative reason. An attempt that the deadline cut short says little.
+    fn or_earlier(self, earlier: Option<Reason>, deadline: Instant) -> Reason {
+        let is_better = |earlier: &Reason| {
+            if earlier.is_reported == self.is_reported {
+                Instant::now() >= deadline
+            } else {
+                earlier.is_reported
+            }
+        };
+        earlier.filter(is_better).unwrap_or(self)
+    }
 }
 
 /// A response from the cluster.
@@ -91,12 +103,12 @@ impl Link {
     pub fn new(
         transport: Arc<dyn Transport>,
         nodes: Vec<PeerAddr>,
-        limit: Duration,
+        timeout: Duration,
         attempt: Duration,
     ) -> Self {
         let table = Mutex::new(RoutingTable::new(nodes));
-        let (asks_who_leads, time, is_closed) = Default::default();
-        Self { transport, table, asks_who_leads, time, is_closed, limit, attempt }
+        let (leader_lookup, time, is_closed) = Default::default();
+        Self { transport, table, leader_lookup, time, is_closed, timeout, attempt }
     }
 
     /// Makes all subsequent requests fail.
@@ -117,7 +129,8 @@ impl Link {
     fn decode(&self, bytes: &[u8]) -> Result<Response, CodecError> {
         let Timed { time, message } = decode::<Timed<Response>>(bytes)?;
         if is_injected(Bug::TimelessConflict)
-            && matches!(&message, Response::Outcome(it) if Outcome::kind_of(it) == OutcomeKind::Conflict)
+            && let Response::Outcome(outcome) = &message
+            && Outcome::kind_of(outcome) == OutcomeKind::Conflict
         {
             return Ok(message);
         }
@@ -126,79 +139,79 @@ impl Link {
     }
 
     /// Returns the time limit of one attempt.
-    pub fn attempt_limit(&self) -> Duration {
+    pub fn attempt_timeout(&self) -> Duration {
         self.attempt
     }
 
     /// Sends a request to the leader of `shard`, retrying until the timeout. `body` is encoded per
     /// attempt.
-    pub async fn ask_leader(
+    pub async fn send_to_leader(
         &self,
         shard: ShardId,
         body: impl Fn() -> Bytes + Sync,
-    ) -> Result<Delivery, RequestError> {
-        self.ask(Target::Leader(shard), self.attempt, &body).await
+    ) -> Result<Delivery, Error> {
+        self.send(Target::Leader(shard), self.attempt, &body).await
     }
 
-    /// Like [`Self::ask_leader`], for a request that may run for up to `takes`.
-    pub async fn ask_leader_at_length(
+    /// Like [`Self::send_to_leader`], for a request that may run for up to `min_timeout`.
+    pub async fn send_to_leader_within(
         &self,
         shard: ShardId,
-        takes: Duration,
+        min_timeout: Duration,
         body: impl Fn() -> Bytes + Sync,
-    ) -> Result<Delivery, RequestError> {
-        self.ask(Target::Leader(shard), self.attempt.max(takes), &body).await
+    ) -> Result<Delivery, Error> {
+        self.send(Target::Leader(shard), self.attempt.max(min_timeout), &body).await
     }
 
     /// Sends a request to any replica of `shard`.
-    pub async fn ask_replica(
+    pub async fn send_to_replica<R: TypedRequest>(
         &self,
         shard: ShardId,
-        request: &Request,
-    ) -> Result<Response, RequestError> {
-        self.ask_replica_at_length(shard, Duration::ZERO, request).await
+        request: R,
+    ) -> Result<R::Reply, Error> {
+        self.send_to_replica_within(shard, Duration::ZERO, request).await
     }
 
-    /// Like [`Self::ask_replica`], for a request that may block on the node for this long.
-    pub async fn ask_replica_at_length(
+    /// Like [`Self::send_to_replica`], for a request that may block on the node for this long.
+    pub async fn send_to_replica_within<R: TypedRequest>(
         &self,
         shard: ShardId,
         wait: Duration,
-        request: &Request,
-    ) -> Result<Response, RequestError> {
-        let attempt = self.attempt + wait;
-        Ok(self.ask(Target::Replica(shard), attempt, &|| self.encode(request)).await?.response)
+        request: R,
+    ) -> Result<R::Reply, Error> {
+        self.request(Target::Replica(shard), self.attempt + wait, request).await
     }
 
-    /// Sends a request that may run for up to `takes` to any node.
-    pub async fn ask_any_at_length(
+    /// Sends a request that may run for up to `min_timeout` to any node.
+    pub async fn send_to_any<R: TypedRequest>(
         &self,
-        takes: Duration,
-        request: &Request,
-    ) -> Result<Response, RequestError> {
-        let attempt = self.attempt.max(takes);
-        Ok(self.ask(Target::AnyNode, attempt, &|| self.encode(request)).await?.response)
+        min_timeout: Duration,
+        request: R,
+    ) -> Result<R::Reply, Error> {
+        self.request(Target::AnyNode, self.attempt.max(min_timeout), request).await
     }
 
     /// Sends a request to one node, without retries.
-    pub async fn ask_node(
+    pub async fn send_to_node<R: TypedRequest>(
         &self,
         node: &PeerAddr,
-        request: &Request,
-    ) -> Result<Response, RequestError> {
-        match self.attempt(Target::AnyNode, node, self.encode(request), self.attempt).await {
-            Attempt::Done(response) => Ok(response),
+        request: R,
+    ) -> Result<R::Reply, Error> {
+        let body = self.encode(&request.into());
+        match self.attempt(Target::AnyNode, node, body, self.attempt).await {
+            Attempt::Done(response) => reply_to::<R>(response),
+            Attempt::Denied(reason) => Err(Error::denied(&reason)),
             Attempt::Fail(error) => Err(error),
-            Attempt::Later { refused, .. } => RefusedSnafu { refused }.fail(),
-            Attempt::Again { why, .. } | Attempt::Unsure { why } => {
-                UnreachableSnafu { waited: self.attempt, last: why.text }.fail()
+            Attempt::Throttled { refused, .. } => Err(refused.into()),
+            Attempt::Retry { why, .. } | Attempt::Ambiguous { why } => {
+                Err(Error::new(ErrorKind::Unavailable, why.text))
             }
         }
     }
 
     /// Returns the time limit of a whole operation.
-    pub fn limit(&self) -> Duration {
-        self.limit
+    pub fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     /// Returns the last known nodes.
@@ -207,7 +220,7 @@ impl Link {
     }
 
     /// Records that this epoch exists, which makes older maps stale.
-    pub fn must_know(&self, epoch: u64) {
+    pub fn observe_epoch(&self, epoch: u64) {
         self.table().announce(epoch);
     }
 
@@ -217,52 +230,67 @@ impl Link {
     }
 
     /// Fetches and caches the placement map.
-    pub async fn cluster(&self) -> Result<ClusterInfo, RequestError> {
-        match self
-            .ask(Target::AnyNode, self.attempt, &|| self.encode(&Request::Cluster))
-            .await?
-            .response
-        {
-            Response::Cluster(info) => {
-                self.table().learn(&info);
-                Ok(info)
-            }
-            _ => ProtocolSnafu.fail(),
-        }
+    pub async fn cluster(&self) -> Result<ClusterInfo, Error> {
+        let info = self.request(Target::AnyNode, self.attempt, request::Cluster).await?;
+        self.table().learn(&info);
+        Ok(info)
     }
 
     /// Switches to another node for requests that any node can serve.
     ///
     /// A caller that polls only one node may never see a change, because that node may be
     /// partitioned or unaware that it was removed.
-    pub fn turn_to_another(&self) {
-        self.table().turn_to_another();
+    pub fn rotate(&self) {
+        self.table().rotate();
+    }
+
+    async fn request<R: TypedRequest>(
+        &self,
+        target: Target,
+        attempt: Duration,
+        request: R,
+    ) -> Result<R::Reply, Error> {
+        let request = request.into();
+        reply_to::<R>(self.send(target, attempt, &|| self.encode(&request)).await?.response)
     }
 
     /// Boxed so that the request path is compiled once in this crate, not in every application.
-    fn ask<'a>(
+    fn send<'a>(
         &'a self,
         target: Target,
         attempt: Duration,
         body: &'a (dyn Fn() -> Bytes + Sync),
-    ) -> Pin<Box<dyn Future<Output = Result<Delivery, RequestError>> + Send + 'a>> {
-        Box::pin(self.ask_until_answered(target, attempt, body))
+    ) -> Pin<Box<dyn Future<Output = Result<Delivery, Error>> + Send + 'a>> {
+        Box::pin(async move {
+            let mut repeated = false;
+            match self.send_with_retries(target, attempt, body, &mut repeated).await {
+                Ok(response) => Ok(Delivery { response, repeated }),
+                Err(error) if repeated && !is_injected(Bug::ForgetLostReply) => {
+                    Err(error.after_ambiguous_attempt())
+                }
+                Err(error) => Err(error),
+            }
+        })
     }
 
-    async fn ask_until_answered(
+    /// Sets `repeated` once an attempt may have been executed without returning its result.
+    async fn send_with_retries(
         &self,
         target: Target,
         mut attempt: Duration,
         body: &(dyn Fn() -> Bytes + Sync),
-    ) -> Result<Delivery, RequestError> {
-        let end = Instant::now() + self.limit.max(attempt);
+        repeated: &mut bool,
+    ) -> Result<Response, Error> {
+        let end = Instant::now() + self.timeout.max(attempt);
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
-        let (mut repeated, mut before) = (false, None::<Reason>);
+        let mut before = None::<Reason>;
         let (mut denied, mut tried) = (BTreeSet::new(), vec![]);
         loop {
-            ensure!(!self.is_closed.load(Ordering::Relaxed), ClosedSnafu);
+            if self.is_closed.load(Ordering::Relaxed) {
+                return Err(Error::new(ErrorKind::Closed, "client is closed"));
+            }
             for node in self.transport.left() {
-                self.table().note_left(&node);
+                self.table().record_shutdown(&node);
             }
             let node = match target {
                 Target::Replica(_) => self.table().next_untried(target, &mut tried),
@@ -271,45 +299,39 @@ impl Link {
             let left = end.saturating_duration_since(Instant::now());
             let (body, deadline, sent) = (body(), left.min(attempt), Instant::now());
             let result = match target {
-                Target::Leader(shard) => {
-                    self.attempt_while_it_leads(shard, &node, body, deadline).await
-                }
+                Target::Leader(shard) => self.attempt_on_leader(shard, &node, body, deadline).await,
                 _ => self.attempt(target, &node, body, deadline).await,
             };
             let (pause, why) = match result {
-                Attempt::Done(response) => return Ok(Delivery { response, repeated }),
+                Attempt::Done(response) => return Ok(response),
                 // A denial applies only to that node, which may be new or in another cluster.
-                Attempt::Fail(RequestError::Denied { reason })
-                    if denied.insert(node) && denied.len() < self.table().nodes().len() =>
-                {
+                Attempt::Denied(reason) => {
+                    if !denied.insert(node) || denied.len() >= self.table().nodes().len() {
+                        return Err(Error::denied(&reason));
+                    }
                     self.table().forget(target, &node);
                     (false, Reason { text: reason, is_reported: true })
                 }
                 Attempt::Fail(error) => return Err(error),
-                Attempt::Again { pause, why } => (pause, why),
-                Attempt::Later { wait, refused } if Instant::now() + wait < end => {
+                Attempt::Retry { pause, why } => (pause, why),
+                Attempt::Throttled { wait, refused } if Instant::now() + wait < end => {
                     tokio::time::sleep(wait).await;
                     (false, reported(&refused))
                 }
-                Attempt::Later { refused, .. } => return RefusedSnafu { refused }.fail(),
-                Attempt::Unsure { why } => {
+                Attempt::Throttled { refused, .. } => return Err(refused.into()),
+                Attempt::Ambiguous { why } => {
                     // Each retry adds load, so a fixed timeout that is too short would stay too
                     // short. Double it, as TCP does (RFC 6298, section 5.5).
                     if sent.elapsed() >= attempt {
                         attempt = attempt.saturating_mul(2);
                     }
-                    repeated = true;
+                    *repeated = true;
                     (true, why)
                 }
             };
-            // An attempt cut short by the deadline is less informative than the previous failure.
-            let says_more = |before: &Reason| match before.is_reported == why.is_reported {
-                true => Instant::now() >= end,
-                false => before.is_reported,
-            };
-            let last = before.filter(says_more).unwrap_or(why);
+            let last = why.or_earlier(before, end);
             if Instant::now() + backoff.peek() >= end {
-                return UnreachableSnafu { waited: self.limit, last: last.text }.fail();
+                return Err(Error::timed_out(self.timeout, &last.text));
             }
             before = Some(last);
             if pause {
@@ -327,9 +349,9 @@ impl Link {
             return;
         }
         // One request refreshes for all. If that fails, the next attempt uses the cached map.
-        if let Ok(_asks_for_all) = self.asks_who_leads.try_lock() {
-            let nodes = self.table().nodes_in_turn();
-            let _ = self.ask_side_by_side(&nodes, self.attempt / 4).await;
+        if let Ok(_guard) = self.leader_lookup.try_lock() {
+            let nodes = self.table().nodes_from_current();
+            let _ = self.discover_hedged(&nodes, self.attempt / 4).await;
         }
     }
 
@@ -343,10 +365,8 @@ impl Link {
         let reply = self.transport.request(node, Purpose::Client, body, deadline).await;
         let response = match reply.map(|bytes| self.decode(&bytes)) {
             Ok(Ok(response)) => response,
-            Ok(Err(_)) => return Attempt::Fail(ProtocolSnafu.build()),
-            Err(NetError::Refused { reason, .. }) => {
-                return Attempt::Fail(DeniedSnafu { reason }.build());
-            }
+            Ok(Err(_)) => return Attempt::Fail(Error::protocol()),
+            Err(NetError::Refused { reason, .. }) => return Attempt::Denied(reason),
             Err(error) => return self.failed(target, node, &error),
         };
         match response {
@@ -358,40 +378,37 @@ impl Link {
             }
             Response::Error(ErrorReply::OutcomeUnknown) => {
                 self.table().forget(target, node);
-                Attempt::Unsure { why: reported(&ErrorReply::OutcomeUnknown) }
+                Attempt::Ambiguous { why: reported(&ErrorReply::OutcomeUnknown) }
             }
             Response::Error(
                 refused @ (ErrorReply::Unavailable { .. } | ErrorReply::Failed { .. }),
             ) => {
                 self.table().forget(target, node);
-                Attempt::Again { pause: true, why: reported(&refused) }
+                Attempt::Retry { pause: true, why: reported(&refused) }
             }
             Response::Error(refused @ ErrorReply::OverBudget { wait_ms }) => {
-                Attempt::Later { wait: Duration::from_millis(wait_ms), refused }
+                Attempt::Throttled { wait: Duration::from_millis(wait_ms), refused }
             }
-            Response::Error(refused) => Attempt::Fail(RefusedSnafu { refused }.build()),
+            Response::Error(refused) => Attempt::Fail(refused.into()),
             response => Attempt::Done(response),
         }
     }
 
     fn failed(&self, target: Target, node: &PeerAddr, error: &NetError) -> Attempt {
-        self.table().note_failure(target, node);
+        self.table().record_failure(target, node);
         let text = match error {
             // A dead peer's connection would have timed out sooner.
             NetError::Deadline { sent: true, after, .. } if *after > IDLE_TIMEOUT => format!(
-                "{} answers, but has no result after {after:?}: the request is slow, or no \
-                 majority of the shard's replicas answers",
+                "{} is reachable but returned no result within {after:?}; the request is slow or \
+                 the shard has no quorum",
                 node.addr
             ),
             error => error.to_string(),
         };
         match error {
-            NetError::TooLarge { .. } => {
-                let refused = ErrorReply::Invalid { reason: text };
-                Attempt::Fail(RefusedSnafu { refused }.build())
-            }
-            error if error.is_ambiguous() => Attempt::Unsure { why: silent(text) },
-            _ => Attempt::Again { pause: true, why: silent(text) },
+            NetError::TooLarge { .. } => Attempt::Fail(Error::invalid(text)),
+            error if error.is_ambiguous() => Attempt::Ambiguous { why: silent(text) },
+            _ => Attempt::Retry { pause: true, why: silent(text) },
         }
     }
 
@@ -405,8 +422,8 @@ impl Link {
         let refused = ErrorReply::NotLeader { leader: leader.clone() };
         let why = Reason { is_reported: leader.is_none(), text: refused.to_string() };
         let leader = leader.and_then(|(_, address)| address.parse().ok());
-        let is_news = self.table().note_leader(target, node, leader);
-        Attempt::Again { pause: !is_news, why }
+        let is_new = self.table().record_redirect(target, node, leader);
+        Attempt::Retry { pause: !is_new, why }
     }
 
     /// Handles a node without a replica by trying one of the replicas in its map next.
@@ -415,16 +432,21 @@ impl Link {
         self.table().forget(target, node);
         let (ErrorReply::NotHere { epoch, replicas }, Some(shard)) = (refused, target.shard())
         else {
-            return Attempt::Again { pause: true, why };
+            return Attempt::Retry { pause: true, why };
         };
         let replicas = replicas.iter().filter_map(|(_, address)| address.parse().ok()).collect();
-        let is_news = self.table().note_replicas(shard, epoch, replicas);
-        Attempt::Again { pause: !is_news, why }
+        let is_new = self.table().record_replicas(shard, epoch, replicas);
+        Attempt::Retry { pause: !is_new, why }
     }
 
     fn table(&self) -> MutexGuard<'_, RoutingTable> {
-        self.table.lock().expect("no panic while the lock is held")
+        self.table.lock().expect("lock is not poisoned")
     }
+}
+
+/// Extracts the reply to a request of type `R`. Any other response is a protocol error.
+pub fn reply_to<R: TypedRequest>(response: Response) -> Result<R::Reply, Error> {
+    R::reply(response).ok_or_else(Error::protocol)
 }
 
 /// Returns a reason that a node reported.

@@ -8,67 +8,60 @@
 //! ```
 //!
 //! Guarantees that each entry in the range is returned once, in order, in bounded memory: two pages
-//! per shard totaling [`SCAN_BUFFER_BYTES`], or two entries per shard if that is larger. There are
+//! per shard totaling `SCAN_BUFFER_BYTES`, or two entries per shard if that is larger. There are
 //! three consistency modes:
 //!
 //! - **page by page** (the default): each page is a linearizable read of one shard at one revision.
 //!   A shard's pages are read in sequence, but shards are read concurrently, so a transaction that
 //!   commits during the scan may be partially visible.
-//! - **consistent** (`snapshot`): the scan sees one point in the strict serial order, no earlier
+//! - **consistent** (`Snapshot`): the scan sees one point in the strict serial order, no earlier
 //!   than the request. Opening it takes three round trips between nodes and pauses apply for about
 //!   one of them. If a node stops, its part of the view is lost.
-//!
-//! - **historical** (`at`): the scan sees a past point in time and blocks nothing. Its cost grows
+//! - **historical**: the scan sees a past point in time and blocks nothing. Its cost grows
 //!   with the changes since then, which the nodes must read.
 //!
 //! In every mode, a range within a single tag reads only one shard.
-//!
-//! ```no_run
-//! # async fn example(client: aspen_client::Client) -> Result<(), aspen_client::RequestError> {
-//! use aspen_client::{KeyRange, ScanOptions};
-//! let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
-//! let mut scan = client.scan_stream(KeyRange::prefix("account/"), options).await?;
-//! while let Some(items) = scan.next_page().await? {
-//!     for item in items {
-//!         println!("{} {}", item.key, item.record.version);
-//!     }
-//! }
-//! # Ok(()) }
-//! ```
 
-mod options;
 mod source;
 mod view;
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::limits::{SCAN_ENTRIES_MAX, SCAN_PAGE_BYTES};
-use aspen_core::protocol::{Consistency, Item, ScanToken, WatchToken};
+use aspen_core::view::Item;
 use aspen_core::view::Record;
-use snafu::ensure;
+use aspen_protocol::{ScanToken, WatchToken};
+use futures::Stream;
 
 use crate::client::Client;
-use crate::error::*;
+use crate::error::Error;
+use crate::handles::Admin;
+use crate::options::{ReadAt, ScanOptions};
 use crate::scan::source::{PageSize, Source};
 use crate::scan::view::OpenView;
-
-pub use options::{SCAN_BUFFER_BYTES, ScanOptions};
 
 /// One page of a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScanPage {
     /// The entries, in the requested order.
     pub items: Vec<Item>,
-    /// The read revision, if the range is on one shard. Pass it to a transaction's `unchanged` for
-    /// the range up to the end of the page.
+    /// The read revision, if the range is on one shard. Pass it to `expect_unchanged` for the range
+    /// up to the end of the page.
     pub revision: Option<Revision>,
     /// A token that resumes after the last entry; `None` at the end of the range.
     pub next: Option<ScanToken>,
 }
 
-/// An open scan. Dropping it closes it.
+/// A [`Stream`] of the entries in a range. Dropping it closes it.
+///
+/// The stream is cancel safe. It resumes at the same position after an `Unavailable` or
+/// `ResourceExhausted` error, and ends after any other error.
 pub struct Scan {
     client: Client,
     range: KeyRange,
@@ -82,46 +75,62 @@ pub struct Scan {
     last: Option<Key>,
     snapshot: bool,
     view: Option<OpenView>,
+    /// True once the stream has returned a permanent error.
+    has_failed: bool,
 }
 
 impl Client {
     /// Begins a scan of a range, up to `options.limit` entries.
-    pub async fn scan_stream(
-        &self,
-        range: impl Into<KeyRange>,
-        options: ScanOptions,
-    ) -> Result<Scan, RequestError> {
-        Scan::open(self, range.into(), options, true).await
-    }
-
-    /// Like [`Self::scan_stream`], for a single shard.
-    pub async fn scan_shard(
-        &self,
-        shard: ShardId,
-        options: ScanOptions,
-    ) -> Result<Scan, RequestError> {
-        Scan::open_on(self, vec![shard], KeyRange::all(), options, true).await
-    }
-
-    /// Like [`Self::scan_stream`], but resumes from a token, which supplies the range and
-    /// direction. Tokens do not hold a view, so a resumed snapshot scan uses a new snapshot.
-    pub async fn scan_stream_on(
-        &self,
-        token: &ScanToken,
-        options: ScanOptions,
-    ) -> Result<Scan, RequestError> {
-        let (range, reverse) = token.open(self.cluster_id()).map_err(Invalid::from)?;
-        Scan::open(self, range, ScanOptions { reverse, ..options }, true).await
-    }
-
-    /// Collects up to `options.limit` entries of a range, in order. Use [`Self::scan_stream`] for
-    /// ranges that do not fit in memory.
+    ///
+    /// ```no_run
+    /// # async fn example(client: aspen_client::Client) -> Result<(), aspen_client::Error> {
+    /// use aspen_client::{KeyRange, ReadAt, ScanOptions};
+    /// use futures::TryStreamExt;
+    /// let options = ScanOptions::default().at(ReadAt::Snapshot);
+    /// let mut scan = client.scan(KeyRange::prefix("account/"), options).await?;
+    /// while let Some(item) = scan.try_next().await? {
+    ///     println!("{} {}", item.key, item.record.version);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// `InvalidArgument` if a revision is given for a range that spans shards. `Compacted` if the
+    /// requested history is no longer retained.
     pub async fn scan(
         &self,
         range: impl Into<KeyRange>,
         options: ScanOptions,
-    ) -> Result<Vec<Item>, RequestError> {
-        let mut scan = self.scan_stream(range, options).await?;
+    ) -> Result<Scan, Error> {
+        Scan::open(self, range.into(), options, true).await
+    }
+
+    /// Like [`Self::scan`], but resumes from a token, which supplies the range and
+    /// direction. Tokens do not hold a view, so a resumed snapshot scan uses a new snapshot.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the token belongs to another cluster.
+    pub async fn resume_scan(
+        &self,
+        token: &ScanToken,
+        options: ScanOptions,
+    ) -> Result<Scan, Error> {
+        let (range, reverse) = token.open(self.cluster_id())?;
+        Scan::open(self, range, options.reverse(reverse), true).await
+    }
+
+    /// Collects up to `options.limit` entries of a range, in order. Use [`Self::scan`] for
+    /// ranges that do not fit in memory.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if a revision is given for a range that spans shards. `Compacted` if the
+    /// requested history is no longer retained.
+    pub async fn scan_all(
+        &self,
+        range: impl Into<KeyRange>,
+        options: ScanOptions,
+    ) -> Result<Vec<Item>, Error> {
+        let mut scan = self.scan(range, options).await?;
         let mut all = vec![];
         while let Some(items) = scan.next_page().await? {
             all.extend(items);
@@ -129,34 +138,37 @@ impl Client {
         Ok(all)
     }
 
-    /// Returns up to `options.limit` entries of a range (a default page size if 0), and a
+    /// Returns up to `options.limit` entries of a range (at most one page), and a
     /// continuation token that any process can use later.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if a revision is given for a range that spans shards. `Compacted` if the
+    /// requested history is no longer retained.
     pub async fn scan_page(
         &self,
         range: impl Into<KeyRange>,
         options: ScanOptions,
-    ) -> Result<ScanPage, RequestError> {
+    ) -> Result<ScanPage, Error> {
         self.page_of(range.into(), options).await
     }
 
     /// Resumes a scan. The token supplies the range and direction; `options` supplies the rest.
-    pub async fn scan_on(
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the token belongs to another cluster.
+    pub async fn resume_scan_page(
         &self,
         token: &ScanToken,
         options: ScanOptions,
-    ) -> Result<ScanPage, RequestError> {
-        let (range, reverse) = token.open(self.cluster_id()).map_err(Invalid::from)?;
-        self.page_of(range, ScanOptions { reverse, ..options }).await
+    ) -> Result<ScanPage, Error> {
+        let (range, reverse) = token.open(self.cluster_id())?;
+        self.page_of(range, options.reverse(reverse)).await
     }
 
-    async fn page_of(
-        &self,
-        range: KeyRange,
-        options: ScanOptions,
-    ) -> Result<ScanPage, RequestError> {
-        let limit = if options.limit == 0 { SCAN_ENTRIES_MAX } else { options.limit };
+    async fn page_of(&self, range: KeyRange, options: ScanOptions) -> Result<ScanPage, Error> {
+        let limit = options.limit.unwrap_or(SCAN_ENTRIES_MAX);
         let limit = limit.min(SCAN_ENTRIES_MAX);
-        let mut scan = Scan::open(self, range, ScanOptions { limit, ..options }, false).await?;
+        let mut scan = Scan::open(self, range, options.limit(limit), false).await?;
         let mut items = scan.next_page().await?.unwrap_or_default();
         let mut bytes: usize = items.iter().map(size).sum();
         // A single-shard scan returns exactly one page, so that it has a single revision.
@@ -173,13 +185,20 @@ impl Client {
     }
 }
 
+impl Admin<'_> {
+    /// Like [`Client::scan`], for all keys on a single shard.
+    pub async fn scan_shard(self, shard: ShardId, options: ScanOptions) -> Result<Scan, Error> {
+        Scan::open_on(self.client, vec![shard], KeyRange::all(), options, true).await
+    }
+}
+
 impl Scan {
     async fn open(
         client: &Client,
         range: KeyRange,
         options: ScanOptions,
         reads_ahead: bool,
-    ) -> Result<Scan, RequestError> {
+    ) -> Result<Scan, Error> {
         let shards = if range.is_empty() { vec![] } else { client.shards_of(&range) };
         Self::open_on(client, shards, range, options, reads_ahead).await
     }
@@ -190,18 +209,16 @@ impl Scan {
         range: KeyRange,
         options: ScanOptions,
         reads_ahead: bool,
-    ) -> Result<Scan, RequestError> {
-        let ScanOptions { reverse, limit, snapshot, at, consistency, .. } = options;
-        let has_view = snapshot || at.is_some();
-        ensure!(!has_view || consistency == Consistency::Linearizable, StaleViewSnafu);
-        let view = match at {
-            _ if shards.is_empty() || !has_view => None,
-            None => Some(OpenView::open(client, &range, &shards).await?),
+    ) -> Result<Scan, Error> {
+        let ScanOptions { reverse, limit, at, .. } = options;
+        let snapshot = at == ReadAt::Snapshot;
+        let view = match at.historical() {
+            _ if shards.is_empty() => None,
             Some(at) => Some(OpenView::open_historical(client, &range, &shards, at).await?),
+            None if snapshot => Some(OpenView::open(client, &range, &shards).await?),
+            None => None,
         };
-        // A later change may have an earlier revision than one that the view has.
-        let snapshot = snapshot && at.is_none();
-        let left = if limit == 0 { usize::MAX } else { limit };
+        let left = limit.unwrap_or(usize::MAX);
         let size = PageSize::new(shards.len(), left, reads_ahead);
         let source = |shard: &ShardId| {
             let holder = view.as_ref().map(|view| view.holder(*shard));
@@ -210,34 +227,36 @@ impl Scan {
         let mut sources: Vec<Source> = shards.iter().map(source).collect();
         sources.iter_mut().for_each(|source| source.fetch_if_due(client, left));
         let (client, heads) = (client.clone(), BTreeMap::new());
-        Ok(Scan { client, range, reverse, left, sources, heads, last: None, snapshot, view })
+        Ok(Scan {
+            client,
+            range,
+            reverse,
+            left,
+            sources,
+            heads,
+            last: None,
+            snapshot,
+            view,
+            has_failed: false,
+        })
     }
 
     /// Returns up to [`SCAN_ENTRIES_MAX`] more entries, or `None` at the end of the range or the
     /// limit. Can be retried after an error without losing its position, unless the view was lost.
-    pub async fn next_page(&mut self) -> Result<Option<Vec<Item>>, RequestError> {
-        if self.left == 0 {
-            self.close_view().await;
-            return Ok(None);
-        }
-        for source in &mut self.sources {
-            source.fetch_if_due(&self.client, self.left);
-        }
-        for at in 0..self.sources.len() {
-            let source = &mut self.sources[at];
-            if !source.has_head() && source.arrives(&self.client, self.left).await? {
-                self.next_head(at);
-            }
-        }
+    ///
+    /// # Errors
+    /// `FailedPrecondition` if the snapshot expired because its node stopped or the scan was idle
+    /// for a minute. Restart the scan, or resume from its token.
+    pub async fn next_page(&mut self) -> Result<Option<Vec<Item>>, Error> {
+        poll_fn(|context| self.poll_heads(context)).await?;
         let (mut items, mut bytes) = (vec![], 0);
-        while items.len() < SCAN_ENTRIES_MAX && bytes < SCAN_PAGE_BYTES && self.left > 0 {
-            let next = if self.reverse { self.heads.pop_last() } else { self.heads.pop_first() };
-            let Some((key, (at, record))) = next else { break };
-            let item = Item { key, record };
+        while items.len() < SCAN_ENTRIES_MAX
+            && bytes < SCAN_PAGE_BYTES
+            && let Some((item, must_wait)) = self.pop()
+        {
             bytes += size(&item);
-            self.left -= 1;
             items.push(item);
-            if !self.next_head(at) && !self.sources[at].is_through() {
+            if must_wait {
                 break;
             }
         }
@@ -249,15 +268,41 @@ impl Scan {
         Ok(Some(items))
     }
 
+    /// Waits until the next entry of every shard is known.
+    fn poll_heads(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        if self.left == 0 {
+            return Poll::Ready(Ok(()));
+        }
+        for source in &mut self.sources {
+            source.fetch_if_due(&self.client, self.left);
+        }
+        for at in 0..self.sources.len() {
+            let source = &mut self.sources[at];
+            if !source.has_head() && ready!(source.poll_entry(context, &self.client, self.left))? {
+                self.next_head(at);
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Takes the next entry. Also returns true if its shard must be polled before the one after it.
+    fn pop(&mut self) -> Option<(Item, bool)> {
+        let left = self.left.checked_sub(1)?;
+        let (key, (at, record)) =
+            if self.reverse { self.heads.pop_last() } else { self.heads.pop_first() }?;
+        self.left = left;
+        Some((Item { key, record }, !self.next_head(at) && !self.sources[at].is_exhausted()))
+    }
+
     /// Returns a token that resumes after the last entry returned; `None` at the end of the range.
     pub fn token(&self) -> Option<ScanToken> {
-        let is_through = self.heads.is_empty() && self.sources.iter().all(Source::is_through);
+        let is_exhausted = self.heads.is_empty() && self.sources.iter().all(Source::is_exhausted);
         let rest = match &self.last {
             Some(last) => self.range.beyond(last, self.reverse),
             None => self.range.clone(),
         };
         let token = ScanToken::new(self.client.cluster_id(), rest, self.reverse);
-        (!is_through).then_some(token)
+        (!is_exhausted).then_some(token)
     }
 
     /// Returns the revision of the latest page of a single-shard scan.
@@ -292,6 +337,30 @@ impl Scan {
     }
 }
 
+impl Stream for Scan {
+    type Item = Result<Item, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.has_failed {
+            return Poll::Ready(None);
+        }
+        let polled = ready!(self.poll_heads(context));
+        polled.inspect_err(|error| self.has_failed = !error.is_transient())?;
+        let item = self.pop().map(|(item, _)| item);
+        match &item {
+            Some(item) => self.last = Some(item.key.clone()),
+            None => self.view = None,
+        }
+        Poll::Ready(item.map(Ok))
+    }
+}
+
 fn size(item: &Item) -> usize {
     item.key.as_bytes().len() + item.record.value.as_bytes().len()
+}
+
+impl fmt::Debug for Scan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Scan").field("range", &self.range).finish_non_exhaustive()
+    }
 }

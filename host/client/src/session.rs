@@ -60,7 +60,7 @@ impl Session {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no panic while the lock is held")
+        self.state.lock().expect("lock is not poisoned")
     }
 }
 

@@ -15,10 +15,10 @@
 //! Reads on different shards may be mutually inconsistent until the commit validates them. A
 //! closure may therefore see a cross-shard invariant violated, but that attempt will not commit.
 //!
-//! The builder is in `chain.rs`. The closure API is in `closure.rs`, built on `attempt.rs`,
+//! The builder is in `builder.rs`. The closure API is in `closure.rs`, built on `attempt.rs`,
 //! `read_write_set.rs` and `range_reads.rs`.
 
-mod chain;
+mod builder;
 
 mod range_reads;
 
@@ -29,5 +29,5 @@ mod attempt;
 mod closure;
 
 pub use attempt::Transaction;
-pub use chain::{ClientTransaction, TransactionOutcome};
+pub use builder::ClientTransaction;
 pub use closure::{Attempts, TransactionReply};

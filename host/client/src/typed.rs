@@ -1,4 +1,4 @@
-//! Typed calls: runtime support for the modules that `aspen client-gen` generates.
+//! Typed calls: runtime support for the modules that `aspen function client-gen` generates.
 //!
 //! A generated module has a struct with one method per function, and a Rust type for each WIT type.
 //! A method takes the arguments and returns a [`Call`]. The application sets the routing key, then
@@ -6,15 +6,14 @@
 //!
 //! ```text
 //! bank.transfer("ada", "ben", 30).key("ada").await?              once, through the log
-//! bank.balance("ada").key("ada").query(stale(age)).await?.value  only reads, without the log
+//! bank.balance("ada").key("ada").query(at).await?.value          read-only, bypasses the log
 //! bank.transfer("ada", "ben", 30).key("ada").dry_run().await?    what it would do
 //! bank.transfer("ada", "ben", 30).key("ada").call_if(reads).await?   if these still hold
 //! ```
 //!
 //! Guarantees that a wrong argument type or a missing key is a compile error. The function's own
 //! errors become [`TypedCallError::Returned`]. A function that no longer matches the module yields
-//! [`TypedCallError::Changed`] rather than a panic. Out of scope: code generation, which is in the
-//! `aspen` binary.
+//! an error rather than a panic. Out of scope: code generation (`aspen-toolchain`).
 
 mod convert;
 mod error;
@@ -25,6 +24,6 @@ mod wit;
 pub use aspen_core::val::{IntoPayload, IntoVal};
 pub use call::{Call, Component, KeyedCall, TypedDryRun, TypedReply};
 pub use convert::{FromPayload, FromVal, Mismatch};
-pub use error::{Change, CheckError, TypedCallError};
+pub use error::TypedCallError;
 #[doc(hidden)]
 pub use wit::{case, field, fields, flags, no_payload, payload, unknown};

@@ -9,54 +9,45 @@
 //! Guarantees that each shard's changes arrive in order, without gaps or duplicates, across node
 //! failures, moves and leader changes. Changes in one revision arrive together. There is no
 //! ordering between shards: a cross-shard transaction yields one change set per shard, each with
-//! the same transaction id. Use [`Cuts`] for a global order. Watches are pull-based, which provides
-//! backpressure: a slow application uses no extra cluster memory.
-//!
-//! ```no_run
-//! # async fn example(client: aspen_client::Client) -> Result<(), aspen_client::RequestError> {
-//! use aspen_client::{KeyRange, WatchOptions};
-//! let mut watch = client.watch(KeyRange::prefix("order/"), WatchOptions::default()).await?;
-//! loop {
-//!     let set = watch.next().await?;
-//!     for change in &set.changes {
-//!         println!("{} {} {:?}", set.revision, change.key, change.after);
-//!     }
-//!     // Another process can resume from this token within the retention period.
-//!     let _token = watch.token().to_string();
-//! }
-//! # }
-//! ```
+//! the same transaction id. Use [`OrderedWatch`] for a global order. Watches are pull-based, which
+//! provides backpressure: a slow application uses no extra cluster memory.
 
-mod mark;
+mod watermark;
 mod source;
 mod versions;
-mod cuts;
+mod ordered;
 
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use aspen_core::change::ChangeSet;
 use aspen_core::ids::{Revision, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
-use aspen_core::protocol::{ChangesFrom, Item, TokenError, WatchToken};
+use aspen_core::view::Item;
+use aspen_protocol::{ChangesFrom, TokenError, WatchToken};
+use futures::Stream;
 use futures::future::try_join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
-use snafu::{OptionExt, ensure};
 
 use crate::client::Client;
-use crate::error::*;
-use crate::scan::ScanOptions;
+use crate::error::Error;
+use crate::options::{ReadAt, ScanOptions};
 use crate::watch::source::{Arrival, Fetch, Source};
 
-pub use cuts::{Cut, Cuts};
-pub use mark::Mark;
+pub use ordered::{ChangeBatch, OrderedWatch};
 pub use versions::Versions;
+pub use watermark::Watermark;
 
-/// Delay before retrying a shard, since the application may call [`Watch::next`] immediately after
+/// Delay before retrying a shard, since the application may call [`Watch::recv`] immediately after
 /// an error.
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
 
 /// The start position of a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum WatchFrom {
     /// After all changes committed before the watch was requested.
     #[default]
@@ -73,7 +64,9 @@ pub enum WatchFrom {
 
 /// The options of a watch.
 #[derive(Clone, Debug, Default)]
+#[non_exhaustive]
 pub struct WatchOptions {
+    /// The start position.
     pub from: WatchFrom,
     /// Include previous records. Otherwise [`Change::before`] is always `None`.
     ///
@@ -83,7 +76,30 @@ pub struct WatchOptions {
     pub keys_only: bool,
 }
 
-/// An open watch. Dropping it closes it.
+impl WatchOptions {
+    /// Sets [`from`](field@Self::from).
+    #[must_use]
+    pub fn from(self, from: WatchFrom) -> Self {
+        Self { from, ..self }
+    }
+
+    /// Sets [`before`](field@Self::before).
+    #[must_use]
+    pub fn before(self, before: bool) -> Self {
+        Self { before, ..self }
+    }
+
+    /// Sets [`keys_only`](field@Self::keys_only).
+    #[must_use]
+    pub fn keys_only(self, keys_only: bool) -> Self {
+        Self { keys_only, ..self }
+    }
+}
+
+/// A [`Stream`] of the changes in a range. Dropping it closes it.
+///
+/// The stream is cancel safe. It resumes at the same position after an `Unavailable` or
+/// `ResourceExhausted` error, and ends after any other error.
 pub struct Watch {
     client: Client,
     range: KeyRange,
@@ -92,93 +108,128 @@ pub struct Watch {
     fetches: FuturesUnordered<Fetch>,
     /// The index in `sources` of the shard whose page is being delivered.
     current: usize,
+    /// True once the stream has returned a permanent error.
+    has_failed: bool,
 }
 
 impl Client {
     /// Watches a key range. Delivers every change committed after this returns. With
     /// [`WatchFrom::Now`], changes acknowledged before the call are not delivered.
+    ///
+    /// ```no_run
+    /// # async fn example(client: aspen_client::Client) -> Result<(), aspen_client::Error> {
+    /// use aspen_client::{KeyRange, WatchOptions};
+    /// let mut watch = client.watch(KeyRange::prefix("order/"), WatchOptions::default()).await?;
+    /// loop {
+    ///     let set = watch.recv().await?;
+    ///     for change in &set.changes {
+    ///         println!("{} {} {:?}", set.revision, change.key, change.after);
+    ///     }
+    ///     // Another process can resume from this token within the retention period.
+    ///     let _token = watch.token().to_string();
+    /// }
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the start position is invalid for the range. `Compacted` if the
+    /// requested history is no longer retained.
     pub async fn watch(
         &self,
         range: impl Into<KeyRange>,
         options: WatchOptions,
-    ) -> Result<Watch, RequestError> {
-        let (range, places) = self.places(range.into(), &options.from)?;
-        let count = places.len();
-        let sources = places.into_iter().map(|(shard, from)| {
+    ) -> Result<Watch, Error> {
+        let (range, positions) = self.positions(range.into(), &options.from)?;
+        let count = positions.len();
+        let sources = positions.into_iter().map(|(shard, from)| {
             Source::new(shard, range.clone(), &options, count).begin(self, from)
         });
         let sources = try_join_all(sources).await?;
         let (client, fetches) = (self.clone(), FuturesUnordered::new());
-        let mut watch = Watch { client, range, sources, fetches, current: 0 };
+        let mut watch = Watch { client, range, sources, fetches, current: 0, has_failed: false };
         (0..watch.sources.len()).for_each(|at| watch.fetch(at, Duration::ZERO));
         Ok(watch)
     }
 
     /// Returns a snapshot of a range, and a watch for all later changes. For ranges that do not fit
     /// in memory, or to set watch options, see [`crate::Scan::watch_token`].
-    pub async fn watch_from_scan(
+    ///
+    /// # Errors
+    /// `Compacted` if the change log is disabled.
+    pub async fn scan_and_watch(
         &self,
         range: impl Into<KeyRange>,
-    ) -> Result<(Vec<Item>, Watch), RequestError> {
+    ) -> Result<(Vec<Item>, Watch), Error> {
         let (range, mut items) = (range.into(), vec![]);
-        let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
-        let mut scan = self.scan_stream(range.clone(), options).await?;
+        let options = ScanOptions::default().at(ReadAt::Snapshot);
+        let mut scan = self.scan(range.clone(), options).await?;
         while let Some(page) = scan.next_page().await? {
             items.extend(page);
         }
-        let from = WatchFrom::Token(scan.watch_token().context(ProtocolSnafu)?);
-        Ok((items, self.watch(range, WatchOptions { from, ..WatchOptions::default() }).await?))
+        let from = WatchFrom::Token(scan.watch_token().ok_or_else(Error::protocol)?);
+        Ok((items, self.watch(range, WatchOptions::default().from(from)).await?))
     }
 
     /// Returns each shard's start position, and the range, which may come from a token.
-    fn places(
+    fn positions(
         &self,
         range: KeyRange,
         from: &WatchFrom,
-    ) -> Result<(KeyRange, Vec<(ShardId, ChangesFrom)>), RequestError> {
+    ) -> Result<(KeyRange, Vec<(ShardId, ChangesFrom)>), Error> {
         let from = match from {
             WatchFrom::Now => ChangesFrom::Now,
             WatchFrom::Start => ChangesFrom::Start,
             WatchFrom::Time(time) => ChangesFrom::Time(*time),
             WatchFrom::Revision(revision) => {
-                ensure!(self.shards_of(&range).len() == 1, RevisionOfManySnafu);
+                if self.shards_of(&range).len() != 1 {
+                    return Err(Error::revision_spans_shards());
+                }
                 ChangesFrom::After(*revision)
             }
             WatchFrom::Token(token) => {
-                let (range, reported) =
-                    token.clone().open(self.cluster_id()).map_err(Invalid::from)?;
+                let (range, reported) = token.clone().open(self.cluster_id())?;
                 let shards = reported.iter().map(|(shard, _)| *shard);
                 if !shards.eq(self.shards_of(&range)) {
-                    return Err(Invalid::from(TokenError::Corrupt).into());
+                    return Err(TokenError::Corrupt.into());
                 }
-                let place = |(shard, reported)| (shard, ChangesFrom::After(reported));
-                return Ok((range, reported.into_iter().map(place).collect()));
+                let position = |(shard, reported)| (shard, ChangesFrom::After(reported));
+                return Ok((range, reported.into_iter().map(position).collect()));
             }
         };
-        let places = self.shards_of(&range).into_iter().map(|shard| (shard, from)).collect();
-        Ok((range, places))
+        let positions = self.shards_of(&range).into_iter().map(|shard| (shard, from)).collect();
+        Ok((range, positions))
     }
 }
 
 impl Watch {
     /// Waits for the next change set, filtered to the range.
     ///
-    /// Can be retried after an error without losing its position. Only [`RequestError::Compacted`]
-    /// is permanent.
-    pub async fn next(&mut self) -> Result<ChangeSet, RequestError> {
+    /// Cancel safe, and can be retried after an error without losing its position.
+    ///
+    /// # Errors
+    /// `Compacted` if the watch has fallen behind the retention period; start over with
+    /// [`Client::scan_and_watch`].
+    pub async fn recv(&mut self) -> Result<ChangeSet, Error> {
         loop {
-            if let Some(set) = self.step().await? {
+            if let Some(set) = poll_fn(|context| self.poll_step(context)).await? {
                 return Ok(set);
             }
         }
     }
 
-    /// Returns the next change set, or `None` once all changes up to `mark` have been delivered.
-    /// Some later changes may also have been delivered.
-    pub async fn next_until(&mut self, mark: &Mark) -> Result<Option<ChangeSet>, RequestError> {
-        while !self.sources.iter().all(|source| mark.is_reached(source.shard(), source.reported()))
+    /// Returns the next change set, or `None` once all changes up to `watermark` have been
+    /// delivered. Some later changes may also have been delivered.
+    ///
+    /// # Errors
+    /// `Compacted` if the watch has fallen behind the retention period; start over with
+    /// [`Client::scan_and_watch`].
+    pub async fn recv_until(&mut self, watermark: &Watermark) -> Result<Option<ChangeSet>, Error> {
+        while !self
+            .sources
+            .iter()
+            .all(|source| watermark.is_reached(source.shard(), source.reported()))
         {
-            if let Some(set) = self.step().await? {
+            if let Some(set) = poll_fn(|context| self.poll_step(context)).await? {
                 return Ok(Some(set));
             }
         }
@@ -186,23 +237,24 @@ impl Watch {
     }
 
     /// Returns the next buffered change set. If there is none, waits for a page and returns `None`.
-    async fn step(&mut self) -> Result<Option<ChangeSet>, RequestError> {
-        let next = self.sources.get_mut(self.current).context(ProtocolSnafu)?.next();
+    fn poll_step(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<ChangeSet>, Error>> {
+        let next = self.sources.get_mut(self.current).ok_or_else(Error::protocol)?.next();
         if next.is_some() {
-            return Ok(next);
+            return Poll::Ready(Ok(next));
         }
         // At the beginning each shard may have a page.
         if let Some(at) = self.sources.iter().position(Source::has_next) {
             self.current = at;
-            return Ok(None);
+            return Poll::Ready(Ok(None));
         }
         // Cancel safe: the fetches keep running.
-        let Arrival { at, page } = self.fetches.next().await.context(ProtocolSnafu)?;
+        let Arrival { at, page } =
+            ready!(self.fetches.poll_next_unpin(context)).ok_or_else(Error::protocol)?;
         let page = page.inspect_err(|_| self.fetch(at, ERROR_PAUSE));
         self.sources[at].take(page?);
         self.current = at;
         self.fetch(at, Duration::ZERO);
-        Ok(None)
+        Poll::Ready(Ok(None))
     }
 
     /// Returns the range.
@@ -218,12 +270,32 @@ impl Watch {
     }
 
     /// Returns the revision through which each shard's changes have been delivered.
-    fn places(&self) -> impl Iterator<Item = Revision> {
+    fn positions(&self) -> impl Iterator<Item = Revision> {
         self.sources.iter().map(Source::reported)
     }
 
     fn fetch(&mut self, at: usize, pause: Duration) {
         let fetch = self.sources[at].fetch(&self.client, at, pause);
         self.fetches.push(fetch);
+    }
+}
+
+impl Stream for Watch {
+    type Item = Result<ChangeSet, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        while !self.has_failed {
+            if let Some(next) = ready!(self.poll_step(context)).transpose() {
+                self.has_failed = next.as_ref().is_err_and(|error| !error.is_transient());
+                return Poll::Ready(Some(next));
+            }
+        }
+        Poll::Ready(None)
+    }
+}
+
+impl fmt::Debug for Watch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Watch").field("range", &self.range).finish_non_exhaustive()
     }
 }

@@ -5,25 +5,27 @@
 //! Guarantees that [`parse_args`] can parse the output of [`text`] for every type, and that errors
 //! name the argument, the field and the expected type.
 //!
-//! There are three deviations from WAVE. A `list<u8>` may be a quoted string. Quoted strings may
-//! contain `\xNN` and literal line breaks, so there is no multiline syntax. A case named after a
-//! keyword (`ok`) needs `%` only where it is ambiguous.
+//! There are two other deviations from WAVE: a `list<u8>` may be written as a quoted string, and an
+//! out-of-range float is an error instead of infinity.
 
-mod error;
-mod tokens;
 mod read;
 mod print;
 
+use aspen_core::error_text::debug_is_text;
 use aspen_core::function::{Field, FunctionSignature, Type};
 use aspen_core::val::Val;
-use snafu::{ResultExt, ensure};
+use snafu::{Snafu, ensure};
 
-pub use error::WaveError;
-pub use print::print;
+pub use print::{print, print_encoded};
 
-use crate::wave::error::{CountSnafu, InsideSnafu};
-use crate::wave::read::read;
-use crate::wave::tokens::Tokens;
+/// A function's arguments could not be parsed.
+#[derive(Clone, PartialEq, Eq, Snafu)]
+#[snafu(display("{message}"))]
+pub struct WaveError {
+    pub(crate) message: String,
+}
+
+debug_is_text!(WaveError);
 
 /// Parses a function's arguments from strings.
 pub fn parse_args(
@@ -31,13 +33,8 @@ pub fn parse_args(
     texts: &[impl AsRef<str>],
 ) -> Result<Vec<Val>, WaveError> {
     let (expected, found) = (function.params.len(), texts.len());
-    let count = || CountSnafu {
-        function: function.name.clone(),
-        expected,
-        found,
-        signature: function.to_string(),
-    };
-    ensure!(expected == found, count());
+    let message = || format!("wrong number of arguments ({found} given) for {function}");
+    ensure!(expected == found, WaveSnafu { message: message() });
     function.params.iter().zip(texts).map(|(field, text)| parse(field, text.as_ref())).collect()
 }
 
@@ -49,9 +46,7 @@ fn parse(Field { name, ty }: &Field, text: &str) -> Result<Val, WaveError> {
 }
 
 fn parse_wave(name: &str, ty: &Type, text: &str) -> Result<Val, WaveError> {
-    let mut tokens = Tokens::new(text);
-    let val = read(&mut tokens, ty).and_then(|val| tokens.end().map(|()| val));
-    val.with_context(|_| InsideSnafu { place: format!("argument {name}") })
+    read::read(ty, text).map_err(|error| WaveError { message: format!("argument {name}: {error}") })
 }
 
 /// Returns a result as text: a string as it is, any other value as WAVE.
@@ -206,21 +201,17 @@ mod tests {
             check(Type::String, text, text);
         }
         check(bytes.clone(), "[97, 98, 99,]", "\"abc\"");
-        check(bytes.clone(), r#""\x00\u{e9}""#, "[0, 195, 169]");
+        check(bytes.clone(), r#""\u{0}\u{e9}""#, "[0, 195, 169]");
         check(record(), "{b: -1, a: 3,}", "{a: 3, b: some(-1)}");
-        check(record(), "{%a: 3}", "{a: 3, b: none}");
-        check(
-            Type::Record(vec![field("b", Type::Option(boxed(Type::U8).unwrap()))]),
-            "{:}",
-            "{b: none}",
-        );
+        check(record(), "{%a: 3}", "{a: 3}");
+        check(Type::Record(vec![field("b", Type::Option(boxed(Type::U8).unwrap()))]), "{:}", "{:}");
         check(Type::Option(boxed(Type::String).unwrap()), "\"a \\\"b\\\"\"", r#"some("a \"b\"")"#);
-        check(Type::Option(boxed(Type::Enum(names())).unwrap()), "ok", "some(%ok)");
+        check(Type::Option(boxed(Type::Enum(names())).unwrap()), "%ok", "some(%ok)");
         check(Type::Result(boxed(Type::Enum(names())), None), "%ok", "ok(%ok)");
         check(Type::Result(boxed(Type::U8), None), "5", "ok(5)");
         check(Type::Result(None, boxed(Type::Char)), "err('\\'')", r"err('\'')");
         check(Type::Flags(vec!["r".into(), "w".into()]), "{w, r}", "{r, w}");
-        check(Type::F64, "NaN", "nan");
+        check(Type::F64, "nan", "nan");
         check(Type::F64, "-inf", "-inf");
         check(Type::F32, "1e-3", "0.001");
     }
@@ -235,50 +226,54 @@ mod tests {
         let list = |ty: Type| Type::List(Box::new(ty));
         let record =
             || Type::Record(vec![field("price", Type::U64), field("tags", list(rights()))]);
-        check(rights(), "{raed}", "there is no flag raed, but read, write");
-        check(rights(), "{read, read}", "flag read is there twice");
-        check(rights(), "read", "expected flags in braces, such as {read}, found read");
-        check(record(), "{prize: 1}", "there is no field prize, but price, tags");
+        check(rights(), "{raed}", "unknown flag raed; expected one of: read, write");
+        check(rights(), "{read, read}", "duplicate flag at offset 7");
+        check(rights(), "read", "expected flags in braces, found read");
+        check(record(), "{prize: 1}", "unknown field prize; expected one of: price, tags");
         check(record(), "{price: 1}", "field tags is missing");
-        check(record(), "{price: 1, price: 2}", "field price is there twice");
+        check(record(), "{price: 1, price: 2}", "duplicate field at offset 11");
         check(record(), "{price: -1}", "field price: expected u64, found -1");
-        check(record(), "{price}", "expected ':' behind field price, found }");
+        check(
+            record(),
+            "{price}",
+            "expected record { price: u64, tags: list<flags { read, write }> }, found {price}",
+        );
         check(
             record(),
             "{price: 1, tags: [{}, {x}]}",
-            "field tags: element 2: there is no flag x, but read, write",
+            "field tags: element 2: unknown flag x; expected one of: read, write",
         );
-        check(Type::Enum(vec!["red".into()]), "blue", "there is no case blue, but red");
+        check(Type::Enum(vec!["red".into()]), "blue", "unknown case blue; expected one of: red");
         let low = || Type::Variant(vec![("low".into(), Some(Type::S8)), ("no".into(), None)]);
-        check(low(), "low", "expected (s8) behind low, found the end of the text");
+        check(low(), "low", "case low requires a payload of type s8");
         check(low(), "low(1000)", "case low: expected s8, found 1000");
-        check(low(), "no(1)", "expected the end of the text, found (");
+        check(low(), "no(1)", "case no has no payload");
         check(Type::U8, "300", "expected u8, found 300");
-        check(Type::U8, "1 2", "expected the end of the text, found 2");
-        check(Type::U8, "", "expected u8, found the end of the text");
+        check(Type::U8, "1 2", "trailing characters after value at offset 2");
+        check(Type::U8, "", "unexpected end of input at offset 0");
         check(Type::Bool, "yes", "expected true or false, found yes");
-        check(Type::F64, "1e400", "expected f64, within its range, found 1e400");
-        check(Type::F32, "1e39", "expected f32, within its range, found 1e39");
-        check(Type::Char, "'ab'", "expected one character in single quotes, found 'ab'");
+        check(Type::F64, "1e400", "expected f64, found 1e400");
+        check(Type::F32, "1e39", "expected f32, found 1e39");
+        check(Type::Char, "'ab'", "invalid token at offset 0");
         check(
             Type::Option(boxed(Type::String).unwrap()),
             "abc",
-            "expected text in double quotes, found abc",
+            "expected a string in double quotes, found abc",
         );
-        check(
-            Type::Tuple(vec![Type::String]),
-            "(\"abc)",
-            "part 1: expected a closing quote, found \"abc)",
-        );
-        check(
-            Type::Tuple(vec![Type::String]),
-            "(\"\\xff\")",
-            "part 1: expected text that is UTF-8, found \"\\xff\")",
-        );
+        check(Type::Tuple(vec![Type::String]), "(\"abc)", "invalid token at offset 1");
+        check(Type::Tuple(vec![Type::String]), "(\"\\xff\")", "invalid token at offset 1");
         check(list(Type::U8), "abc", "expected bytes such as \"text\" or [1, 2], found abc");
-        check(list(Type::Bool), "[true false]", "expected ',' or ']', found false");
-        check(Type::Tuple(vec![Type::U8, Type::U8]), "(1)", "expected 2 parts, found 1");
-        check(Type::Tuple(vec![Type::U8]), "(1, 2)", "expected ')', found 2");
+        check(list(Type::Bool), "[true false]", "unexpected token at offset 6");
+        check(Type::Tuple(vec![Type::U8, Type::U8]), "(1)", "expected tuple<u8, u8>, found (1)");
+        check(Type::Tuple(vec![Type::U8]), "(1, 2)", "expected tuple<u8>, found (1, 2)");
+    }
+
+    #[test]
+    fn deep_nesting_is_an_error() {
+        for open in ["[", "(", "some(", "{a: ", "a("] {
+            let error = parse(&field("x", Type::U8), &open.repeat(100_000)).unwrap_err();
+            assert!(error.to_string().contains("nesting too deep"), "{error}");
+        }
     }
 
     #[test]
@@ -286,6 +281,6 @@ mod tests {
         let params = vec![field("amount", Type::U8)];
         let function = FunctionSignature { name: "f".into(), params, result: None };
         let message = parse_args(&function, &[""; 0]).unwrap_err().to_string();
-        assert_eq!(message, "f takes 1 arguments, 0 were given: f: func(amount: u8)");
+        assert_eq!(message, "wrong number of arguments (0 given) for f: func(amount: u8)");
     }
 }

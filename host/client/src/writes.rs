@@ -6,14 +6,14 @@
 
 mod delete_range;
 
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{Revision, ShardId, Timestamp, Version};
-use aspen_core::protocol::{Command, Outcome, Request};
 use aspen_core::transaction::{Expiry, OperationResult, Transact, WriteOp};
-use snafu::{OptionExt, ensure};
+use aspen_protocol::request;
 
 use crate::arguments::{to_key, to_value};
 use crate::client::Client;
-use crate::error::*;
+use crate::error::Error;
 
 /// The shard that decides a transaction.
 enum Home {
@@ -45,38 +45,48 @@ pub struct Commit {
 
 impl Client {
     /// Writes one key.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the key or value exceeds its limit. `OutcomeUnknown` if the write may
+    /// have been applied.
     pub async fn put(
         &self,
         key: impl AsRef<[u8]>,
         value: impl AsRef<[u8]>,
-    ) -> Result<WriteReply, WriteError> {
+    ) -> Result<WriteReply, Error> {
         let value = to_value(value)?;
         self.write_one(WriteOp::set(to_key(key)?, value)).await
     }
 
     /// Removes one key; it need not exist.
-    pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<WriteReply, WriteError> {
+    ///
+    /// # Errors
+    /// `OutcomeUnknown` if the write may have been applied.
+    pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<WriteReply, Error> {
         self.write_one(WriteOp::Delete { key: to_key(key)? }).await
     }
 
     /// Writes one key with a TTL or a lease.
+    ///
+    /// # Errors
+    /// `NotFound` if the lease has expired. Otherwise the same as [`Self::put`].
     pub async fn put_expiring(
         &self,
         key: impl AsRef<[u8]>,
         value: impl AsRef<[u8]>,
         expiry: Expiry,
-    ) -> Result<WriteReply, WriteError> {
+    ) -> Result<WriteReply, Error> {
         let (key, value) = (to_key(key)?, to_value(value)?);
         self.write_one(WriteOp::Set { key, value, expiry }).await
     }
 
-    async fn write_one(&self, write: WriteOp) -> Result<WriteReply, WriteError> {
-        let Commit { revision, results, .. } = self.write(Transact::writes([write])).await?;
+    async fn write_one(&self, write: WriteOp) -> Result<WriteReply, Error> {
+        let Commit { revision, results, .. } = self.commit(Transact::writes([write])).await?;
         match results[..] {
             [OperationResult::Written { version } | OperationResult::Deleted { version }] => {
                 Ok(WriteReply { revision, version })
             }
-            _ => Err(RequestError::Protocol.into()),
+            _ => Err(Error::bad_outcome()),
         }
     }
 
@@ -84,59 +94,64 @@ impl Client {
     /// [`aspen_core::transaction::TransactionBuilder`].
     ///
     /// A write that spans shards commits atomically, which takes two rounds of log replication
-    /// instead of one. Conflicts are returned as errors; `transaction()` returns them as outcomes.
-    pub async fn write(&self, command: impl Into<Transact>) -> Result<Commit, WriteError> {
+    /// instead of one.
+    ///
+    /// # Errors
+    /// `Conflict` if an expectation fails; see [`Error::conflicts`]. `OutcomeUnknown` if the write
+    /// may have been applied.
+    pub async fn commit(&self, command: impl Into<Transact>) -> Result<Commit, Error> {
         let transact: Transact = command.into();
         let home = self.home(&transact)?;
-        self.write_at(home, transact).await
+        self.commit_at(home, transact).await
     }
 
-    /// Like [`Self::write`] on a given shard, for commands without keys.
-    pub(crate) async fn write_to(
+    /// Like [`Self::commit`] on a given shard, for commands without keys.
+    pub(crate) async fn commit_on(
         &self,
         shard: ShardId,
         transact: Transact,
-    ) -> Result<Commit, WriteError> {
-        self.write_at(Home::One(shard), transact).await
+    ) -> Result<Commit, Error> {
+        self.commit_at(Home::One(shard), transact).await
     }
 
-    async fn write_at(&self, home: Home, transact: Transact) -> Result<Commit, WriteError> {
-        transact.check().map_err(|refusal| RefusalSnafu { refusal }.build())?;
+    async fn commit_at(&self, home: Home, transact: Transact) -> Result<Commit, Error> {
+        transact.check()?;
         let outcome = match home {
             Home::One(shard) => self.propose(shard, &Command::Transact(transact)).await?,
             Home::Many { coordinator: shard } => {
-                let across =
-                    |request| Request::CrossShard { shard, request, transact: transact.clone() };
-                self.propose_as(shard, across).await?
+                let request =
+                    |request| request::CrossShard { shard, request, transact: transact.clone() };
+                self.propose_as(shard, request).await?
             }
         };
         match outcome {
             Outcome::Committed { revision, time, succeeded, results } => {
                 Ok(Commit { revision, time, succeeded, results })
             }
-            Outcome::Conflict { revision, conflicts } => {
-                ConflictSnafu { revision, conflicts }.fail()
-            }
-            Outcome::Refused(refusal) => RefusalSnafu { refusal }.fail(),
-            _ => Err(RequestError::Protocol.into()),
+            Outcome::Conflict { revision, conflicts } => Err(Error::conflict(revision, conflicts)),
+            Outcome::Refused(refusal) => Err(refusal.into()),
+            _ => Err(Error::bad_outcome()),
         }
     }
 
     /// Returns the shard that decides a transaction. A cross-shard transaction is coordinated by a
     /// shard that it writes to, which saves one log entry.
-    fn home(&self, transact: &Transact) -> Result<Home, Invalid> {
+    fn home(&self, transact: &Transact) -> Result<Home, Error> {
         let is_empty = transact.reads.is_empty() && transact.operations().next().is_none();
-        ensure!(!is_empty, EmptySnafu);
+        if is_empty {
+            return Err(Error::invalid("transaction is empty"));
+        }
         let router = self.router();
         let operations = transact.operations().filter_map(|operation| operation.shard(router));
         let operations = operations.map(Some);
         let reads = transact.reads.iter().map(|read| read.shard(router));
+        let no_shard = || Error::invalid("keys are on different shards; use a common {tag}");
         let mut shards = operations.chain(reads);
         let first = shards.next().unwrap_or_else(|| router.only());
-        let first = first.context(ManyShardsSnafu)?;
+        let first = first.ok_or_else(no_shard)?;
         let mut is_one = true;
         for shard in shards {
-            is_one &= shard.context(ManyShardsSnafu)? == first;
+            is_one &= shard.ok_or_else(no_shard)? == first;
         }
         Ok(if is_one { Home::One(first) } else { Home::Many { coordinator: first } })
     }

@@ -27,19 +27,21 @@ mod schedules;
 mod prepare;
 mod decide;
 mod restore;
-mod expiry;
 mod query;
+
+use bytes::Bytes;
 
 use crate::apply::components::Deploy;
 use crate::apply::effect::Effect;
-use crate::apply::expiry::expire_leases;
 use crate::apply::writer::Writer;
 use crate::bug::{Bug, is_injected};
+use crate::change::Cause;
 use crate::codec::encode;
+use crate::entry::{Command, Entry, Outcome};
 use crate::function::Functions;
-use crate::ids::{Owner, ProfileId, ShardId};
+use crate::ids::{LeaseId, Owner, ProfileId, ShardId, Timestamp};
+use crate::limits::EXPIRE_KEYS_MAX;
 use crate::placement::ShardRouter;
-use crate::protocol::{Command, Entry, Outcome};
 use crate::refusal::Refusal;
 use crate::state::{CatalogItem, Header, RequestStatus, Resident, Retention, State};
 use crate::transaction::{ConflictError, Read, check_read_set};
@@ -80,7 +82,7 @@ pub fn apply<S: State>(
     uploads::expire(state, header.clock)?;
 
     let known = match &entry.request {
-        Some(request) => state.resident().sessions.look(request, &entry.caller),
+        Some(request) => state.resident().sessions.status(request, &entry.caller),
         None => RequestStatus::New,
     };
     let (time, profile) = (header.clock, header.profile);
@@ -183,10 +185,11 @@ pub fn check_reads(
 /// Returns a local failure if this binary does not support the profile.
 fn check_runs(functions: &dyn Functions, profile: ProfileId) -> Result<(), HostError> {
     let what =
-        || format!("the shard's functions run with {profile}, which this binary does not know");
-    match functions.runs(profile) {
-        true => Ok(()),
-        false => Err(HostError::new("applying", what() + ": install a newer version of Aspen")),
+        || format!("the shard's functions require {profile}, which this binary does not support");
+    if functions.runs(profile) {
+        Ok(())
+    } else {
+        Err(HostError::new("applying", what() + ": install a newer version of Aspen"))
     }
 }
 
@@ -234,4 +237,29 @@ fn open_session<S: State>(state: &mut S, context: &Context) -> Outcome {
     let sessions = &mut state.resident_mut().sessions;
     sessions.open(header.last_session, context.caller, context.owner, context.time);
     Outcome::SessionOpened { session: header.last_session }
+}
+
+/// Expires due leases at a revision before the command's. Handles up to [`EXPIRE_KEYS_MAX`] keys
+/// and empty leases; the rest wait for the next entry.
+fn expire_leases<S: State>(state: &mut S, shard: ShardId, now: Timestamp) -> Result<(), HostError> {
+    let Some(mut lease) = first_due(state.resident(), now) else { return Ok(()) };
+    let mut writer = Writer::begin(state);
+    let mut gone = 0;
+    loop {
+        // A lease without keys takes time too.
+        gone += writer.end_lease(lease)?.max(1);
+        match first_due(writer.state().resident(), now) {
+            Some(next) if (gone as usize) < EXPIRE_KEYS_MAX => lease = next,
+            _ => break,
+        }
+    }
+    writer.finish(shard, || Cause::Expiry, |_| Bytes::new());
+    Ok(())
+}
+
+/// Returns the first lease that is due and has no locked key.
+fn first_due(resident: &Resident, now: Timestamp) -> Option<LeaseId> {
+    let Resident { leases, locks, .. } = resident;
+    let is_locked = |lease: &LeaseId| leases.keys(*lease).any(|key| locks.holder(key).is_some());
+    leases.due(now).find(|lease| locks.is_free() || !is_locked(lease))
 }

@@ -114,10 +114,12 @@ pub enum Bug {
     UnsharedViews,
     /// Errors bypass the filter for responses.
     RawErrors,
+    /// A client reports a write as not applied although the reply to an attempt was lost.
+    ForgetLostReply,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 53] = [
+    pub const ALL: [Bug; 54] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -171,6 +173,7 @@ impl Bug {
         Bug::OrphanSchedule,
         Bug::UnsharedViews,
         Bug::RawErrors,
+        Bug::ForgetLostReply,
     ];
 
     /// Returns the name that the simulation's options use.
@@ -229,6 +232,7 @@ impl Bug {
             Bug::OrphanSchedule => "orphan-schedule",
             Bug::UnsharedViews => "unshared-views",
             Bug::RawErrors => "raw-errors",
+            Bug::ForgetLostReply => "forget-lost-reply",
         }
     }
 }

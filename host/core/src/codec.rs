@@ -16,7 +16,8 @@ use snafu::{OptionExt, ResultExt, Snafu, ensure};
 const FORMAT: u8 = 1;
 
 /// The remedy for stored data in a format that this binary cannot read.
-pub const FORMAT_REMEDY: &str = "use the binary that wrote it; CHANGELOG.md names the upgrade path";
+pub const FORMAT_REMEDY: &str =
+    "use the binary that wrote it; see CHANGELOG.md for the upgrade path";
 
 /// A decoding error.
 #[derive(Debug, Snafu)]
@@ -25,7 +26,7 @@ pub enum CodecError {
     #[snafu(display("message is empty"))]
     Empty,
     /// Written by a newer binary, or not by Aspen.
-    #[snafu(display("message has format {format}, this binary reads {FORMAT}"))]
+    #[snafu(display("message has format {format}, but this binary supports format {FORMAT}"))]
     Format {
         /// The first byte.
         format: u8,
@@ -34,7 +35,7 @@ pub enum CodecError {
     #[snafu(display("message is malformed"))]
     Malformed { source: postcard::Error },
     /// There are trailing bytes after the message.
-    #[snafu(display("{bytes} bytes follow the message"))]
+    #[snafu(display("message has {bytes} trailing bytes"))]
     Trailing {
         /// The number of bytes that follow.
         bytes: usize,

@@ -9,13 +9,13 @@ mod functions;
 mod histogram;
 mod called;
 mod statistics;
-mod notes;
+mod call_log;
 
 pub use call::{Call, CallScope};
+pub use call_log::{CallLog, CallNote};
 pub use called::{CallEndKind, CallReport};
 pub use fault::{CAUSE, FUEL_CAUSE, GuestFault};
 pub use functions::{CallEnd, CallInput, CallResult, Functions, NoFunctions};
 pub use histogram::Histogram;
-pub use notes::{CallNote, CallNotes};
 pub use signature::{Field, FunctionSignature, Manifest, Type};
 pub use statistics::FunctionStatistics;

@@ -33,7 +33,7 @@ pub struct Key {
 
 /// The error for an invalid [`Key`] length.
 #[derive(Clone, Snafu, PartialEq, Eq)]
-#[snafu(display("key is {bytes} bytes, allowed are 1 to {KEY_BYTES_MAX}"))]
+#[snafu(display("key is {bytes} bytes; the valid range is 1 to {KEY_BYTES_MAX}"))]
 pub struct KeyError {
     bytes: usize,
 }
@@ -125,7 +125,7 @@ pub struct Value(Bytes);
 
 /// The error for an invalid [`Value`] length.
 #[derive(Clone, Snafu, PartialEq, Eq)]
-#[snafu(display("value is {bytes} bytes, limit is {VALUE_BYTES_MAX}"))]
+#[snafu(display("value is {bytes} bytes; the limit is {VALUE_BYTES_MAX}"))]
 pub struct ValueError {
     bytes: usize,
 }
@@ -223,9 +223,10 @@ impl KeyRange {
 
     /// Returns the rest of the range beyond `last`, in the direction of a scan.
     pub fn beyond(&self, last: &Key, reverse: bool) -> Self {
-        match reverse {
-            false => self.after(last),
-            true => Self { start: self.start.clone(), end: Some(last.clone().into()) },
+        if reverse {
+            Self { start: self.start.clone(), end: Some(last.clone().into()) }
+        } else {
+            self.after(last)
         }
     }
 
@@ -287,7 +288,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn length_is_checked_when_made() {
+    fn length_is_checked_on_construction() {
         for (bytes, good) in
             [(0, false), (1, true), (KEY_BYTES_MAX, true), (KEY_BYTES_MAX + 1, false)]
         {
@@ -295,7 +296,7 @@ mod tests {
         }
         assert!(Value::new(vec![0; VALUE_BYTES_MAX]).is_ok());
         let error = Value::new(vec![0; VALUE_BYTES_MAX + 1]).unwrap_err();
-        assert_eq!(error.to_string(), "value is 1048577 bytes, limit is 1048576");
+        assert_eq!(error.to_string(), "value is 1048577 bytes; the limit is 1048576");
     }
 
     #[test]
@@ -315,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn prefix_range_ends_behind_its_last_key() {
+    fn prefix_range_ends_after_its_last_key() {
         let check = |prefix: &[u8], inside: &[u8], outside: &[u8]| {
             let range = KeyRange::prefix(prefix.to_vec());
             assert!(range.contains(inside), "{range:?} {inside:?}");

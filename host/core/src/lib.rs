@@ -24,11 +24,7 @@
 //! - `function`: calls, the runtime trait, signatures and call metrics
 //! - `two_phase`: the steps, decisions and locks of cross-shard transactions
 //! - `state`: a shard's state, including its in-memory parts
-//! - `protocol`: log commands and outcomes; network requests and responses
-//! - `authorize`: the permissions that a request needs
-//! - `redact`: the filter for responses and errors
-//! - `cost`: the budget units of a request
-//! - `audited`: the requests that the audit log keeps
+//! - `entry`: log entries, their commands and their outcomes
 //! - `apply`: the one function that changes a state; queries
 //! - `cross_shard`: the state machines that drive cross-shard transactions
 //!
@@ -105,10 +101,6 @@ pub mod transaction;
 pub mod function;
 pub mod two_phase;
 pub mod state;
-pub mod protocol;
-pub mod authorize;
-pub mod redact;
-pub mod cost;
-pub mod audited;
+pub mod entry;
 pub mod apply;
 pub mod cross_shard;

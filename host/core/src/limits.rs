@@ -287,7 +287,8 @@ const _: () = assert!(VALUE_BYTES_MAX <= VALUES_BEFORE_BYTES_MAX);
 // Includes two keys: the call's routing key, and one that it should not have accessed.
 const _: () =
     assert!(SCHEDULES_MAX * (SCHEDULE_ARGS_BYTES_MAX + 2 * KEY_BYTES_MAX + 512) < 7 << 20);
-const _: () = assert!(PROPOSAL_ENTRIES_MAX <= u8::MAX as usize, "a pack counts in one byte");
+const _: () =
+    assert!(PROPOSAL_ENTRIES_MAX <= u8::MAX as usize, "the batch length must fit in one byte");
 const _: () = assert!(VALS_BYTES_MAX + 4096 <= ENTRY_BYTES_MAX);
 const _: () = assert!(KEY_BYTES_MAX + VALUE_BYTES_MAX <= TXN_BYTES_MAX);
 const _: () = assert!(SESSION_BYTES_MAX > RESULTS_BYTES_MAX + TXN_OPS_MAX * 64);
@@ -313,7 +314,7 @@ pub const QUERY_READS_MAX: usize = 1024;
 
 /// Memory for a replica's call log (log lines and faults). The oldest records are evicted first.
 /// With 256 shards, this is up to 64 MiB per node.
-pub const CALL_NOTES_BYTES_MAX: usize = 256 << 10;
+pub const CALL_LOG_BYTES_MAX: usize = 256 << 10;
 
 /// Functions for which a replica keeps metrics. Those called first are tracked.
 pub const FUNCTIONS_COUNTED_MAX: usize = 256;

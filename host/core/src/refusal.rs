@@ -151,9 +151,9 @@ pub enum Resource {
 impl fmt::Display for Resource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (capacity, what) = match self {
-            Self::Leases => (LEASES_MAX, "leases and keys with a time to live"),
+            Self::Leases => (LEASES_MAX, "leases and keys with a TTL"),
             Self::Schedules => (SCHEDULES_MAX, "schedules"),
-            Self::Names => (ALIASES_MAX, "names"),
+            Self::Names => (ALIASES_MAX, "aliases"),
             Self::Components => (COMPONENTS_MAX, "components"),
             Self::LargeComponents => (LARGE_COMPONENTS_MAX, "large components"),
             Self::Uploads => (UPLOADS_MAX, "unfinished uploads"),
@@ -161,8 +161,8 @@ impl fmt::Display for Resource {
         let share = share_of(capacity);
         write!(
             f,
-            "a principal may hold {share} {what} per shard, and all principals without `admin` \
-             {} together: remove some, or ask an administrator (`aspen access holdings`)",
+            "the per-shard limit is {share} {what} per principal and {} for all non-admin \
+             principals combined: remove some, or contact an administrator (`aspen auth holdings`)",
             capacity - share
         )
     }
@@ -188,7 +188,7 @@ impl Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::SessionUnknown => write!(f, "the session is unknown or expired"),
+            Self::SessionUnknown => write!(f, "session does not exist or has expired"),
             Self::SequenceForgotten => write!(
                 f,
                 "request is older than the deduplication window; \
@@ -196,7 +196,7 @@ impl fmt::Display for Refusal {
             ),
             Self::ComponentUnknown => write!(f, "no such component"),
             Self::FunctionUnknown => write!(f, "the component has no such function"),
-            Self::BadArguments => write!(f, "the arguments do not fit the function"),
+            Self::BadArguments => write!(f, "arguments do not match the function signature"),
             Self::ArgumentsTooLarge { bytes } => large(f, "arguments are", bytes, VALS_BYTES_MAX),
             Self::TooManyOperations { operations } => many(f, operations),
             Self::TooManyReadsAndWrites { reads, writes } => long(f, reads, writes),
@@ -206,38 +206,42 @@ impl fmt::Display for Refusal {
             }
             Self::TooManyComponents => {
                 let (all, large) = (COMPONENTS_MAX, LARGE_COMPONENTS_MAX);
-                write!(f, "the shard has {all} components or {large} large ones, no more fit")
+                write!(
+                    f,
+                    "shard has reached the limit of {all} components or {large} large \
+                    components"
+                )
             }
             Self::TooManyUploads => {
-                write!(f, "{UPLOADS_MAX} other uploads are in progress, try again")
+                write!(f, "{UPLOADS_MAX} other uploads are in progress; try again later")
             }
-            Self::UploadIncomplete => write!(f, "parts of the upload are missing or wrong"),
-            Self::TooManyNames => full(f, ALIASES_MAX, "names, no more fit"),
-            Self::WrongShard { shard } => write!(f, "the key lives on shard {shard}"),
-            Self::TooManySchedules => full(f, SCHEDULES_MAX, "schedules, no more fit"),
+            Self::UploadIncomplete => write!(f, "upload has missing or corrupt parts"),
+            Self::TooManyNames => full(f, ALIASES_MAX, "aliases"),
+            Self::WrongShard { shard } => write!(f, "key belongs to shard {shard}"),
+            Self::TooManySchedules => full(f, SCHEDULES_MAX, "schedules"),
             Self::IntervalOutOfRange { every_ms } => {
                 outside(f, "interval is", every_ms, SCHEDULE_EVERY_MS)
             }
             Self::ScheduleWithReads => write!(f, "a scheduled call cannot depend on earlier reads"),
-            Self::LeaseUnknown { lease } => write!(f, "lease {lease} is unknown or over"),
-            Self::TooManyLeases => full(f, LEASES_MAX, "leases, no more fit"),
+            Self::LeaseUnknown { lease } => {
+                write!(f, "lease {lease} does not exist or has expired")
+            }
+            Self::TooManyLeases => full(f, LEASES_MAX, "leases"),
             Self::LeaseFull { lease } => {
                 write!(f, "lease {lease} would have more than {LEASE_KEYS_MAX} keys")
             }
-            Self::TtlOutOfRange { ttl_ms } => {
-                outside(f, "time to live is", ttl_ms, 1..=LEASE_TTL_MS_MAX)
-            }
+            Self::TtlOutOfRange { ttl_ms } => outside(f, "TTL is", ttl_ms, 1..=LEASE_TTL_MS_MAX),
             Self::RangeInverted
             | Self::RangeTooLarge
             | Self::RevisionInFuture { .. }
             | Self::RevisionTooOld { .. }
             | Self::ReadsTooLarge { .. }
             | Self::ResultsTooLarge { .. } => self.fmt_reads(f),
-            Self::Locked { by } => write!(f, "transaction {by} is in progress on that shard"),
-            Self::AttemptOver => write!(f, "the attempt was given up"),
-            Self::ComponentChanged => write!(f, "another version became active meanwhile"),
+            Self::Locked { by } => write!(f, "key is locked by cross-shard transaction {by}"),
+            Self::AttemptOver => write!(f, "transaction attempt was aborted"),
+            Self::ComponentChanged => write!(f, "active version changed during the call"),
             Self::OverQuota { prefix, unit, limit, share } => over(f, prefix, *unit, limit, share),
-            Self::TooManyQuotas => full(f, QUOTAS_MAX, "quotas, no more fit"),
+            Self::TooManyQuotas => full(f, QUOTAS_MAX, "quotas"),
             Self::TooManyPrepared
             | Self::TooManyShards { .. }
             | Self::CallReadsTooLarge { .. }
@@ -257,12 +261,12 @@ impl Refusal {
     /// Formats a refusal of the reads of a transaction.
     fn fmt_reads(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::RangeInverted => write!(f, "a range starts at or after its end"),
+            Self::RangeInverted => write!(f, "range start must be less than range end"),
             Self::RangeTooLarge => {
-                write!(f, "the ranges read hold more than {RANGE_READ_KEYS_MAX} keys")
+                write!(f, "range reads cover more than {RANGE_READ_KEYS_MAX} keys")
             }
             Self::RevisionInFuture { revision } => {
-                write!(f, "a range was read at a later revision than the shard's {revision}")
+                write!(f, "range was read at a future revision; the shard is at {revision}")
             }
             Self::RevisionTooOld { oldest } => {
                 write!(
@@ -273,8 +277,8 @@ impl Refusal {
             }
             Self::ReadsTooLarge { bytes } => large(f, "read set is", bytes, READS_BYTES_MAX),
             Self::ResultsTooLarge { bytes } => {
-                large(f, "the records to get are", bytes, RESULTS_BYTES_MAX)?;
-                write!(f, ": get fewer in one transaction")
+                large(f, "transaction results are", bytes, RESULTS_BYTES_MAX)?;
+                write!(f, ": read fewer keys per transaction")
             }
             _ => Ok(()),
         }
@@ -286,16 +290,16 @@ impl Refusal {
             Self::LeaseOfAnother { lease } => {
                 write!(f, "access denied: lease {lease} belongs to another principal")
             }
-            Self::OverShare { resource } => write!(f, "over share: {resource}"),
+            Self::OverShare { resource } => write!(f, "tenant limit exceeded: {resource}"),
             Self::RevokesTooMany => write!(
                 f,
-                "the revoked leases have more than {LEASE_KEYS_MAX} keys, or too many bytes with \
-                 the writes: revoke each lease in a transaction of its own"
+                "revoking these leases would exceed {LEASE_KEYS_MAX} keys or the transaction size \
+                 limit: revoke each lease in a separate transaction"
             ),
             Self::AuthorRevoked => write!(
                 f,
-                "its author is removed, expired or lacks a permission: fix that and run \
-                 `aspen unpause`, or schedule it again"
+                "the schedule's owner was removed, has expired or is missing a permission: restore \
+                 access and run `aspen cluster unpause`, or recreate the schedule"
             ),
             _ => Ok(()),
         }
@@ -306,22 +310,26 @@ impl Refusal {
         match self {
             Self::TooManyPrepared => full(f, PREPARED_MAX, "cross-shard transactions in progress"),
             Self::TooManyShards { shards } => {
-                write!(f, "transaction touches {shards} shards, limit is {TXN_SHARDS_MAX}")
+                write!(f, "transaction spans {shards} shards; the limit is {TXN_SHARDS_MAX}")
             }
             Self::LeaseAcrossShards => {
-                write!(f, "a transaction across shards cannot use leases, which live on one shard")
+                write!(f, "cross-shard transactions cannot use leases")
             }
             Self::GetAfterWrite { key } => {
-                write!(f, "a transaction across shards gets key {key} after it writes it")
+                write!(f, "cross-shard transaction cannot get key {key} after writing it")
             }
             Self::LeaseElsewhere { lease } => {
-                write!(f, "lease {lease} is of another shard than the key: grant one for the key")
+                write!(
+                    f,
+                    "lease {lease} and the key are on different shards: grant a lease on the \
+                    key's shard"
+                )
             }
             Self::RangeAcrossShards => {
-                write!(f, "a range read of a transaction lies on several shards")
+                write!(f, "range reads in a transaction cannot span multiple shards")
             }
             Self::CallReadsTooLarge { bytes } => {
-                large(f, "a cross-shard call reads", bytes, READ_BYTES_MAX)
+                large(f, "cross-shard call read", bytes, READ_BYTES_MAX)
             }
             _ => Ok(()),
         }
@@ -336,28 +344,28 @@ fn over(
     share: &u64,
 ) -> fmt::Result {
     let unit = if unit == QuotaUnit::Keys { "keys" } else { "bytes" };
-    write!(f, "over quota: {prefix} may hold {limit} {unit}")?;
+    write!(f, "quota exceeded: {prefix} is limited to {limit} {unit}")?;
     if share != limit {
-        write!(f, ", {share} of them on this shard")?;
+        write!(f, " ({share} on this shard)")?;
     }
-    write!(f, ": delete keys, or ask an administrator")
+    write!(f, ": delete keys or contact an administrator")
 }
 
 fn many(f: &mut fmt::Formatter<'_>, operations: &u64) -> fmt::Result {
-    write!(f, "transaction has {operations} operations, limit is {TXN_OPS_MAX}")
+    write!(f, "transaction has {operations} operations; the limit is {TXN_OPS_MAX}")
 }
 
 fn long(f: &mut fmt::Formatter<'_>, reads: &u64, writes: &u64) -> fmt::Result {
-    write!(f, "transaction has {reads} reads and {writes} writes, ")?;
-    write!(f, "limit is {TXN_OPS_MAX} together: split the transaction")
+    write!(f, "transaction has {reads} reads and {writes} writes; ")?;
+    write!(f, "the limit is {TXN_OPS_MAX} in total: split the transaction")
 }
 
 fn large(f: &mut fmt::Formatter<'_>, what: &str, bytes: &u64, max: usize) -> fmt::Result {
-    write!(f, "{what} {bytes} bytes, limit is {max}")
+    write!(f, "{what} {bytes} bytes; the limit is {max}")
 }
 
 fn full(f: &mut fmt::Formatter<'_>, max: usize, what: &str) -> fmt::Result {
-    write!(f, "the shard has {max} {what}")
+    write!(f, "shard has reached the limit of {max} {what}")
 }
 
 fn outside(
@@ -366,5 +374,5 @@ fn outside(
     ms: &u64,
     allowed: RangeInclusive<u64>,
 ) -> fmt::Result {
-    write!(f, "{what} {ms} ms, allowed are {} to {}", allowed.start(), allowed.end())
+    write!(f, "{what} {ms} ms; the valid range is {} to {}", allowed.start(), allowed.end())
 }

@@ -10,6 +10,7 @@
 //! from its peers.
 
 mod record;
+mod page;
 mod alias;
 mod error;
 mod components;
@@ -19,6 +20,7 @@ use crate::key::{Key, KeyRange};
 pub use alias::{Alias, AliasTarget, Canary};
 pub use components::Components;
 pub use error::HostError;
+pub use page::{At, Item, Page};
 pub use record::Record;
 
 /// The records of a shard at one revision, with its components.

@@ -11,12 +11,12 @@ mod shard;
 
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Entry, Outcome, Upload};
 use aspen_core::function::{Call, GuestFault};
 use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, Fuel, Name, Revision, ShardId, Timestamp, Version,
 };
 use aspen_core::limits::{COMPONENT_BYTES_MAX, SESSION_IDLE_MS, TXN_OPS_MAX};
-use aspen_core::protocol::{Command, Entry, Outcome, Upload};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::State;
 use aspen_core::transaction::{Actual, Expectation, WriteOp};
@@ -82,7 +82,10 @@ fn conflict_names_every_failed_read_and_writes_nothing() {
         mod_revision: Revision::new(revision),
     };
     assert_eq!(found, [("a".to_string(), actual(1, 1)), ("b".to_string(), actual(0, 0))]);
-    assert_eq!(conflicts[0].to_string(), "key a: expected absent, is version 1 of mod revision 1");
+    assert_eq!(
+        conflicts[0].to_string(),
+        "key a: expected absent, found version 1 at mod revision 1"
+    );
     assert_eq!(shard.numbers("c"), None);
 }
 
@@ -120,7 +123,7 @@ fn request_of_an_unknown_key_to_the_session_is_refused() {
 }
 
 #[test]
-fn session_expires_by_entry_time_alone() {
+fn session_expires_only_by_entry_time() {
     let mut shard = Shard::new();
     shard.clock += SESSION_IDLE_MS;
     assert!(matches!(shard.call("append"), Outcome::Returned { .. }));
@@ -129,7 +132,7 @@ fn session_expires_by_entry_time_alone() {
 }
 
 #[test]
-fn entry_time_never_goes_back() {
+fn entry_time_is_monotonic() {
     let mut shard = Shard::new();
     shard.clock = 500;
     let Outcome::Committed { time, .. } = shard.transact(vec![], vec![set("a", "1")]) else {
@@ -153,7 +156,7 @@ fn function_that_fails_writes_nothing_and_the_next_call_works() {
 }
 
 #[test]
-fn fault_of_the_machine_is_no_outcome() {
+fn host_error_is_not_an_outcome() {
     let mut shard = Shard::new();
     let request = shard.next();
     assert!(shard.try_entry(request, call("break")).is_err());
@@ -185,7 +188,7 @@ fn sharding_key_of_another_shard_is_refused() {
 }
 
 #[test]
-fn transaction_over_the_limits_is_refused_whole() {
+fn oversized_transaction_is_rejected() {
     let mut shard = Shard::new();
     let many = (0..=TXN_OPS_MAX).map(|n| set(&format!("k{n}"), "")).collect();
     let refusal = Refusal::TooManyReadsAndWrites { reads: 0, writes: TXN_OPS_MAX as u64 + 1 };

@@ -12,9 +12,9 @@
 mod shard;
 
 use aspen_core::change::{Cause, ChangeSet};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{Caller, ComponentRef, LeaseId, Name, Revision, ShardId, Timestamp, TxnId};
 use aspen_core::limits::{LEASE_KEYS_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX};
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::state::{FirstRun, NewSchedule, Retention, ScheduledRun, State};
 use aspen_core::transaction::{Expiry, Operation, Transact, WriteOp};
 use aspen_core::two_phase::Prepare;
@@ -118,7 +118,7 @@ fn changes_that_are_too_large_begin_the_change_log_again() {
 }
 
 #[test]
-fn retention_is_changed_by_an_entry_and_forgets_at_once() {
+fn retention_change_compacts_immediately() {
     let mut shard = Shard::new();
     // Changes are discarded in parts, sized by the retention in effect when they were written.
     shard.run(Command::Retain(Retention { ms: 2_000, bytes: u64::MAX }));
@@ -138,5 +138,5 @@ fn retention_is_changed_by_an_entry_and_forgets_at_once() {
     assert!((20..=22).contains(&fewer), "{fewer}");
     assert_eq!(retain(0, u64::MAX), (0, 0));
     assert_eq!(retain(u64::MAX, 0), (0, 0));
-    assert_eq!(retain(1_000, 1_000), (0, 1), "a change log that was off begins anew");
+    assert_eq!(retain(1_000, 1_000), (0, 1), "a re-enabled change log starts empty");
 }

@@ -9,12 +9,12 @@
 
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Entry, Outcome, Upload};
 use aspen_core::function::{Call, NoFunctions};
 use aspen_core::ids::{Caller, ComponentHash, ComponentRef, Name, ShardId, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::limits::{ALIAS_HISTORY_MAX, ALIASES_MAX, COMPONENTS_MAX};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Command, Entry, Outcome, Upload};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Model, State};
 use aspen_core::view::{Alias, AliasTarget, Canary, Components};
@@ -84,7 +84,7 @@ fn refused(refusal: Refusal) -> Outcome {
 }
 
 #[test]
-fn name_goes_back_and_its_history_reports() {
+fn alias_rollback_appears_in_its_history() {
     let mut shard = Shard::default();
     assert_eq!(shard.point("bank", "one"), refused(Refusal::ComponentUnknown));
     shard.upload("bank", "one");
@@ -115,7 +115,7 @@ fn component_goes_with_the_last_name_that_mentions_it() {
 }
 
 #[test]
-fn canary_ends_when_the_name_moves_and_keeps_its_component_until_then() {
+fn canary_retains_its_component_until_the_alias_changes() {
     let mut shard = Shard::default();
     let canary = |shard: &mut Shard, it: &str, share: Option<(&str, u8)>| {
         let canary = share.map(|(component, percent)| (hash(component), percent));
@@ -175,7 +175,7 @@ fn canary_gets_its_share_of_tags_and_tags_stay_together() {
 }
 
 #[test]
-fn history_is_bounded_and_lets_components_go() {
+fn history_is_bounded_and_releases_components() {
     let mut shard = Shard::default();
     let most = ALIAS_HISTORY_MAX;
     for n in 0..most + 5 {

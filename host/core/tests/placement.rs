@@ -51,13 +51,13 @@ fn removal_that_lowers_the_fault_tolerance_needs_force() {
     let alive = (1..=4).map(NodeId::new).collect();
     let remove = |node, force| PlacementChange::RemoveNode { node: NodeId::new(node), force };
     let refused = placement.change(&remove(1, false), &alive).unwrap_err().to_string();
-    assert!(refused.starts_with("n1 is healthy and n5 does not answer"), "{refused}");
+    assert!(refused.starts_with("n1 is healthy but n5 is unreachable"), "{refused}");
     placement.clone().change(&remove(5, false), &alive).unwrap();
     placement.change(&remove(1, true), &alive).unwrap();
 
     let mut three = Placement::initial((1..=3).map(node), 4, 3).unwrap();
     let refused = three.change(&remove(1, false), &alive).unwrap_err().to_string();
-    assert!(refused.contains("only 2 of its replicas"), "{refused}");
+    assert!(refused.contains("replica count to 2"), "{refused}");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn nodes_that_join_take_replicas_until_there_are_enough() {
         let add = PlacementChange::AddNode { address: address(node) };
         assert_eq!(placement.change(&add, &alive), Ok(Some(id(node))));
         let before = placement.clone();
-        assert_eq!(placement.change(&add, &alive), Ok(Some(id(node))), "asked again");
+        assert_eq!(placement.change(&add, &alive), Ok(Some(id(node))), "retried");
         assert_eq!(placement, before);
         arrive(&mut placement);
     }
@@ -124,7 +124,7 @@ fn join_that_was_interrupted_may_continue_at_another_address() {
 }
 
 #[test]
-fn ids_never_come_again() {
+fn ids_are_never_reused() {
     let mut placement = cluster(3, 8, 3);
     let alive = all(&placement);
     placement.change(&PlacementChange::RemoveNode { node: id(3), force: true }, &alive).unwrap();
@@ -136,7 +136,7 @@ fn ids_never_come_again() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_and_changes_nothing() {
+fn invalid_changes_are_rejected_without_effect() {
     let mut placement = cluster(4, 8, 3);
     let alive = all(&placement);
     let (s0, s9) = (ShardId::new(0), ShardId::new(9));
@@ -149,13 +149,16 @@ fn what_makes_no_sense_is_refused_and_changes_nothing() {
     let elsewhere = address(2).replace("4002", "4999");
     // s0 is on n1, n2 and n3.
     for (change, error) in [
-        (to(s0, Some(2), 1), "s0 has a replica on n1 already"),
+        (to(s0, Some(2), 1), "s0 already has a replica on n1"),
         (to(s0, Some(5), 4), "s0 has no replica on n5"),
         (to(s9, None, 4), "shard s9"),
         (to(s0, None, 7), "node n7"),
         (PlacementChange::RemoveNode { node: id(9), force: true }, "node n9"),
         (add("nonsense"), "\"nonsense\" is not a node address (hex@host:port)"),
-        (add(&elsewhere), &format!("that key is node n2 at {}; remove it first", address(2))),
+        (
+            add(&elsewhere),
+            &format!("key already belongs to node n2 at {}; remove it first", address(2)),
+        ),
     ] {
         let before = placement.clone();
         let refused = placement.change(&change, &alive).map_err(|error| error.to_string());
@@ -173,7 +176,7 @@ fn removal_without_majority_is_refused_with_its_reason() {
     let alive = BTreeSet::from([id(2), id(3)]);
     let refused =
         placement.change(&PlacementChange::RemoveNode { node: id(2), force: true }, &alive);
-    let text = "without n2 only 1 of 2 replicas of s0 would answer: no majority";
+    let text = "removing n2 would leave 1 of 2 replicas of s0 reachable: no quorum";
     assert_eq!(refused.unwrap_err().to_string(), text);
     // The one that is gone can be removed.
     placement.change(&PlacementChange::RemoveNode { node: id(1), force: true }, &alive).unwrap();
@@ -190,7 +193,7 @@ fn one_move_of_a_shard_at_a_time() {
     placement.change(&to(4), &alive).unwrap();
     let begun = placement.clone();
     placement.change(&to(4), &alive).unwrap();
-    assert_eq!(placement, begun, "asked again");
+    assert_eq!(placement, begun, "retried");
     assert_eq!(placement.shards[0].target, [id(1), id(2), id(4)]);
     let other = placement.change(&to(5), &alive);
     assert_eq!(other, Err(PlacementError::OnItsWay { shard }));
@@ -221,7 +224,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 #[test]
-fn rebalance_gives_back_a_replica_that_no_node_could_take() {
+fn rebalance_restores_a_missing_replica() {
     let mut placement = cluster(3, 2, 3);
     let add = PlacementChange::AddNode { address: address(4) };
     placement.change(&add, &all(&placement)).unwrap();
@@ -264,7 +267,12 @@ proptest! {
                     added.is_ok()
                 }
                 Step::Remove(node) => {
-                    placement.change(&PlacementChange::RemoveNode { node: id(node), force: true }, &alive).is_ok()
+                    placement
+                        .change(
+                            &PlacementChange::RemoveNode { node: id(node), force: true },
+                            &alive,
+                        )
+                        .is_ok()
                 }
                 Step::Move(shard, to) => {
                     let shard = ShardId::new(shard);
@@ -273,7 +281,8 @@ proptest! {
                 }
                 Step::Rebalance => {
                     placement.change(&PlacementChange::Rebalance, &alive).unwrap();
-                    let idle = |node: &NodeId| alive.contains(node) && !placement.nodes[node].leaves;
+                    let idle =
+                        |node: &NodeId| alive.contains(node) && !placement.nodes[node].leaves;
                     let mut counts = placement.counts();
                     counts.retain(|node, _| idle(node));
                     if before.is_settled() && down.is_empty() && !counts.is_empty() {

@@ -11,8 +11,8 @@ mod shard;
 
 use std::error::Error;
 
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::ProfileId;
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::state::State;
 use shard::{NEWEST_PROFILE, Shard, set};
 
@@ -39,8 +39,8 @@ fn profile_that_the_binary_does_not_know_is_a_fault_of_the_host() {
     let reported = |fault: aspen_core::view::HostError| fault.source().unwrap().to_string();
     let fault = shard.try_entry(None, Command::SwitchProfile(unknown)).unwrap_err();
     let wanted = format!(
-        "the shard's functions run with {unknown}, which this binary does not know: \
-         install a newer version of Aspen"
+        "the shard's functions require {unknown}, which this binary does not support: install a \
+         newer version of Aspen"
     );
     assert_eq!(reported(fault), wanted);
     // With state from a newer binary, even an entry that calls no function is not applied.

@@ -10,10 +10,10 @@
 use aspen_core::cross_shard::{Need, ReadAhead};
 use aspen_core::ids::{ComponentHash, LeaseId, Revision, ShardId, Version};
 use aspen_core::key::{Key, KeyRange, Value};
-use aspen_core::protocol::{Item, Page};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{Expectation, Read};
 use aspen_core::view::{Components, Record, View};
+use aspen_core::view::{Item, Page};
 use bytes::Bytes;
 
 const HOME: ShardId = ShardId::new(0);
@@ -63,7 +63,7 @@ fn nothing() -> ReadAhead {
 }
 
 #[test]
-fn read_ahead_asks_for_what_it_misses_and_names_what_it_reported() {
+fn read_ahead_requests_missing_keys_and_records_its_reads() {
     let mut known = nothing();
     assert!(known.get(&key("a")).is_err());
     assert_eq!(known.need(), Some(Need::Keys(vec![key("a")])));
@@ -104,9 +104,10 @@ fn read_ahead_reads_a_range_page_by_page_in_both_directions() {
         assert_eq!(known.need(), None);
         let ranges: Vec<(String, u64)> =
             ranges(&known).into_iter().map(|(range, _, since)| (range, since)).collect();
-        let want = match reverse {
-            false => [("a..b+".to_string(), 5), ("b+..f".to_string(), 6)],
-            true => [("c..f".to_string(), 5), ("a..c".to_string(), 6)],
+        let want = if reverse {
+            [("c..f".to_string(), 5), ("a..c".to_string(), 6)]
+        } else {
+            [("a..b+".to_string(), 5), ("b+..f".to_string(), 6)]
         };
         assert_eq!(ranges, want);
     }
@@ -138,7 +139,7 @@ fn read_ahead_names_a_range_up_to_the_last_key_that_was_reported() {
 
 /// Two shards with interleaved keys. The known range stops where the earliest partial page does.
 #[test]
-fn read_ahead_reads_a_range_of_several_shards_as_far_as_each_has_come() {
+fn read_ahead_merges_ranges_up_to_each_shards_progress() {
     let other = ShardId::new(4);
     for reverse in [false, true] {
         let mut known = nothing();
@@ -150,9 +151,10 @@ fn read_ahead_reads_a_range_of_several_shards_as_far_as_each_has_come() {
             }
             keys
         };
-        let (all, first, second) = match reverse {
-            false => (vec!["a", "b", "c", "d", "e", "f"], ["a", "c"], ["b", "d", "f"]),
-            true => (vec!["f", "e", "d", "c", "b", "a"], ["d", "f"], ["a", "c", "e"]),
+        let (all, first, second) = if reverse {
+            (vec!["f", "e", "d", "c", "b", "a"], ["d", "f"], ["a", "c", "e"])
+        } else {
+            (vec!["a", "b", "c", "d", "e", "f"], ["a", "c"], ["b", "d", "f"])
         };
         assert_eq!(scan(&known, &range, reverse, 9), None);
         let Some(Need::Page { rest, .. }) = known.need() else { panic!() };
@@ -166,17 +168,12 @@ fn read_ahead_reads_a_range_of_several_shards_as_far_as_each_has_come() {
         );
         assert_eq!(scan(&known, &range, reverse, 4), None);
         let Some(Need::Page { rest, .. }) = known.need() else { panic!() };
-        let (last, again): (_, &[&str]) = match reverse {
-            false => ("e", &["d", "f"]),
-            true => ("b", &["a", "c"]),
-        };
+        let (last, again): (_, &[&str]) =
+            if reverse { ("b", &["a", "c"]) } else { ("e", &["d", "f"]) };
         let pages = vec![(HOME, page(8, &[last], false)), (other, page(7, &turned(again), false))];
         known.knows_pages(&rest, reverse, pages).unwrap();
         assert_eq!(scan(&known, &range, reverse, 9).unwrap(), all);
-        let (one, two) = match reverse {
-            false => ("a..c+", "c+..z"),
-            true => ("d..z", "a..d"),
-        };
+        let (one, two) = if reverse { ("d..z", "a..d") } else { ("a..c+", "c+..z") };
         let want = [(one, 0, 5), (one, 4, 7), (two, 0, 8), (two, 4, 7)];
         assert_eq!(
             ranges(&known),

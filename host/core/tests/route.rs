@@ -66,7 +66,11 @@ proptest! {
     }
 
     #[test]
-    fn tag_alone_decides(tag in "[a-z0-9]{1,20}", rest in ".{0,20}", shards in 1u16..=256) {
+    fn only_the_tag_determines_the_shard(
+        tag in "[a-z0-9]{1,20}",
+        rest in ".{0,20}",
+        shards in 1u16..=256,
+    ) {
         let router = ShardRouter::new(shards).unwrap();
         let tagged = format!("{{{tag}}}{rest}");
         prop_assert_eq!(router.shard(tagged.as_bytes()), router.shard(tag.as_bytes()));

@@ -9,12 +9,12 @@
 
 mod shard;
 
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::{Call, CallEndKind, GuestFault};
 use aspen_core::ids::{ComponentRef, Name, ShardId, Timestamp, TxnId};
 use aspen_core::limits::{
     NAME_BYTES_MAX, SCHEDULE_ARGS_BYTES_MAX, SCHEDULE_EVERY_MS, SCHEDULES_MAX,
 };
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{FirstRun, NewSchedule, Schedule, ScheduledRun, State};
 use aspen_core::transaction::{Expectation, Transact};
@@ -68,7 +68,7 @@ fn refused(outcome: Outcome) -> Refusal {
 }
 
 #[test]
-fn schedule_runs_once_at_its_time_and_is_gone() {
+fn one_time_schedule_runs_and_is_removed() {
     let mut shard = Shard::new();
     let due = Timestamp::new(6_000);
     assert_eq!(
@@ -87,7 +87,7 @@ fn schedule_runs_once_at_its_time_and_is_gone() {
 }
 
 #[test]
-fn schedule_stays_in_step_and_missed_runs_count_as_one() {
+fn schedule_remains_aligned_and_coalesces_missed_runs() {
     let mut shard = Shard::new();
     shard.schedule(new("s", "append", FirstRun::At(Timestamp::new(10_000)), Some(10_000)));
     let due = |shard: &Shard| shard.left("s").unwrap().due.get();

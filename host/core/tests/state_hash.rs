@@ -9,9 +9,9 @@
 
 mod shard;
 
+use aspen_core::entry::Command;
 use aspen_core::function::Call;
 use aspen_core::ids::{ComponentRef, Name, Revision, ShardId, Timestamp, TxnId, Version};
-use aspen_core::protocol::Command;
 use aspen_core::state::{FirstRun, Model, NewSchedule, Resident, State, StateHash, hash_state};
 use aspen_core::transaction::{Expiry, Operation, Transact, WriteOp};
 use aspen_core::two_phase::Prepare;
@@ -54,7 +54,7 @@ fn filled() -> Shard {
 }
 
 #[test]
-fn same_entries_give_the_same_hash_and_one_more_another() {
+fn hash_is_determined_by_the_entries() {
     let (one, mut other) = (filled(), filled());
     assert_eq!(hash(&one), hash(&other));
     assert_eq!(hash(&one).keys, 3);
@@ -135,12 +135,12 @@ fn hash_sees_names_and_what_lives_in_memory() {
     assert_eq!(
         hash_with(&shard.model, &resident, &shard),
         whole,
-        "what waits to be stored is no state"
+        "pending writes are not part of the state"
     );
 }
 
 #[test]
-fn hash_that_nobody_wants_any_more_ends() {
+fn abandoned_hash_is_canceled() {
     let shard = filled();
     let header = shard.model.header();
     let resident = shard.model.resident();

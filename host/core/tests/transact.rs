@@ -9,13 +9,13 @@
 
 mod shard;
 
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{LeaseId, Revision, Timestamp};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::limits::{
     EXPIRE_KEYS_MAX, KEY_BYTES_MAX, LEASE_KEYS_MAX, LEASE_TTL_MS_MAX, LEASES_MAX,
     RANGE_READ_KEYS_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX,
 };
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{LeaseImage, State};
 use aspen_core::transaction::{
@@ -164,7 +164,7 @@ fn every_kind_of_write_is_one_transaction() {
     let gone = WriteCommand::CompareAndDelete { key: a(), expected: 1.into() };
     assert_eq!(
         conflicts(shard.write(gone)),
-        ["key a: expected version 1, is version 2 of mod revision 2"]
+        ["key a: expected version 1, found version 2 at mod revision 2"]
     );
     let conditions = vec![read("a", 2.into()), read("b", 9.into())];
     let operations = vec![set("c", "1").into()];
@@ -189,9 +189,9 @@ fn range_read_notices_writes_creations_and_removals() {
     shard.transact(vec![], vec![delete("p/1")]);
     shard.transact(vec![], vec![set("p/2", "y")]);
     let want = [
-        "key p/2: expected unchanged since revision 1, is version 2 of mod revision 5",
-        "key p/3: expected unchanged since revision 1, is version 1 of mod revision 3",
-        "key p/1: expected unchanged since revision 1, is absent",
+        "key p/2: expected unchanged since revision 1, found version 2 at mod revision 5",
+        "key p/3: expected unchanged since revision 1, found version 1 at mod revision 3",
+        "key p/1: expected unchanged since revision 1, found no key",
     ];
     assert_eq!(conflicts(shard.check(unchanged(range(), 1))), want);
     assert_eq!(conflicts(shard.check(unchanged(range(), 3))).len(), 2);
@@ -229,7 +229,7 @@ fn range_read_that_cannot_be_decided_is_refused() {
 }
 
 #[test]
-fn read_set_is_checked_whoever_asks() {
+fn read_set_is_always_validated() {
     let shard = Shard::new();
     let check = |reads: Vec<Read>| {
         let (view, resident) = (shard.model.view(), shard.model.resident());
@@ -247,7 +247,7 @@ fn read_set_is_checked_whoever_asks() {
 }
 
 #[test]
-fn conflict_carries_the_present_records_if_asked() {
+fn conflict_includes_current_records_on_request() {
     let mut shard = Shard::new();
     shard.transact(vec![], vec![set("a", "now")]);
     for return_values in [false, true] {
@@ -262,7 +262,7 @@ fn conflict_carries_the_present_records_if_asked() {
 }
 
 #[test]
-fn time_to_live_ends_by_entry_time_alone() {
+fn ttl_expires_only_by_entry_time() {
     let mut shard = Shard::new();
     shard.operate(vec![put("a", "x", Expiry::After(500))]);
     shard.tick(1_499);
@@ -280,7 +280,7 @@ fn time_to_live_ends_by_entry_time_alone() {
 }
 
 #[test]
-fn write_decides_again_how_long_a_key_stays() {
+fn each_write_resets_the_ttl() {
     let mut shard = Shard::new();
     shard.operate(vec![put("a", "x", Expiry::After(500)), put("b", "x", Expiry::After(500))]);
     shard.operate(vec![put("a", "y", Expiry::Never), put("b", "y", Expiry::Keep)]);
@@ -323,7 +323,7 @@ fn lease_takes_its_keys_with_it() {
 }
 
 #[test]
-fn lease_that_is_gone_refuses_the_whole_transaction() {
+fn missing_lease_rejects_the_transaction() {
     let mut shard = Shard::new();
     let gone = LeaseId::new(9);
     let lease = shard.grant(500);
@@ -349,7 +349,7 @@ fn lease_that_is_gone_refuses_the_whole_transaction() {
 }
 
 #[test]
-fn lease_holds_a_bounded_number_of_keys_and_ends_in_bounded_steps() {
+fn lease_size_and_expiration_work_are_bounded() {
     let mut shard = Shard::new();
     let lease = shard.grant(500);
     let fill = |shard: &mut Shard, page: usize, lease| {
@@ -413,7 +413,7 @@ fn results_that_would_not_fit_refuse_the_transaction() {
 }
 
 #[test]
-fn largest_record_can_be_got_and_comes_with_a_conflict() {
+fn largest_record_fits_in_a_result_and_in_a_conflict() {
     let mut shard = Shard::new();
     let long = Key::new(vec![b'k'; KEY_BYTES_MAX]).unwrap();
     let value = value_of(vec![7; VALUE_BYTES_MAX]);

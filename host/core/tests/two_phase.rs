@@ -15,11 +15,11 @@ use std::collections::BTreeSet;
 use aspen_core::change::{Cause, ChangeSet};
 use aspen_core::codec::decode;
 use aspen_core::cross_shard::{Action, CoordinatorReply, Event, Split};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{Revision, ShardId, Timestamp, Version};
 use aspen_core::key::Key;
 use aspen_core::limits::TXN_AGE_MS_MAX;
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{ResidentChanges, State};
 use aspen_core::transaction::{Expectation, Operation, Read, Transact, WriteOp};
@@ -270,7 +270,7 @@ fn txn_range_of_all_shards_is_checked_on_each() {
 }
 
 #[test]
-fn txn_votes_say_what_the_operations_come_to() {
+fn txn_votes_include_operation_results() {
     let (a, b) = (key(0, "a"), key(1, "b"));
     let mut world = World::new();
     world.one(0, Command::Transact(transact(vec![], vec![set(&a, "1"), set(&a, "2")])));
@@ -328,7 +328,7 @@ fn txn_cross_shard_refuses_what_it_cannot_do() {
     let keys = (0..200).map(|n| Key::try_from(format!("k{n}").as_str()).unwrap());
     let wide = transact(vec![], keys.map(|key| set(&key, "1")).collect());
     let refusal = Split::new(&many, &wide).unwrap_err();
-    assert!(refusal.to_string().ends_with("shards, limit is 16"), "{refusal}");
+    assert!(refusal.to_string().ends_with("shards; the limit is 16"), "{refusal}");
 }
 
 #[test]
@@ -351,7 +351,7 @@ fn txn_attempt_that_is_over_or_too_old_is_not_prepared_again() {
 }
 
 #[test]
-fn txn_locks_that_are_stored_are_those_that_are_loaded() {
+fn txn_locks_round_trip_through_storage() {
     let mut world = World::new();
     let changes =
         |world: &mut World| -> ResidentChanges { world.models[0].resident_mut().take_changes() };

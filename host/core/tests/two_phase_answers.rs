@@ -11,9 +11,9 @@ mod cross_shard;
 
 use aspen_core::codec::decode;
 use aspen_core::cross_shard::{Action, CoordinatorReply};
+use aspen_core::entry::{Command, Outcome, Upload};
 use aspen_core::function::CallEnd;
 use aspen_core::ids::{ComponentHash, ComponentRef, Fuel, Name, RequestId, SessionId};
-use aspen_core::protocol::{Command, Outcome, Upload};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Model, State};
 use aspen_core::transaction::{Expectation, Read, WriteOp};
@@ -24,7 +24,7 @@ use cross_shard::{Attempt, World, key, set, transact};
 /// The client retries after a slow response. One attempt hits a conflict that has cleared when the
 /// other prepares. Whichever is logged first determines the outcome of both.
 #[test]
-fn txn_conflict_that_was_reported_is_the_answer_of_every_attempt() {
+fn txn_reported_conflict_is_the_outcome_of_every_attempt() {
     let (a, b) = (key(0, "a"), key(1, "b"));
     let reads = vec![Read::key(b.clone(), Expectation::Absent)];
     let wanted = transact(reads, vec![set(&a, "1"), set(&b, "1")]);
@@ -150,9 +150,10 @@ fn txn_call_across_shards_is_decided_only_for_the_component_that_is_meant() {
             let answer = answer(&ComponentRef::Hash(hash("two")), hash("two"));
             let mut again = Attempt::answering(first.world, 2, &wanted, answer);
             again.run();
-            assert!(
-                matches!(again.reply, Some(CoordinatorReply::Outcome(reported)) if !Outcome::is_refusal(&reported))
-            );
+            assert!(matches!(
+                again.reply,
+                Some(CoordinatorReply::Outcome(reported)) if !Outcome::is_refusal(&reported)
+            ));
             assert_eq!([&a, &b].map(|key| again.world.version(key)), [1; 2]);
             again.world.sweep();
             assert_eq!(locked(&again.world), 0);

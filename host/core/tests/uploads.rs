@@ -11,12 +11,12 @@ mod shard;
 
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Entry, Outcome, UploadPart};
 use aspen_core::ids::{Caller, ComponentHash, Name, ShardId, Timestamp};
 use aspen_core::limits::{
     COMPONENT_BYTES_MAX, LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_MAX, UPLOAD_IDLE_MS,
     UPLOAD_PART_BYTES_MAX, UPLOADS_MAX,
 };
-use aspen_core::protocol::{Command, Entry, Outcome, UploadPart};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::State;
 use aspen_core::view::Components;
@@ -60,7 +60,7 @@ fn upload(shard: &mut Shard, name: &str, whole: &Bytes) -> Outcome {
 }
 
 #[test]
-fn parts_become_the_component_and_go() {
+fn parts_are_assembled_and_deleted() {
     let mut shard = Shard::new();
     let whole = large(1);
     let component = ComponentHash::of(&whole);
@@ -78,7 +78,7 @@ fn parts_become_the_component_and_go() {
 }
 
 #[test]
-fn part_out_of_order_changes_nothing_and_says_where_to_continue() {
+fn out_of_order_part_is_ignored_and_reports_where_to_resume() {
     let mut shard = Shard::new();
     let whole = large(1);
     let mib = UPLOAD_PART_BYTES_MAX;
@@ -133,7 +133,7 @@ fn interrupted_upload_is_gone_after_its_time() {
     shard.transact(vec![], vec![set("a", "1")]);
     assert_eq!(shard.model.resident().uploads.parts().count(), 0);
     assert_eq!(shard.model.resident().uploads.next_due(), None);
-    assert_eq!(shard.run(part(&whole, UPLOAD_PART_BYTES_MAX)), stored(0), "begins anew");
+    assert_eq!(shard.run(part(&whole, UPLOAD_PART_BYTES_MAX)), stored(0), "starts over");
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn upload_belongs_to_who_began_it() {
 }
 
 #[test]
-fn part_is_no_component_that_can_be_called() {
+fn upload_part_cannot_be_called() {
     let mut shard = Shard::new();
     shard.run(part(&large(1), 0));
     let row = *shard.model.resident().uploads.parts().next().unwrap();

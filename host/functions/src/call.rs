@@ -13,10 +13,9 @@ use bytes::Bytes;
 use wasmtime::component::{Func, Instance, Val as GuestVal};
 use wasmtime::{Engine, Store};
 
-use self::arguments::Arguments;
+use self::arguments::{Arguments, value_fuel};
 use self::call_fault::{CallState, call_fault, cause};
 use self::convert::lift;
-use self::value_fuel::value_fuel;
 use crate::compile::compiler::{Function, ReadyComponent};
 use crate::host::call_data::CallData;
 use crate::host::call_stop::CallStop;
@@ -28,7 +27,6 @@ pub(crate) mod arguments;
 mod call_fault;
 pub(crate) mod call_slots;
 mod convert;
-mod value_fuel;
 
 /// Runs a call to completion on this thread.
 pub(crate) fn run(
@@ -152,7 +150,7 @@ impl Call<'_> {
 
     fn export(&mut self, instance: &Instance) -> wasmtime::Result<Func> {
         let function = instance.get_func(&mut self.store, self.function.index);
-        let missing = || HostError::new("finding an export that was there", "it is gone");
+        let missing = || HostError::new("looking up a validated export", "export not found");
         Ok(function.ok_or_else(|| CallStop::Machine(missing()))?)
     }
 

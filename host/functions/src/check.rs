@@ -14,7 +14,9 @@ use std::collections::BTreeSet;
 use aspen_core::function::Manifest;
 use aspen_core::ids::ComponentHash;
 use snafu::ensure;
-use wasmparser::{BinaryReaderError, Parser, Validator, WasmFeatures};
+use wasmparser::{
+    BinaryReaderError, KnownCustom, Name, Parser, Payload, TypeRef, Validator, WasmFeatures,
+};
 
 pub use self::error::ComponentError;
 use self::error::{CoreModuleSnafu, NoFunctionSnafu, NotWasmSnafu, UnsupportedSnafu, at_most};
@@ -26,7 +28,6 @@ use crate::profile::engine::features;
 
 mod counts;
 mod error;
-mod location;
 mod module;
 mod origins;
 mod signature;
@@ -69,7 +70,7 @@ pub(crate) fn examine(bytes: &[u8]) -> Result<Findings, ComponentError> {
         check_import(types.as_ref(), name, || Toolchain::of(bytes))?;
     }
     if let Some(function) = &counts.origins.exported_import {
-        return UnsupportedSnafu { function, why: "it is an import, exported again" }.fail();
+        return UnsupportedSnafu { function, why: "it is a re-exported import" }.fail();
     }
     let functions = exports(types.as_ref(), &counts.exports)?;
     ensure!(!functions.is_empty(), NoFunctionSnafu);
@@ -87,10 +88,43 @@ fn refused(bytes: &[u8], names: &[String], source: BinaryReaderError) -> Compone
         Ok(Err(error)) => error,
         Ok(Ok(_)) => {
             let remedy = Toolchain::of(bytes).without_feature(source.message());
-            let function = location::function_at(bytes, source.offset());
+            let function = function_at(bytes, source.offset());
             ComponentError::Feature { source, function, remedy }
         }
     }
+}
+
+/// The maximum length of a name quoted in an error, since the uploader controls it.
+const NAME_CHARS_MAX: usize = 200;
+
+/// Returns the name of the core function containing `offset`. Rust names include the crate.
+fn function_at(component: &[u8], offset: usize) -> Option<String> {
+    let (mut functions, mut found) = (0, None);
+    for payload in Parser::new(0).parse_all(component) {
+        match payload.ok()? {
+            Payload::End(_) if found.is_some() => break,
+            Payload::ModuleSection { .. } => functions = 0,
+            Payload::ImportSection(imports) => {
+                let imports = imports.into_imports().map_while(Result::ok);
+                functions += imports.filter(|import| matches!(import.ty, TypeRef::Func(_))).count();
+            }
+            Payload::CodeSectionEntry(body) => {
+                found = found.or(body.range().contains(&offset).then_some(functions));
+                functions += 1;
+            }
+            Payload::CustomSection(section) if found.is_some() => {
+                let KnownCustom::Name(parts) = section.as_known() else { continue };
+                for part in parts {
+                    let Name::Function(names) = part.ok()? else { continue };
+                    let mut names = names.into_iter().map_while(Result::ok);
+                    let naming = names.find(|naming| Some(naming.index as usize) == found)?;
+                    return Some(naming.name.chars().take(NAME_CHARS_MAX).collect());
+                }
+            }
+            _ => {}
+        }
+    }
+    None
 }
 
 #[cfg(test)]
@@ -114,25 +148,27 @@ mod tests {
                     r#"(component
                         (core module $m
                             (memory (export "memory") 1)
-                            (func (export "realloc") (param i32 i32 i32 i32) (result i32) unreachable)
+                            (func (export "realloc") (param i32 i32 i32 i32)
+                                (result i32) unreachable)
                             (func (export "run") (param {flat})))
                         (core instance $i (instantiate $m))
                         (type $t {ty})
                         (func (export "add-tags") (param "x" $t) (canon lift (core func $i "run")
-                            (memory (core memory $i "memory")) (realloc (core func $i "realloc")))))"#
+                            (memory (core memory $i "memory"))
+                                (realloc (core func $i "realloc")))))"#
                 ),
                 &[&["function \"add-tags\" cannot be called: "], words].concat(),
             );
         };
         takes("(map string u32)", "i32 i32", &["it uses a map", "list<tuple<K, V>>"]);
-        takes("(list u8 4)", "i32 i32 i32 i32", &["a list of fixed length", "a tuple"]);
+        takes("(list u8 4)", "i32 i32 i32 i32", &["a fixed-length list", "a tuple"]);
         takes("(future u32)", "i32", &["it uses a future or a stream", "use a list"]);
         takes("(stream u8)", "i32", &["it uses a future or a stream", "use a list"]);
     }
 
     #[test]
     fn refusal_of_wasi_and_of_a_feature_fits_the_tool() {
-        let made_by = |tool: &str, body: &str, words: &[&str]| {
+        let built_by = |tool: &str, body: &str, words: &[&str]| {
             let wasi =
                 r#"(import "wasi:clocks/wall-clock@0.2.3" (instance (export "now" (func))))"#;
             let wasi = if body.is_empty() { wasi } else { "" };
@@ -148,17 +184,17 @@ mod tests {
             );
         };
         let wasi = "\"wasi:clocks/wall-clock@0.2.3\"";
-        made_by("ComponentizeJS", "", &[wasi, "disableFeatures: ['clocks'"]);
-        made_by("componentize-py", "", &[wasi, "--stub-wasi"]);
-        made_by("rustc", "", &[wasi, "`aspen build`"]);
-        made_by("clang", "", &[wasi, "without an operating system"]);
+        built_by("ComponentizeJS", "", &[wasi, "disableFeatures: ['clocks'"]);
+        built_by("componentize-py", "", &[wasi, "--stub-wasi"]);
+        built_by("rustc", "", &[wasi, "`aspen build`"]);
+        built_by("clang", "", &[wasi, "without an operating system"]);
         let simd = "(func (drop (v128.const i64x2 0 0)))";
-        made_by("rustc", simd, &["SIMD", "-C target-feature=+simd128"]);
-        made_by("clang", simd, &["SIMD", "-mno-simd128"]);
+        built_by("rustc", simd, &["SIMD", "-C target-feature=+simd128"]);
+        built_by("clang", simd, &["SIMD", "-mno-simd128"]);
         let named = "(func $other) (func $dot_product (drop (v128.const i64x2 0 0)))";
-        made_by("clang", named, &["SIMD", "in function \"dot_product\""]);
-        made_by("clang", "(memory i64 1)", &["memory64", "compile for wasm32"]);
-        made_by("zig", "(memory 257)", &["16842752 bytes of memory", "zig: --stack 65536"]);
+        built_by("clang", named, &["SIMD", "in function \"dot_product\""]);
+        built_by("clang", "(memory i64 1)", &["memory64", "compile for wasm32"]);
+        built_by("zig", "(memory 257)", &["16842752 bytes of memory", "zig: --stack 65536"]);
     }
 
     #[test]
@@ -169,7 +205,7 @@ mod tests {
                 (func $f (canon lift (core func $i "run")))"#;
             refuses(&format!("(component (component {inside}) {run})"), &[words]);
         };
-        holds("(core module)", "another component with code of its own");
+        holds("(core module)", "a nested component with its own code");
         holds("(import \"f\" (func))", "export functions from the world itself");
     }
 
@@ -179,18 +215,18 @@ mod tests {
         let bank = include_bytes!("../tests/golden/bank.wasm");
         let text = wasmprinter::print_bytes(bank).unwrap();
         let note = r#"(@producers (processed-by "wasm-opt" "130")) (@custom "note" "by hand")"#;
-        let mut with_notes = text.clone();
+        let mut annotated = text.clone();
         for part in ["(core module", "(component"] {
             // Skip the section's opening line, which may contain a name.
             let start = text.find(part).unwrap();
             let end = start + text[start..].find('\n').unwrap();
-            with_notes.insert_str(end, note);
+            annotated.insert_str(end, note);
         }
         // Made by `jco opt bank.wasm -o bank-optimized.wasm`, which runs wasm-opt on each core
         // module.
         let optimized = include_bytes!("../tests/golden/bank-optimized.wasm");
         assert_eq!(check(optimized).unwrap().functions, check(bank).unwrap().functions);
-        for text in [stripped(&text), with_notes, text] {
+        for text in [stripped(&text), annotated, text] {
             let changed = wat::parse_str(&text).unwrap();
             assert_eq!(check(&changed).unwrap().functions, check(bank).unwrap().functions);
         }

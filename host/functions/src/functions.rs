@@ -122,7 +122,7 @@ impl WasmFunctions {
         match ready {
             Some(_) => Ok(()),
             None => {
-                let reason = "its imports or code do not fit this version".into();
+                let reason = "its imports or code are incompatible with this version".into();
                 Err(CompileError::Unfit { reason })
             }
         }
@@ -132,7 +132,7 @@ impl WasmFunctions {
 impl Functions for WasmFunctions {
     fn call(&self, view: &dyn View, input: &CallInput<'_>) -> Result<CallResult, HostError> {
         if !self.runs(input.profile) {
-            let what = format!("this binary does not know {}", input.profile);
+            let what = format!("this binary does not support {}", input.profile);
             return Err(HostError::new("running a function", what));
         }
         let ready =

@@ -28,7 +28,7 @@ impl InjectedBugs {
     }
 
     /// Sets whether the engine acts as a newer binary that supports [`NEXT_PROFILE`].
-    pub fn make_newer(&self, is_newer: bool) {
+    pub fn set_upgraded(&self, is_newer: bool) {
         self.is_newer.store(is_newer, Ordering::Relaxed);
     }
 

@@ -18,8 +18,8 @@ pub fn warnings(bytes: &[u8], manifest: &Manifest) -> Vec<String> {
     if Toolchain::of(bytes) == Toolchain::JavaScript && !bytes.ends_with(b"\x0baspen-guest") {
         warnings.extend(manifest.functions.iter().flat_map(wrong_in_javascript));
         warnings.push(
-            "JavaScript has the same random numbers and time in every call (Math.random, \
-             crypto.randomUUID, Date.now): take seed and timeMs of aspen:function/context"
+            "JavaScript sees the same random numbers and time in every call (Math.random, \
+             crypto.randomUUID, Date.now): use seed and timeMs from aspen:function/context"
                 .into(),
         );
     }
@@ -33,7 +33,7 @@ fn same_names(functions: &[FunctionSignature]) -> Vec<String> {
     for FunctionSignature { name, .. } in functions {
         if let Some(other) = seen.insert(name.replace('-', ""), name) {
             warnings.push(format!(
-                "functions {other} and {name} differ by hyphens alone, which newer tools refuse: \
+                "functions {other} and {name} differ only in hyphens, which newer tools reject: \
                  rename one"
             ));
         }
@@ -48,16 +48,17 @@ fn wrong_in_javascript(function: &FunctionSignature) -> Vec<String> {
     let mut warnings = vec![];
     if function.params.iter().any(|param| has_bare_s64(&param.ty)) {
         warnings.push(format!(
-            "{name}: JavaScript gets a negative s64 as 2^64 more: take BigInt.asIntN(64, n)"
+            "{name}: JavaScript receives a negative s64 as unsigned: convert it with \
+             BigInt.asIntN(64, n)"
         ));
     }
-    match function.result.as_ref().map(alone) {
+    match function.result.as_ref().map(flattened) {
         Some(Type::U32) => warnings.push(format!(
-            "{name}: JavaScript returns another u32 from 2147483648 on: let it return result<u32, \
-             string>"
+            "{name}: JavaScript corrupts a returned u32 of 2147483648 or more: return result<u32, \
+             string> instead"
         )),
         Some(Type::S64) => warnings.push(format!(
-            "{name}: JavaScript fails to return a negative s64: let it return result<s64, string>"
+            "{name}: JavaScript cannot return a negative s64: return result<s64, string> instead"
         )),
         _ => {}
     }
@@ -80,10 +81,10 @@ fn has_bare_s64(ty: &Type) -> bool {
 }
 
 /// Unwraps a single-field record or tuple. Returns any other type unchanged.
-fn alone(ty: &Type) -> &Type {
+fn flattened(ty: &Type) -> &Type {
     match ty {
-        Type::Record(fields) if fields.len() == 1 => alone(&fields[0].ty),
-        Type::Tuple(parts) if parts.len() == 1 => alone(&parts[0]),
+        Type::Record(fields) if fields.len() == 1 => flattened(&fields[0].ty),
+        Type::Tuple(parts) if parts.len() == 1 => flattened(&parts[0]),
         _ => ty,
     }
 }
@@ -112,7 +113,10 @@ mod tests {
         assert_eq!(of("clang", "foo"), Vec::<String>::new());
         assert_eq!(of("clang", "foobar").len(), 1);
         let javascript = of("ComponentizeJS", "foo");
-        assert!(javascript[0].starts_with("foo: JavaScript returns another u32"), "{javascript:?}");
+        assert!(
+            javascript[0].starts_with("foo: JavaScript corrupts a returned u32"),
+            "{javascript:?}"
+        );
         assert_eq!(javascript.len(), 3);
     }
 

@@ -52,7 +52,7 @@ fn functions_call_sees_its_own_writes_as_they_will_be() {
 }
 
 #[test]
-fn functions_deleted_key_is_gone_for_the_call() {
+fn functions_call_sees_its_own_deletes() {
     let body = r#"(data (i32.const 0) "key")
         (func $has (result i64) (i64.extend_i32_u (call $exists (i32.const 0) (i32.const 3))))
         (func $delete2 (result i64) (i64.extend_i32_u (call $delete (i32.const 0) (i32.const 3))))
@@ -107,7 +107,7 @@ fn functions_scan_pages_through_stored_and_own_keys() {
 
 /// Reads an existing and a missing key. The digits are both discriminants and the version.
 #[test]
-fn functions_many_keys_are_read_at_once() {
+fn functions_get_many_reads_multiple_keys() {
     let body = r#"(data (i32.const 0) "ab")
         (data (i32.const 8) "\00\00\00\00\01\00\00\00\01\00\00\00\01\00\00\00")
         (func (export "run") (result i64) (local $found i32)
@@ -161,7 +161,8 @@ fn functions_context_is_that_of_the_entry() {
 
 #[test]
 fn functions_err_is_an_abort_without_writes() {
-    let body = r#"(memory (export "m") 1) (data (i32.const 0) "\01\00\00\00\10\00\00\00\02\00\00\00....no")
+    let body = r#"(memory (export "m") 1)
+        (data (i32.const 0) "\01\00\00\00\10\00\00\00\02\00\00\00....no")
         (func (export "run") (result i32) (i32.const 0))"#;
     let mut shard = Shard::new();
     let ty = "(result (result u32 (error string)))";
@@ -303,7 +304,7 @@ fn functions_upload_check_names_the_thing() {
     let unknown = r#"(component (import "aspen:function/context@0.1.0"
         (instance (export "clock" (func (result u64))))))"#;
     has(&wasm(unknown), &["clock: func() -> u64"]);
-    has(&wasm("(component (component))"), &["another component"]);
+    has(&wasm("(component (component))"), &["a nested component"]);
     let resource = r#"(component (type $r (resource (rep i32))) (export $e "thing" (type $r))
         (core module $m (func (export "run") (param i32))) (core instance $i (instantiate $m))
         (func (export "run") (param "r" (own $e)) (canon lift (core func $i "run"))))"#;
@@ -364,9 +365,9 @@ fn functions_upload_check_bounds_what_is_compiled() {
     has(&run(&"nop ".repeat(70_000)), "bytes in one function");
     has(&run(&format!("(local {})", "i32 ".repeat(1001))), "1001 locals in one function");
     has(&run(&format!("{} {}", "block ".repeat(300), "end ".repeat(300))), "nested blocks");
-    has(&format!("(memory 257) {}", run("")), "bytes of memory at the start");
+    has(&format!("(memory 257) {}", run("")), "bytes of memory; the limit");
     has(&format!("(table 20001 funcref) {}", run("")), "elements in one table");
-    has(&format!("{} {}", run(""), "(func) ".repeat(10_001)), "functions, limit is 10000");
+    has(&format!("{} {}", run(""), "(func) ".repeat(10_001)), "functions; the limit is 10000");
     has(&format!("{} {}", run(""), "(global i32 (i32.const 0)) ".repeat(1001)), "globals");
     has(&format!("(memory 1) (memory 1) {}", run("")), "memories");
     let four = "(core instance (instantiate $m)) ".repeat(4);

@@ -23,7 +23,7 @@ fn check(component: &Bytes, fault: GuestFault, cause: Option<&str>) {
 
 #[test]
 fn functions_fault_distinguishes_a_panic_from_calls_that_are_too_deep() {
-    let too_deep = Some("called too deep, beyond 65536 slots");
+    let too_deep = Some("call stack overflow: exceeded 65536 slots");
     let endless = r#"(func $run (export "run") (call $run))"#;
     check(&plain(endless), GuestFault::Unreachable, too_deep);
     check(&plain(r#"(func (export "run") unreachable)"#), GuestFault::Unreachable, None);
@@ -47,12 +47,13 @@ fn functions_fault_names_a_full_stack_and_a_bad_allocator() {
             r#"(memory 1) (func (export "run") (drop (i32.load (i32.const {address}))))"#
         ))
     };
-    let full = "an address below zero, as when the stack in its memory is full";
+    let full = "negative address, probably a stack overflow in linear memory";
     check(&load(-16), GuestFault::OutOfBounds, Some(full));
     check(&load(70_000), GuestFault::OutOfBounds, None);
 
     let allocator = typed(
-        r#"(memory (export "m") 1) (func (export "r") (param i32 i32 i32 i32) (result i32) (i32.const -1))
+        r#"(memory (export "m") 1)
+            (func (export "r") (param i32 i32 i32 i32) (result i32) (i32.const -1))
         (func (export "run") (param i32 i32))"#,
         r#"(param "a" string)"#,
         r#"(memory (core memory $i "m")) (realloc (core func $i "r"))"#,
@@ -61,7 +62,7 @@ fn functions_fault_names_a_full_stack_and_a_bad_allocator() {
         let component = shard.upload(&allocator);
         let result = shard.call(component, "run", &["text".into()]);
         assert_fault(&result, GuestFault::BadInterface);
-        assert_eq!(result.cause.as_deref(), Some("its allocator: beyond end of memory"));
+        assert_eq!(result.cause.as_deref(), Some("guest allocator: beyond end of memory"));
     }
 }
 

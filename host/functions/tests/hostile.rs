@@ -128,7 +128,8 @@ fn functions_refused_memory_may_be_survived() {
 fn functions_guest_may_reach_its_own_maximum() {
     let grow = |grow: &str| {
         let body = format!(
-            r#"(memory 1 2) (table 1 2 funcref) (func (export "run") (result i32) ({grow} (i32.const 2)))"#
+            r#"(memory 1 2) (table 1 2 funcref)
+                (func (export "run") (result i32) ({grow} (i32.const 2)))"#
         );
         assert_eq!(run(&typed(&body, "(result s32)", "")).end, returned(&[Val::S32(-1)]));
     };
@@ -251,7 +252,10 @@ fn functions_keys_and_values_have_their_lengths() {
     assert_fault(&put(1025, 1), GuestFault::KeyOrValueLength);
     assert_fault(&put(1, (1 << 20) + 1), GuestFault::KeyOrValueLength);
     let cause = put(1025, 1).cause.unwrap();
-    assert!(cause.starts_with("key is 1025 bytes, allowed are 1 to 1024; it starts"), "{cause}");
+    assert!(
+        cause.starts_with("key is 1025 bytes; the valid range is 1 to 1024; it starts"),
+        "{cause}"
+    );
     assert_fault(&put(1, 40 << 16), GuestFault::KeyOrValueLength);
 }
 
@@ -270,7 +274,7 @@ fn functions_host_calls_cost_fuel() {
 }
 
 #[test]
-fn functions_key_of_another_shard_ends_the_call() {
+fn functions_key_on_another_shard_faults() {
     let body = r#"(data (i32.const 0) "elsewhere")
         (func (export "run") (result i64)
             (call $put (i32.const 0) (i32.const 4) (i32.const 0) (i32.const 0))

@@ -34,7 +34,7 @@ fn grows(pages: usize) -> Bytes {
 }
 
 #[test]
-fn memory_and_fuel_are_those_of_the_class() {
+fn class_determines_memory_and_fuel() {
     let mut shard = Shard::new();
     let small = (GUEST_MEMORY_BYTES_MAX >> 16) - 1;
     let large = (LARGE_GUEST_MEMORY_BYTES_MAX >> 16) - 1;
@@ -92,7 +92,7 @@ fn recursion_ends_at_the_same_depth_on_every_engine() {
 }
 
 #[test]
-fn large_component_runs_no_code_when_an_instance_is_made() {
+fn large_component_runs_no_code_at_instantiation() {
     let start = r#"(func $s) (start $s) (func (export "run"))"#;
     assert!(check(&plain(start)).is_ok());
     refused(&plain(start), "start function");
@@ -109,7 +109,7 @@ fn core_module_has_one_instance() {
                 (core instance $i (instantiate $m)) (core instance $j (instantiate $m))
                 (func (export "run") (canon lift (core func $i "run"))))"#
         ));
-        let why = "2 instances of one core module, limit is 1";
+        let why = "2 instances of one core module; the limit is 1";
         assert!(check(&twice).unwrap_err().to_string().contains(why));
         refused(&twice, why);
     }
@@ -133,9 +133,9 @@ fn nested(inside: &str) -> Bytes {
 fn component_inside_may_only_name_types() {
     let mut shard = Shard::new();
     assert_eq!(shard.run(&padded(&nested(""))).end, returned(&[Val::U32(7)]));
-    assert!(check(&nested("")).unwrap_err().to_string().contains("holds another component"));
-    refused(&nested("(core module)"), "holds another component");
-    refused(&nested("(component)"), "holds another component");
+    assert!(check(&nested("")).unwrap_err().to_string().contains("contains a nested component"));
+    refused(&nested("(core module)"), "contains a nested component");
+    refused(&nested("(component)"), "contains a nested component");
     let imported = wasm(
         r#"(component
             (import "aspen:function/context@0.1.0" (instance $x
@@ -145,21 +145,21 @@ fn component_inside_may_only_name_types() {
             (instance $n (instantiate $c (with "f" (func $seed))))
             (export "run" (func $n "run")))"#,
     );
-    refused(&imported, "it is an import, exported again");
+    refused(&imported, "it is a re-exported import");
 }
 
 #[test]
 fn limits_of_the_large_class_hold() {
     let large = vec![0; LARGE_COMPONENT_BYTES_MAX + 1];
     let error = check(&large).unwrap_err().to_string();
-    assert_eq!(error, "component has 25165825 bytes, limit is 25165824");
+    assert_eq!(error, "component has 25165825 bytes; the limit is 25165824");
     let body = |bytes: usize| {
         let nops = "nop ".repeat(bytes);
         plain(&format!(r#"(func (export "run") {nops})"#))
     };
     assert!(check(&body(70 << 10)).is_err(), "too long for a small one");
     assert!(check(&padded(&body(70 << 10))).is_ok());
-    refused(&body(513 << 10), "bytes in one function, limit is 524288");
+    refused(&body(513 << 10), "bytes in one function; the limit is 524288");
     let memory = plain(r#"(memory 1025) (func (export "run"))"#);
-    refused(&memory, "bytes of memory at the start, limit is 67108864");
+    refused(&memory, "bytes of memory; the limit is 67108864");
 }

@@ -33,7 +33,7 @@ pub struct HostName(&'static str);
 
 /// The string is not a valid address.
 #[derive(Snafu, Clone, PartialEq, Eq)]
-#[snafu(display("{text:?} is not an address (ip:port or name:port)"))]
+#[snafu(display("{text:?} is not a valid address; expected host:port"))]
 pub struct AddressError {
     text: String,
 }
@@ -155,7 +155,7 @@ impl<'de> Deserialize<'de> for Address {
             AddressFormat::V6(addr) => Ok(Self::Ip(addr.into())),
             AddressFormat::Name(name, port) => {
                 let name = HostName::new(&name);
-                let name = name.ok_or_else(|| de::Error::custom("no host name"))?;
+                let name = name.ok_or_else(|| de::Error::custom("invalid host name"))?;
                 Ok(Self::Name(name, port))
             }
         }

@@ -30,7 +30,7 @@ pub enum NetError {
     #[snafu(display("peer {} is unreachable", peer.addr))]
     Unreachable { peer: PeerAddr, source: Cause },
     /// The peer is reachable but refused to admit this process for this purpose.
-    #[snafu(display("peer {} refused: {reason}", peer.addr))]
+    #[snafu(display("peer {} refused the connection: {reason}", peer.addr))]
     Refused {
         peer: PeerAddr,
         /// The reason given by the peer.
@@ -54,7 +54,7 @@ pub enum NetError {
         source: Cause,
     },
     /// The peer sent a malformed frame, and the connection was closed.
-    #[snafu(display("peer {} does not keep to the protocol", peer.addr))]
+    #[snafu(display("peer {} violated the protocol", peer.addr))]
     Malformed {
         peer: PeerAddr,
         /// True if the request had left this process.
@@ -63,10 +63,10 @@ pub enum NetError {
         source: FrameError,
     },
     /// The peer accepted the request but reported that it cannot reply.
-    #[snafu(display("peer {} gave no reply: {cause}", peer.addr))]
+    #[snafu(display("peer {} did not reply: {cause}", peer.addr))]
     Unanswered { peer: PeerAddr, cause: NoReplyCause },
     /// The request exceeds the maximum frame size.
-    #[snafu(display("request is {bytes} bytes, limit is {limit}"))]
+    #[snafu(display("request is {bytes} bytes; the limit is {limit}"))]
     TooLarge {
         /// Body size in bytes.
         bytes: usize,
@@ -102,7 +102,7 @@ impl NetError {
     }
 }
 
-#[cfg_attr(madsim, expect(dead_code, reason = "only the transport on sockets sends it"))]
+#[cfg_attr(madsim, expect(dead_code, reason = "only the QUIC transport sends this value"))]
 impl NoReplyCause {
     pub(crate) const fn to_byte(self) -> u8 {
         match self {
@@ -123,8 +123,8 @@ impl NoReplyCause {
 impl fmt::Display for NoReplyCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::ReplyTooLarge => "the reply is larger than a frame may be",
-            Self::HandlerFailed => "the handler ended without one",
+            Self::ReplyTooLarge => "the reply exceeds the frame size limit",
+            Self::HandlerFailed => "the request handler exited unexpectedly",
         })
     }
 }

@@ -50,7 +50,7 @@ pub enum FrameKind {
 #[snafu(visibility(pub(crate)))]
 pub enum FrameError {
     /// The declared length exceeds the limit.
-    #[snafu(display("frame is {bytes} bytes, limit is {limit}"))]
+    #[snafu(display("frame is {bytes} bytes; the limit is {limit}"))]
     TooLong {
         /// Declared size, including the length field.
         bytes: usize,
@@ -64,19 +64,19 @@ pub enum FrameError {
         bytes: usize,
     },
     /// The frame kind is unknown.
-    #[snafu(display("frame kind {kind} is unknown"))]
+    #[snafu(display("unknown frame kind {kind}"))]
     UnknownKind {
         /// The byte found.
         kind: u8,
     },
     /// The frame kind is valid but unexpected at this point.
-    #[snafu(display("frame {kind:?} is out of place"))]
+    #[snafu(display("unexpected {kind:?} frame"))]
     OutOfPlace {
         /// The kind found.
         kind: FrameKind,
     },
     /// The hello has no valid purpose, or one that the negotiated protocol does not support.
-    #[snafu(display("hello names no purpose of this protocol"))]
+    #[snafu(display("hello frame has an unknown connection purpose"))]
     Purpose,
 }
 
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_on_the_wire_stay_what_they_are() {
+    fn wire_format_is_stable() {
         let bytes = bytes_of(&[
             frame(0, FrameKind::Hello, &[3]),
             frame(0, FrameKind::Welcome, b""),
@@ -219,19 +219,19 @@ mod tests {
     }
 
     #[test]
-    fn wrong_headers_are_found_at_once() {
+    fn invalid_headers_are_rejected_immediately() {
         let check = |bytes: &[u8], expect: &str| {
             assert_eq!(decode(bytes, 1).unwrap_err().to_string(), expect);
         };
-        let huge = "frame is 4294967299 bytes, limit is 8388608";
+        let huge = "frame is 4294967299 bytes; the limit is 8388608";
         check(&[0xff; 4], huge);
-        check(&8_388_605_u32.to_be_bytes(), "frame is 8388609 bytes, limit is 8388608");
+        check(&8_388_605_u32.to_be_bytes(), "frame is 8388609 bytes; the limit is 8388608");
         check(&8_u32.to_be_bytes(), "frame is 12 bytes, shorter than its header");
-        check(b"\0\x7f\0\0\0\0\0\0\0\0\0\0\x63", "frame kind 99 is unknown");
+        check(b"\0\x7f\0\0\0\0\0\0\0\0\0\0\x63", "unknown frame kind 99");
     }
 
     #[test]
-    fn a_claim_allocates_nothing() {
+    fn declared_length_allocates_nothing() {
         let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
         decoder.space().put_slice(b"\0\x7f\xff\xf0\0\0\0\0\0\0\0\0\x03");
         assert_eq!(decoder.next(), Ok(None));
@@ -267,7 +267,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn frames_survive_any_portions(
+        fn frames_survive_any_fragmentation(
             frames in prop::collection::vec(any_frame(), 0..20),
             step in 1..5_000_usize,
         ) {

@@ -32,16 +32,16 @@ pub struct PeerAddr {
 #[derive(Snafu, Clone, PartialEq, Eq)]
 pub enum PeerParseError {
     /// The identity is not 64 hex digits.
-    #[snafu(display("a peer id is 64 hex digits, this has {chars} characters or others than hex"))]
+    #[snafu(display("invalid peer ID: expected 64 hex digits, got {chars} characters"))]
     Id {
         /// Length of the input in characters.
         chars: usize,
     },
     /// The `@` between the identity and the address is missing.
-    #[snafu(display("a peer address is written id@host:port, there is no @"))]
+    #[snafu(display("invalid peer address: expected id@host:port"))]
     Separator,
     /// The part after `@` is not a valid address.
-    #[snafu(display("behind the @: {source}"), context(false))]
+    #[snafu(display("invalid peer address: {source}"), context(false))]
     Addr { source: AddressError },
 }
 
@@ -109,7 +109,7 @@ mod tests {
     const HEX: &str = "0707070707070707070707070707070707070707070707070707070707070707";
 
     #[test]
-    fn text_forms_read_back() {
+    fn text_formats_round_trip() {
         for addr in ["127.0.0.1:4000", "[::1]:65535", "n1.example:4000"] {
             let text = format!("{HEX}@{addr}");
             let peer: PeerAddr = text.parse().unwrap();
@@ -120,24 +120,22 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn invalid_text_is_rejected() {
         let check = |text: &str, expect: &str| {
             assert_eq!(text.parse::<PeerAddr>().unwrap_err().to_string(), expect, "{text:?}");
         };
-        check(HEX, "a peer address is written id@host:port, there is no @");
-        let no_port = "behind the @: \"localhost\" is not an address (ip:port or name:port)";
+        check(HEX, "invalid peer address: expected id@host:port");
+        let no_port =
+            "invalid peer address: \"localhost\" is not a valid address; expected host:port";
         check(&format!("{HEX}@localhost"), no_port);
-        check("@1.2.3.4:5", "a peer id is 64 hex digits, this has 0 characters or others than hex");
-        check(
-            "07ü@1.2.3.4:5",
-            "a peer id is 64 hex digits, this has 3 characters or others than hex",
-        );
-        let long = "a peer id is 64 hex digits, this has 66 characters or others than hex";
+        check("@1.2.3.4:5", "invalid peer ID: expected 64 hex digits, got 0 characters");
+        check("07ü@1.2.3.4:5", "invalid peer ID: expected 64 hex digits, got 3 characters");
+        let long = "invalid peer ID: expected 64 hex digits, got 66 characters";
         check(&format!("{HEX}07@1.2.3.4:5"), long);
     }
 
     #[test]
-    fn bytes_on_the_wire_stay_what_they_are() {
+    fn wire_format_is_stable() {
         let peer: PeerAddr = format!("{HEX}@127.0.0.1:4000").parse().unwrap();
         let mut expect = vec![7; 32];
         expect.extend([0, 127, 0, 0, 1, 0xa0, 0x1f]); // V4, the octets, 4000 as a varint

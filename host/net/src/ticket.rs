@@ -39,10 +39,10 @@ pub struct Ticket {
 #[derive(Snafu, Clone, PartialEq, Eq)]
 pub enum TicketError {
     /// The text does not begin with `aspen1`.
-    #[snafu(display("a ticket begins with {PREFIX}"))]
+    #[snafu(display("ticket must start with {PREFIX}"))]
     Prefix,
     /// The text is too long to be a ticket.
-    #[snafu(display("ticket is {bytes} bytes, limit is {limit}"))]
+    #[snafu(display("ticket is {bytes} bytes; the limit is {limit}"))]
     TooLong {
         /// Bytes of the text.
         bytes: usize,
@@ -50,22 +50,24 @@ pub enum TicketError {
         limit: usize,
     },
     /// The text is not base32, or is truncated within a character group.
-    #[snafu(display("ticket is corrupt or cut: no base32"))]
+    #[snafu(display("ticket is corrupt or truncated: invalid base32"))]
     Encoding {
         /// The place and the reason.
         source: DecodeError,
     },
     /// Bytes are missing or changed.
-    #[snafu(display("ticket is corrupt or cut: wrong checksum"))]
+    #[snafu(display("ticket is corrupt or truncated: checksum mismatch"))]
     Checksum,
     /// The ticket was written by a version of Aspen that this one does not know.
-    #[snafu(display("ticket has version {version}, this binary reads {VERSION}"))]
+    #[snafu(display(
+        "unsupported ticket version {version}; this binary supports version {VERSION}"
+    ))]
     Version { version: u8 },
     /// The checksum is right and the content is not: the program that wrote it has a bug.
-    #[snafu(display("ticket has no valid content"))]
+    #[snafu(display("ticket is malformed"))]
     Content { source: postcard::Error },
     /// The ticket names no node or too many.
-    #[snafu(display("ticket names {count} nodes, allowed are 1 to {TICKET_NODES_MAX}"))]
+    #[snafu(display("ticket lists {count} nodes; expected 1 to {TICKET_NODES_MAX}"))]
     Nodes {
         /// Nodes named.
         count: usize,
@@ -169,8 +171,8 @@ mod tests {
     use super::*;
     use crate::peer::PeerId;
 
-    const GOLDEN: &str = "aspen1ahxzxl6n7cwndeibaedqobyha4dqobyha4dqobyha4dqobyha4dqobyha4dqobyha4dqoad7\
-        aaaadia7aeeqscijbeeqscijbeeqscijbeeqscijbeeqscijbeeqscijbeeqt3qylsfa";
+    const GOLDEN: &str = "aspen1ahxzxl6n7cwndeibaedqobyha4dqobyha4dqobyha4dqobyha4dqobyha4dqobyha4d\
+        qoad7aaaadia7aeeqscijbeeqscijbeeqscijbeeqscijbeeqscijbeeqscijbeeqt3qylsfa";
 
     fn golden() -> Ticket {
         let addr = "127.0.0.1:4000".parse().unwrap();
@@ -179,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn text_stays_what_it_is() {
+    fn text_format_is_stable() {
         assert_eq!(golden().to_string(), GOLDEN);
         assert_eq!(GOLDEN.parse(), Ok(golden()));
         assert_eq!(GOLDEN.to_uppercase().parse(), Ok(golden()));
@@ -193,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn invalid_text_is_rejected() {
         let check = |text: &str, expect: TicketError| {
             assert_eq!(text.parse::<Ticket>(), Err(expect), "{text}");
         };
@@ -212,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn content_is_checked_behind_a_right_checksum() {
+    fn content_is_validated_despite_a_valid_checksum() {
         let none = Content { cluster: 1, nodes: vec![], secret: None };
         let none = postcard::to_stdvec(&none).unwrap();
         assert_eq!(text_of(1, &none).parse::<Ticket>(), Err(TicketError::Nodes { count: 0 }));
@@ -256,14 +258,14 @@ mod tests {
         }
 
         #[test]
-        fn a_changed_character_is_found(at in 0..GOLDEN.len(), to in "[a-z2-7]") {
+        fn corrupt_ticket_is_rejected(at in 0..GOLDEN.len(), to in "[a-z2-7]") {
             let mut text = GOLDEN.to_owned();
             text.replace_range(at..=at, &to);
             prop_assert_eq!(text == GOLDEN, text.parse::<Ticket>().is_ok());
         }
 
         #[test]
-        fn a_cut_ticket_is_found(at in 0..GOLDEN.len()) {
+        fn truncated_ticket_is_rejected(at in 0..GOLDEN.len()) {
             prop_assert!(GOLDEN[..at].parse::<Ticket>().is_err());
         }
     }

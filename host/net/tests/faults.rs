@@ -5,7 +5,7 @@
     clippy::unwrap_used,
     clippy::panic,
     clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
+    reason = "test helpers may panic"
 )]
 
 mod peers;
@@ -40,7 +40,7 @@ async fn refusal_is_per_purpose_and_says_why() {
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
-async fn unknown_key_that_says_nothing_holds_no_place() {
+async fn silent_unknown_peer_holds_no_slot() {
     let server = server(&Script::new(Some((Purpose::Client, "unknown")))).await;
     let (outsider, alpn) = (raw(b"none").await, Purpose::Client.alpn());
     let connection = outsider.connect(iroh_addr(server.local()), alpn).await.unwrap();
@@ -132,7 +132,7 @@ fn move_and_reach() {
         let moved = start().await;
         let reached =
             async { while ask(&stays, moved.local(), Purpose::Raft, b"x").await.is_err() {} };
-        tokio_real::time::timeout(PLENTY, reached).await.expect("the new address is dialled");
+        tokio_real::time::timeout(PLENTY, reached).await.expect("the new address is dialed");
     });
 }
 
@@ -187,7 +187,7 @@ async fn close_ends_requests_tasks_and_the_socket() {
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
-async fn garbage_datagrams_harm_nobody() {
+async fn garbage_datagrams_are_ignored() {
     let (server, client) = (server(&Script::new(None)).await, client().await);
     let socket = UdpSocket::bind(LOCALHOST).unwrap();
     for (round, chunk) in garbage(64 << 10).chunks(997).enumerate() {
@@ -224,17 +224,17 @@ async fn end_of(to: PeerAddr, greeted: bool, bytes: &[u8]) -> Option<(CloseCode,
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
-async fn bytes_that_are_no_frames_end_their_own_connection_alone() {
+async fn invalid_frames_close_only_their_connection() {
     let (server, client) = (server(&Script::new(None)).await, client().await);
     echoes(&client, server.local()).await;
-    let too_long = |bytes: u64, limit| format!("frame is {bytes} bytes, limit is {limit}");
+    let too_long = |bytes: u64, limit| format!("frame is {bytes} bytes; the limit is {limit}");
     let wrong_purpose = b"\0\0\0\x0a\0\0\0\0\0\0\0\0\x01\x01";
     for (greeted, bytes, reason) in [
         (false, &[0xff_u8; 64][..], too_long(4_294_967_299, 14)),
-        (false, wrong_purpose, "hello names no purpose of this protocol".to_owned()),
-        (false, b"\0\0\0\x09\0\0\0\0\0\0\0\0\x03", "frame Request is out of place".to_owned()),
+        (false, wrong_purpose, "hello frame has an unknown connection purpose".to_owned()),
+        (false, b"\0\0\0\x09\0\0\0\0\0\0\0\0\x03", "unexpected Request frame".to_owned()),
         (true, &[0xff; 64], too_long(4_294_967_299, 8 << 20)),
-        (true, b"\0\0\0\x09\0\0\0\0\0\0\0\0\x04", "frame Response is out of place".to_owned()),
+        (true, b"\0\0\0\x09\0\0\0\0\0\0\0\0\x04", "unexpected Response frame".to_owned()),
         (true, &[0; 64], "frame is 4 bytes, shorter than its header".to_owned()),
     ] {
         let end = end_of(server.local(), greeted, bytes).await;

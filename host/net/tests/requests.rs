@@ -5,7 +5,7 @@
     clippy::unwrap_used,
     clippy::panic,
     clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
+    reason = "test helpers may panic"
 )]
 
 mod peers;
@@ -93,13 +93,13 @@ async fn a_request_over_the_limit_is_never_sent() {
     let (server, client) = (server(&script).await, client().await);
     let error = ask(&client, server.local(), Purpose::Client, &vec![0; BODY_BYTES_MAX + 1]).await;
     let error = error.unwrap_err();
-    assert_eq!(error.to_string(), "request is 8388596 bytes, limit is 8388595");
+    assert_eq!(error.to_string(), "request is 8388596 bytes; the limit is 8388595");
     assert!(!error.is_ambiguous());
     assert_eq!(script.admitted.load(Ordering::Relaxed), 0);
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
-async fn a_handler_that_fails_costs_its_own_reply_alone() {
+async fn handler_failure_affects_only_its_request() {
     let (server, client) = (server(&Script::new(None)).await, client().await);
     for (body, expect) in
         [(PANIC, NoReplyCause::HandlerFailed), (HUGE, NoReplyCause::ReplyTooLarge)]
@@ -112,7 +112,7 @@ async fn a_handler_that_fails_costs_its_own_reply_alone() {
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
-async fn dropped_requests_free_their_places() {
+async fn dropped_requests_release_their_permits() {
     let script = Script::new(None);
     let (server, client) = (server(&script).await, client().await);
     let to = server.local();

@@ -1,7 +1,7 @@
 //! A single tenant cannot exhaust a node's connections.
 
 #![cfg(not(madsim))]
-#![allow(clippy::unwrap_used, reason = "a test fails by a panic, also in its helper functions")]
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,6 +2,8 @@
 //!
 //! Out of scope: fixed limits (`limits.rs`) and the identity file (`directory.rs`).
 
+pub mod directory;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -12,7 +14,7 @@ use openraft::{Config, SnapshotPolicy};
 use snafu::ResultExt;
 use tokio::time::Instant;
 
-use crate::directory::Identity;
+use crate::config::directory::Identity;
 use crate::error::{NodeError, RaftSnafu};
 use crate::limits::{
     APPEND_ENTRIES_MAX, DIGEST_CHECK, HEARTBEAT_SHARE, LOG_BYTES_MAX, LOG_KEEP, SNAPSHOT_EVERY,
@@ -100,10 +102,7 @@ impl Clock {
 
     /// Returns the milliseconds since `earlier`, independent of wall-clock time.
     pub(crate) fn passed_ms(&self, earlier: Instant) -> u64 {
-        match self.stands.load(Ordering::Relaxed) {
-            true => 0,
-            false => earlier.elapsed().as_millis() as u64,
-        }
+        if self.stands.load(Ordering::Relaxed) { 0 } else { earlier.elapsed().as_millis() as u64 }
     }
 
     /// Returns the milliseconds since 1970.
@@ -141,5 +140,5 @@ pub fn raft_config(timing: &Timing, shards: u16, cluster: u128) -> Result<Config
         allow_log_reversion: Some(true),
         ..Config::default()
     };
-    config.validate().boxed().context(RaftSnafu { what: "the timing makes no sense" })
+    config.validate().boxed().context(RaftSnafu { what: "invalid Raft timing configuration" })
 }

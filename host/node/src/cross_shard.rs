@@ -1,4 +1,4 @@
-//! Cross-shard transactions and calls. A node drives those it receives from clients and resolves
+//! Cross-shard transactions. A node drives those it receives from clients and resolves
 //! those that other nodes abandoned.
 //!
 //! ```text
@@ -7,19 +7,17 @@
 //! ```
 //!
 //! `aspen_core::cross_shard::Coordinator` defines the protocol; this module adds messaging, waits
-//! and retries. `transact.rs` serves a client, `attempt.rs` drives one attempt, `locks.rs` waits
-//! for locks, `sweep.rs` finds abandoned transactions, and `call.rs` and `function_run.rs` execute
-//! cross-shard calls.
+//! and retries. `transact.rs` serves a client, `driver.rs` drives one attempt, `locks.rs` waits
+//! for locks, and `sweep.rs` finds abandoned transactions.
 
-mod attempt;
-mod call;
-mod function_run;
+mod attempts;
+mod driver;
 mod locks;
 mod sweep;
 mod transact;
 
-pub use attempt::Requester;
-pub use call::call;
+pub use attempts::Attempts;
+pub use driver::Requester;
 pub use locks::{locked_by, settle, unlocked, wait_for};
 pub use sweep::sweep;
-pub use transact::transact;
+pub use transact::{commit, conclude, transact};

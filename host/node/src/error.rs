@@ -6,8 +6,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use aspen_client::text_of;
 use aspen_core::codec::FORMAT_REMEDY;
+use aspen_core::error_text::text_of;
 use aspen_store::StoreError;
 use snafu::Snafu;
 
@@ -27,44 +27,55 @@ pub enum DirectoryError {
     #[snafu(display("{} is not a directory", path.display()))]
     NoDirectory { path: PathBuf },
     /// The directory holds no node.
-    #[snafu(display("{} holds no Aspen node; create one with `aspen node --data {} --init`, or \
+    #[snafu(display(
+        "{} does not contain an Aspen node; create one with `aspen node --data {} --init`, or \
         replace a member that has lost its data with `--join TICKET --replace \
-        ID`", path.display(), path.display()))]
+        ID`",
+        path.display(), path.display()
+    ))]
     Empty { path: PathBuf },
     /// The directory already contains a node.
-    #[snafu(display("{} holds an Aspen node already", path.display()))]
+    #[snafu(display("{} already contains an Aspen node", path.display()))]
     Occupied { path: PathBuf },
     /// The identity file is corrupt.
-    #[snafu(display("{} is corrupt: restore it from a backup, or remove the node and join \
-        again", path.display()))]
+    #[snafu(display(
+        "{} is corrupt; restore it from a backup, or remove the node and rejoin",
+        path.display()
+    ))]
     Corrupt { path: PathBuf, source: serde_json::Error },
     /// The key file is corrupt or belongs to another node.
-    #[snafu(display("{} does not hold the key that belongs there (64 hex digits)", path.display()))]
+    #[snafu(display("{} does not contain the expected key (64 hex digits)", path.display()))]
     BadKey { path: PathBuf },
     /// A different version of Aspen wrote the file.
     #[snafu(display(
-        "{} has format {format}, this binary reads format {expected}: {FORMAT_REMEDY}",
+        "{} has format {format}, but this binary reads format {expected}: {FORMAT_REMEDY}",
         path.display()
     ))]
     Format { path: PathBuf, format: u32, expected: u32 },
     /// Another development build wrote the directory.
     #[snafu(display(
-        "{} was written by an older development build of Aspen, whose format this binary does \
-         not read: run `aspen export` with that build and `aspen import` into a new cluster, or \
+        "{} was written by an older development build of Aspen, whose format this binary cannot \
+         read; export the data with that build and run `aspen data import` on a new cluster, or \
          delete the directory",
         path.display()
     ))]
     PreRelease { path: PathBuf },
     /// Part of the directory is missing.
-    #[snafu(display("{} is missing: remove the node from the cluster and join again with an empty \
-        directory", path.display()))]
+    #[snafu(display(
+        "{} is missing; remove the node from the cluster and rejoin with an empty \
+        directory",
+        path.display()
+    ))]
     Lost { path: PathBuf },
     /// The directory contains a partially restored backup.
-    #[snafu(display("{} was not restored to the end: run `aspen restore` again, or `aspen import \
-        --data`", path.display()))]
+    #[snafu(display(
+        "{} contains an incomplete restore; rerun `aspen backup restore` or `aspen data import \
+         --data`",
+        path.display()
+    ))]
     HalfRestored { path: PathBuf },
     /// The directory is already open in this or another process.
-    #[snafu(display("{} is in use: another process, or this one, has it open", path.display()))]
+    #[snafu(display("{} is in use by this or another process", path.display()))]
     InUse { path: PathBuf },
 }
 
@@ -79,20 +90,20 @@ pub enum NodeError {
     #[snafu(display("{source}"), context(false))]
     Store { source: StoreError },
     /// The function engine failed to start.
-    #[snafu(display("the function engine does not start"))]
+    #[snafu(display("cannot start the function engine"))]
     Engine { source: aspen_functions::EngineError },
     /// Raft rejected an operation.
     #[snafu(display("{what}"))]
     Raft { what: &'static str, source: Box<dyn std::error::Error + Send + Sync> },
     /// The shard count is invalid.
-    #[snafu(display("a cluster has 1 to 256 shards, not {shards}"))]
+    #[snafu(display("a cluster must have 1 to 256 shards, not {shards}"))]
     Shards { shards: u16 },
     /// Data directories cannot be recovered together.
     #[snafu(display("cannot recover from these directories: {reason}"))]
     Sources { reason: String },
     /// The embedded store did not become ready.
-    #[snafu(display("the store does not answer"))]
-    NotReady { source: aspen_client::ConnectError },
+    #[snafu(display("the embedded store is not responding"))]
+    NotReady { source: aspen_client::Error },
     /// The combination of nodes and replicas is invalid.
     #[snafu(display("{source}"))]
     Placement { source: aspen_core::placement::PlacementError },

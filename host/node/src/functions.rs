@@ -1,18 +1,25 @@
-//! Uploaded components, and functions that run in the background.
+//! Functions: uploads, admission control, queries, cross-shard calls and schedules.
 //!
-//! `check.rs` validates and compiles a component locally, `compile_ahead.rs` compiles it on every
-//! replica before the entry is proposed, `components.rs` serves component metadata, `profile.rs`
-//! switches a shard's profile, and `background.rs` runs functions outside apply. Out of scope:
-//! admission control (`admission`), queries (`requests/query.rs`) and cross-shard calls
-//! (`cross_shard`).
+//! [`FunctionRunner`] runs functions outside apply. Out of scope: single-shard calls, which are
+//! proposed like any other write (`writes.rs`), and the engine (`aspen-functions`).
 
-mod background;
-mod check;
+mod admission;
 mod compile_ahead;
 mod components;
-mod profile;
+mod cross_shard_call;
+mod query;
+mod read_ahead;
+mod replay_call;
+mod runner;
+mod schedules;
 
-pub use background::run_in_background;
+pub use admission::{AdmissionControl, Executor, Pass};
 pub use compile_ahead::{check_staged, compile, compile_everywhere};
-pub use components::answer;
-pub use profile::switch_profile;
+pub use components::{
+    aliases, call_log, call_logs, component_part, describe, history, statistics, switch_profile,
+};
+pub use cross_shard_call::call_cross_shard;
+pub use query::{query, query_historical};
+pub use replay_call::replay_call;
+pub use runner::FunctionRunner;
+pub use schedules::{schedules, tick};

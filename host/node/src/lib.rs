@@ -8,30 +8,19 @@
 //! applied it, that reads are linearizable, and that a failed node only reports its failure.
 //!
 //! Modules in dependency order; each may import only earlier ones:
-//! - `error`, `directory`, `limits`: errors, the data directory, bounds
-//! - `config`: startup settings
-//! - `clock`: entry timestamps, from a local clock kept close to the other nodes' clocks
-//! - `peer`: messages between nodes, and the client that sends them
-//! - `tasks`: one job per shard at a time, and tasks that stop with the node
-//! - `admission`: admission control for long-running function calls
-//! - `replica`: one replica of a shard, with its associated state
-//! - `context`: the state that every part of a running node shares
-//! - `ask`: requests to a shard's local or remote leader
-//! - `system`: reading and updating values in the system group
-//! - `protocol`: the protocol version that all nodes support
-//! - `placement`: the placement map, and moving replicas to match it
-//! - `authorization`: the access list and per-request permission checks
-//! - `functions`: uploaded components, and functions that run in the background
-//! - `cross_shard`: cross-shard transactions and calls
-//! - `views`: point-in-time views of multiple shards
-//! - `requests`: client request handlers
-//! - `peer_requests`: peer request handlers
-//! - `periodic`: heartbeats, leader balancing, due entries, digests, rates, clocks, log limits
-//! - `node`: starting and stopping a node
-//! - `local`, `embedded`: the in-process client and the embedded store
-//! - `recovery`: quorum-loss recovery
-//! - `examination`: offline checks of a data directory
-//! - `replay`: re-executing one entry from a stopped node's log
+//! - `error`, `limits`, `config`: errors, bounds, startup settings and the data directory
+//! - `peer`: cluster members and the messages between them
+//! - `replica`: one replica of one shard
+//! - `replication`: this node's set of replicas, which the features below build on
+//! - `placement`: the placement map, replica moves and leader balancing
+//! - `cross_shard`: two-phase commit
+//! - `reads`: gets, scans, watches and views
+//! - `access`: RBAC, budgets and the audit log
+//! - `functions`: uploads, admission control, queries and schedules
+//! - `monitoring`: status, metrics and request logs
+//! - `writes`: validating and proposing client commands
+//! - `node`: startup, shutdown, request dispatch and the embedded store
+//! - `offline`: checks, replay and quorum-loss recovery for stopped nodes
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -49,59 +38,36 @@
 extern crate madsim_tokio as tokio;
 
 mod error;
-mod directory;
 mod limits;
-
 mod config;
-mod clock;
 mod peer;
-mod tasks;
-
-mod admission;
 mod replica;
-
-mod context;
-
-mod ask;
-mod system;
-mod protocol;
+mod replication;
 mod placement;
-mod authorization;
-
-mod functions;
-
 mod cross_shard;
-mod views;
-
-mod requests;
-
-mod peer_requests;
-mod periodic;
-
+mod reads;
+mod access;
+mod functions;
+mod monitoring;
+mod writes;
 mod node;
-
-mod local;
-
-mod embedded;
-mod recovery;
-mod examination;
-mod replay;
+mod offline;
 
 #[cfg(test)]
 mod tests;
 
 pub use aspen_functions::WasmFunctions;
+pub use config::directory::{Directory, Identity, SCHEMA, replace as replace_file, secret_file};
 pub use config::{Clock, NodeConfig, Timing};
-pub use context::removal_notice;
-pub use directory::{Directory, Identity, SCHEMA, replace as replace_file, secret_file};
-pub use embedded::{Embedded, open, open_sharded};
 pub use error::{DirectoryError, NodeError};
-pub use examination::{ReplicaReport, examine_directory};
+pub use node::{Embedded, open, open_sharded};
 pub use node::{NodeHandler, ShardedRaftNode};
-pub use peer::PlacementMap;
-pub use placement::{WAITS_FOR_SNAPSHOT, is_running};
-pub use recovery::{
+pub use offline::examination::{ReplicaReport, examine_directory};
+pub use offline::recovery::{
     DoubtKind, DoubtfulTransaction, LogEnd, Recovered, RecoveredShard, RecoverySource, recover,
 };
-pub use replay::{ReplayError, ReplayReport, replay};
+pub use offline::replay::{ReplayError, ReplayReport, replay};
+pub use peer::PlacementMap;
+pub use peer::removal_notice;
+pub use placement::{WAITS_FOR_SNAPSHOT, is_running};
 pub use replica::HeldResources;

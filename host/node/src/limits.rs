@@ -101,11 +101,11 @@ pub const LOCK_PATIENCE: Duration = Duration::from_millis(250);
 pub const LOCKED_WAIT: Duration = Duration::from_secs(4);
 
 /// Delay between attempts to find another shard's leader.
-pub const ASK_AGAIN: Duration = Duration::from_millis(50);
+pub const LEADER_RETRY: Duration = Duration::from_millis(50);
 
 /// Per-node timeout for a request to another shard. The next node is then tried, in case the
 /// response was lost or the node is down.
-pub const ASK_ONE_WAIT: Duration = Duration::from_secs(2);
+pub const LEADER_ATTEMPT_WAIT: Duration = Duration::from_secs(2);
 
 /// A call is heavy if it exceeds both this duration and [`HEAVY_FUEL`]. A typical call takes a
 /// hundredth of this.
@@ -117,22 +117,22 @@ pub const HEAVY_FUEL: u64 = 1_000_000;
 /// While there is other work, heavy calls pause for this multiple of the previous one's duration.
 /// This gives them a fifth of the time. With a third, three two-core nodes would each spend half a
 /// core.
-pub const HEAVY_REST: u32 = 4;
+pub const HEAVY_PAUSE_FACTOR: u32 = 4;
 
 /// Maximum pause after heavy calls. Caps the debt from many concurrent calls, so that other
 /// clients' heavy calls still complete before they time out.
-pub const HEAVY_REST_MAX: Duration = Duration::from_secs(10);
+pub const HEAVY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// How long a heavy call queues before the client is asked to retry. Shorter than the client's
 /// attempt timeout.
 pub const HEAVY_WAIT: Duration = Duration::from_secs(4);
 
 /// After this long without other work, more heavy calls may run concurrently.
-pub const ALONE_AFTER: Duration = Duration::from_secs(1);
+pub const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 /// Concurrency multiplier for heavy calls when there is no other work. Keeps apply busy while a
 /// call is being replicated. Newly arriving work waits for these calls once.
-pub const ALONE_PLACES: usize = 4;
+pub const IDLE_CONCURRENCY: usize = 4;
 
 /// Maximum queued heavy calls per node.
 pub const WAITING_MAX: usize = 1024;
@@ -210,7 +210,7 @@ pub const CLOCK_OFF_MAX: Duration = Duration::from_secs(1);
 pub const CLOCK_CHECK: Duration = Duration::from_secs(10);
 
 /// Clock check interval until a quorum responds. Allows several tries during the first election.
-pub const CLOCK_AGAIN: Duration = Duration::from_millis(100);
+pub const CLOCK_RETRY: Duration = Duration::from_millis(100);
 
 /// Timeout for reading a peer's clock. No longer than the election timeout, in case a node is down.
 /// A reading is off by at most half the round-trip time.
@@ -241,7 +241,7 @@ pub const BALANCING_CHECK: Duration = Duration::from_secs(1);
 pub const BALANCING_NEXT: Duration = Duration::from_millis(200);
 
 /// Pause after a failed leadership transfer. Outlasts any election that it triggered.
-pub const BALANCING_REST: Duration = Duration::from_secs(10);
+pub const BALANCING_BACKOFF: Duration = Duration::from_secs(10);
 
 /// Maximum lag, in entries, of a leadership transfer target. Equal to one message.
 pub const BALANCING_LAG_MAX: u64 = APPEND_ENTRIES_MAX;
@@ -255,10 +255,10 @@ pub const PLACE_IDLE: Duration = Duration::from_secs(1);
 /// Number of passes that check only the system group after a full pass finds no work. If the node
 /// becomes leader of a shard with an unfinished change, it notices within this many [`PLACE_IDLE`]
 /// intervals.
-pub const PLACE_LOOKS: u32 = 10;
+pub const PLACE_IDLE_PASSES: u32 = 10;
 
 /// Maximum shards that a leader copies concurrently. Each copy reads the shard's entire state.
-pub const MOVES_AT_ONCE: usize = 4;
+pub const CONCURRENT_MOVES_MAX: usize = 4;
 
 /// Maximum lag, in entries, for a replica to count as caught up during a membership change.
 pub const CAUGHT_UP_LAG_MAX: u64 = 1000;
@@ -271,7 +271,7 @@ pub const SYSTEM_VOTERS_MAX: usize = 5;
 pub const MAP_WAIT: Duration = Duration::from_secs(4);
 
 /// Polling interval while waiting for a new cluster. Longer than a commit takes.
-pub const SERVED_AGAIN: Duration = Duration::from_millis(5);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Timeout before a shard's first election is retried. All shards in a new cluster hold elections
 /// concurrently.
@@ -279,10 +279,10 @@ pub const FIRST_ELECTION_WAIT: Duration = Duration::from_secs(2);
 
 /// How long to wait for all shards in a new cluster to elect leaders. After that the node reports
 /// ready anyway, and requests wait for the leaders.
-pub const FOUNDING_WAIT: Duration = Duration::from_secs(10);
+pub const BOOTSTRAP_WAIT: Duration = Duration::from_secs(10);
 
 /// How long a node waits for a newer placement map before requesting it or retrying.
-pub const MAP_AGAIN: Duration = Duration::from_millis(200);
+pub const MAP_RETRY: Duration = Duration::from_millis(200);
 
 /// How much longer than the leader other replicas may take to compile an upload. A slower replica
 /// compiles when it applies the entry.
@@ -292,14 +292,14 @@ pub const COMPILE_AHEAD_WAIT: Duration = Duration::from_secs(3);
 pub const PARTS_WAIT: Duration = Duration::from_secs(2);
 
 /// How often a replica polls for upload parts.
-pub const PARTS_AGAIN: Duration = Duration::from_millis(20);
+pub const PARTS_POLL: Duration = Duration::from_millis(20);
 
 /// Timeout for fetching a peer's placement map, leader count or profiles.
-pub const MAP_ASK_WAIT: Duration = Duration::from_secs(2);
+pub const PEER_QUERY_WAIT: Duration = Duration::from_secs(2);
 
 /// Maximum addresses contacted per round to announce a new address: four for each of 16 members.
 /// The next round starts seconds later.
-pub const ADDRESSES_SHOWN_MAX: usize = 64;
+pub const ANNOUNCE_ADDRESSES_MAX: usize = 64;
 
 /// Timeout when probing for another process running as the same node.
 pub const PROBE_WAIT: Duration = Duration::from_secs(2);
@@ -332,14 +332,14 @@ pub const LOG_KEPT_PART: u64 = 64;
 pub const LOG_STATE_PART: u64 = 4;
 
 /// How often a node checks its log sizes. At 100 MB/s, the logs overshoot their limit by 25 MB.
-pub const LOG_LOOK_EVERY: Duration = Duration::from_millis(250);
+pub const LOG_CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// How often a node's states reclaim disk space. Each pass flushes applied writes, so that deleted
 /// rows are reclaimed even if no more writes arrive.
 pub const VACUUM_EVERY: Duration = Duration::from_secs(60);
 
 /// Minimum interval between membership refreshes triggered by rejecting an unknown peer.
-pub const LEARN_AGAIN: Duration = Duration::from_secs(1);
+pub const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Limits the heartbeats from one node to another to one per 2 ms, over all shards. With up to 75
 /// shards, each gets seven per second. Beyond that they share 500 per second, or about two each
@@ -352,7 +352,7 @@ pub const LEADER_SILENCE_MAX: u32 = 5;
 
 /// Maximum shards opened concurrently. Each uses a thread, and threads allocate from separate
 /// pools: opening 256 idle shards simultaneously used 10% more memory.
-pub const OPEN_AT_ONCE: usize = 4;
+pub const CONCURRENT_OPENS_MAX: usize = 4;
 
 /// The time over which the rate of applied entries is measured.
 pub const RATE_WINDOW: Duration = Duration::from_secs(5);
@@ -368,10 +368,10 @@ pub const DIGEST_CHECK: Duration = Duration::from_secs(1);
 pub const DIGEST_WAIT: Duration = Duration::from_secs(2);
 
 /// Maximum digests per request. Searching the 65,536 that a replica keeps takes three rounds.
-pub const DIGESTS_ASKED_MAX: usize = 64;
+pub const DIGESTS_PER_REQUEST_MAX: usize = 64;
 
 /// How long a replica with no state waits before requesting a snapshot from the next peer.
-pub const FETCH_AGAIN: Duration = Duration::from_secs(1);
+pub const FETCH_RETRY: Duration = Duration::from_secs(1);
 
 /// How long snapshot creation is unthrottled after a replica requests one. That replica tries all
 /// other nodes before retrying this one.

@@ -1,27 +1,33 @@
 //! Maintains the placement map, and opens, moves and deletes replicas to match it.
 //!
-//! `map.rs` caches and updates the map, `change.rs` applies operator changes, and `founding.rs`
+//! `map.rs` caches and updates the map, `change.rs` applies operator changes, and `bootstrap.rs`
 //! bootstraps the cluster. `reconcile.rs` finds pending work for each shard: opening or deleting a
-//! replica (`host.rs`), or changing membership (`steer.rs`) toward its target (`wanted.rs`).
-//! `address.rs` handles address changes, `recover.rs` refetches lost state, and `members.rs`
-//! discovers new members.
+//! replica (`host.rs`), or changing membership (`reconfigure.rs`) toward its target (`target.rs`).
+//! `address.rs` handles address changes, `recover.rs` refetches lost state, and
+//! `leader_balancing.rs` spreads leadership across nodes.
 
 mod address;
+mod bootstrap;
 mod change;
-mod founding;
 mod host;
+mod leader_balancing;
 mod map;
-mod members;
 mod reconcile;
+mod reconfigure;
 mod recover;
-mod steer;
-mod wanted;
+mod target;
+mod version_gate;
 
-pub use address::{announce_address, is_running};
-pub use change::{Joining, change, check_invitation, check_proof};
-pub use founding::{create_group, found_map, is_served};
+pub use address::{announce_address, handle_address_change, is_running, with_current_addresses};
+pub use bootstrap::{bootstrap_map, create_group, is_served};
+#[cfg(test)]
+pub use change::{Joining, change};
+pub use change::{check_invitation, check_proof, join, place};
 pub use host::{host, open_replica};
-pub use map::{follow, look_at_map};
-pub use members::learn;
-pub use reconcile::carry_out;
+pub use leader_balancing::balance_leaders;
+pub use map::{discover_members, follow, reload_map};
+pub use reconcile::reconcile;
 pub use recover::WAITS_FOR_SNAPSHOT;
+pub use version_gate::check_version;
+#[cfg(test)]
+pub use version_gate::{PROTOCOL_KEY, raise};

@@ -4,12 +4,13 @@
 //! (`read.rs`), membership (`members.rs`), leadership transfer (`lead.rs`), status (`status.rs`),
 //! snapshot transfer (`snapshots.rs`), open views (`open_views.rs`), watchers (`watchers.rs`),
 //! service gaps (`service.rs`), log size (`log_bytes.rs`) and digest comparison
-//! (`digest_check.rs`). Out of scope: opening a replica (`context/opener.rs`).
+//! (`digest_check.rs`). Out of scope: opening a replica (`replication/opener.rs`).
 
+mod batches;
+mod clock;
 mod digest_check;
 mod digest_verdict;
 mod error;
-mod held;
 mod lead;
 mod log_bytes;
 mod members;
@@ -18,19 +19,17 @@ mod parts;
 mod propose;
 mod range_union;
 mod rate;
-mod batches;
-mod raft_write;
 mod read;
 mod read_rounds;
 mod service;
-mod snapshot_slots;
 mod snapshots;
 mod status;
 mod watchers;
 
+pub use clock::{NodeClock, ShardClock};
 pub use digest_check::DigestCheck;
 pub use error::{ReplicaError, failed};
-pub use held::HeldResources;
 pub use log_bytes::LogBytes;
 pub use parts::Replica;
+pub use status::HeldResources;
 pub use watchers::WaitEnd;

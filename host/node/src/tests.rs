@@ -7,18 +7,17 @@ use std::time::Duration;
 
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange};
-use aspen_core::protocol::{ErrorReply, PROTOCOL_VERSION};
 use aspen_core::transaction::{Read, WriteOp};
 use aspen_net::PeerAddr;
+use aspen_protocol::{ErrorReply, PROTOCOL_VERSION};
 
 use crate::limits::{BUDGETS_MAX, OUTGOING_KEEP};
-use crate::local::NoNetwork;
+use crate::node::NoNetwork;
 use crate::peer::{SnapshotPart, SnapshotPartRequest};
-use crate::protocol::{PROTOCOL_KEY, raise};
+use crate::placement::{PROTOCOL_KEY, raise};
 use crate::replica::Replica;
-use crate::{
-    Clock, Identity, NodeConfig, ShardedRaftNode, Timing, WasmFunctions, placement, system,
-};
+use crate::replication::system;
+use crate::{Clock, Identity, NodeConfig, ShardedRaftNode, Timing, WasmFunctions, placement};
 
 const SHARD: ShardId = ShardId::new(0);
 
@@ -40,7 +39,7 @@ async fn part(replica: &Replica, checksum: Option<[u8; 32]>, offset: u64) -> Sna
 async fn snapshot_that_is_fetched_is_held_until_its_last_part() {
     let directory = tempfile::tempdir().unwrap();
     let store = crate::open(directory.path()).await.unwrap();
-    let replica = store.node().context().replica(SHARD).unwrap();
+    let replica = store.node().local().replica(SHARD).unwrap();
     store.client().put("large", vec![7; 1 << 20]).await.unwrap();
     snapshot(&replica).await;
     let SnapshotPart { checksum, bytes, .. } = part(&replica, None, 0).await;
@@ -48,10 +47,14 @@ async fn snapshot_that_is_fetched_is_held_until_its_last_part() {
     store.client().put("later", "x").await.unwrap();
     snapshot(&replica).await;
     assert_eq!(part(&replica, Some(checksum), bytes - 1).await.checksum, checksum);
-    assert_ne!(part(&replica, Some(checksum), 0).await.checksum, checksum, "its room is free");
+    assert_ne!(
+        part(&replica, Some(checksum), 0).await.checksum,
+        checksum,
+        "the snapshot was released"
+    );
     replica.outgoing.0.lock().await.as_mut().unwrap().0 -= OUTGOING_KEEP;
     replica.outgoing.expire();
-    assert!(replica.outgoing.0.lock().await.is_none(), "nobody has fetched it for long");
+    assert!(replica.outgoing.0.lock().await.is_none(), "the idle snapshot expired");
     drop(replica);
     store.close().await;
 }
@@ -79,7 +82,7 @@ async fn first_election_is_repeated_while_nobody_answers() {
     let members =
         [(1, "06"), (2, "07"), (3, "08")].map(|(id, key)| (NodeId::new(id), address(key)));
     node.initialize(&members).await.unwrap();
-    let raft = node.context().replica(ShardId::SYSTEM).unwrap().raft.clone();
+    let raft = node.local().replica(ShardId::SYSTEM).unwrap().raft.clone();
     let wait = raft.wait(Some(Duration::from_secs(60)));
     wait.metrics(|metrics| metrics.current_term > 1, "a second election").await.unwrap();
     node.stop().await;
@@ -89,7 +92,7 @@ async fn first_election_is_repeated_while_nobody_answers() {
 async fn node_stamps_no_entry_before_it_has_compared_its_clock() {
     let directory = tempfile::tempdir().unwrap();
     let node = cut_off_node(directory.path()).await;
-    let context = node.context();
+    let context = node.local();
     assert!(context.knows_time(ShardId::SYSTEM) && !context.knows_time(SHARD));
     context.clock().compare(&[context.clock().machine_ms()], 3);
     assert!(context.knows_time(SHARD));
@@ -100,9 +103,9 @@ async fn node_stamps_no_entry_before_it_has_compared_its_clock() {
 async fn status_reports_a_clock_that_is_an_hour_off() {
     let directory = tempfile::tempdir().unwrap();
     let store = crate::open(directory.path()).await.unwrap();
-    let (client, clock) = (store.client(), store.node().context().clock());
+    let (client, clock) = (store.client(), store.node().local().clock());
     client.put("k", "v").await.unwrap();
-    let ahead_ms = async || client.status().await.remove(0).1.unwrap().clock_ahead_ms;
+    let ahead_ms = async || client.admin().status().await.remove(0).1.unwrap().clock_ahead_ms;
     assert_eq!(ahead_ms().await, 0);
     for peers_ahead_ms in [-3_600_000, 3_600_000] {
         let mut reported = None;
@@ -126,7 +129,7 @@ async fn first_access_list_removes_the_mark_that_there_is_none() {
     let role = aspen_core::ids::Name::new("app").unwrap();
     let permissions = ["read".parse().unwrap()].into();
     let change = aspen_client::AccessChange::SetRole { role, permissions };
-    store.client().change_access(change).await.unwrap();
+    store.client().admin().change_access(change).await.unwrap();
     assert!(!mark.exists());
     store.close().await;
 }
@@ -136,7 +139,7 @@ async fn first_access_list_removes_the_mark_that_there_is_none() {
 async fn join_and_new_protocol_version_do_not_pass_each_other() {
     let directory = tempfile::tempdir().unwrap();
     let store = crate::open(directory.path()).await.unwrap();
-    let (node, next) = (store.node().context(), PROTOCOL_VERSION + 1);
+    let (node, next) = (store.node().local(), PROTOCOL_VERSION + 1);
     let raised = raise(node, &Placement::default(), next).await;
     assert!(matches!(raised, Err(ErrorReply::Unavailable { .. })), "a node was not asked");
 
@@ -148,7 +151,7 @@ async fn join_and_new_protocol_version_do_not_pass_each_other() {
     let joined = placement::change(
         node,
         join,
-        placement::Joining { knows: Some(PROTOCOL_VERSION), ..Default::default() },
+        placement::Joining { supported: Some(PROTOCOL_VERSION), ..Default::default() },
     )
     .await;
     assert!(matches!(joined, Err(ErrorReply::Invalid { reason }) if reason.contains("upgrade")));
@@ -171,8 +174,9 @@ async fn cluster_has_a_bounded_number_of_budgets() {
     let directory = tempfile::tempdir().unwrap();
     let store = crate::open(directory.path()).await.unwrap();
     let (client, units) = (store.client(), std::num::NonZeroU32::new(100));
-    let set =
-        async |number| client.set_budget(&format!("{number}/*").parse().unwrap(), units).await;
+    let set = async |number| {
+        client.admin().set_budget(&format!("{number}/*").parse().unwrap(), units).await
+    };
     for number in 0..BUDGETS_MAX {
         set(number).await.unwrap();
     }

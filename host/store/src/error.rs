@@ -36,7 +36,8 @@ impl fmt::Display for Identity {
 pub enum StoreError {
     /// The log belongs to another node: the data directories were mixed up.
     #[snafu(display(
-        "raft log {} belongs to {found}, this is {expected}: give this node its own data directory",
+        "raft log {} belongs to {found}, but this is {expected}; use a separate data directory \
+         for each node",
         path.display()
     ))]
     ForeignLog {
@@ -49,8 +50,8 @@ pub enum StoreError {
     },
     /// The state belongs to another node or another shard: the data directories were mixed up.
     #[snafu(display(
-        "state {} belongs to {found_shard} on {found}, this is {expected_shard} on {expected}: \
-         give this node its own data directory",
+        "state {} belongs to {found_shard} on {found}, but this is {expected_shard} on \
+         {expected}; use a separate data directory for each node",
         path.display()
     ))]
     ForeignState {
@@ -69,7 +70,7 @@ pub enum StoreError {
     /// discarding data.
     #[snafu(display(
         "raft log {} is corrupt ({source}): remove this node from the cluster, delete its data \
-         directory and join it again",
+         directory, and rejoin",
         path.display()
     ))]
     LogCorrupt {
@@ -118,11 +119,11 @@ pub enum StoreError {
     /// The state is lost and cannot be rebuilt locally, because the log was purged and no valid
     /// snapshot remains.
     #[snafu(display(
-        "state of {shard} in {} reaches {}, but its log begins after entry {}, and no good \
-         snapshot fills the gap: remove this node from the cluster, delete its data directory and \
-         join it again",
+        "state of {shard} in {} cannot be recovered (last applied: {}): the log is purged through \
+         entry {} and no valid snapshot covers the gap; remove this node from the cluster, \
+         delete its data directory, and rejoin",
         dir.display(),
-        applied.map_or("no entry".to_string(), |log_id| format!("entry {}", log_id.index)),
+        applied.map_or("none".to_string(), |log_id| format!("entry {}", log_id.index)),
         purged.index
     ))]
     StateLost {

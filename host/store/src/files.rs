@@ -1,27 +1,165 @@
-//! Durable file operations: rename, delete and sync, including the parent directory. Large files
-//! are written incrementally and throttled to leave disk and CPU capacity for requests.
+//! File and directory operations that survive a power failure, and incremental write-back.
 //!
-//! Each error names the file and the operation. Out of scope: file contents.
+//! Guarantees that a change, including its directory entry, is durable when a syncing function
+//! returns. [`remove`] and [`write_back`] do not sync. Out of scope: file contents.
 
-mod background_sync;
-mod durable;
-mod names;
-mod throttle;
-mod space;
-mod shrink;
 #[cfg(madsim)]
 pub mod sim_files;
-mod write_back;
 
-pub use background_sync::with_background_sync;
-pub use durable::{
-    directory_of, publish, remove, remove_database, remove_directory, remove_large_database, sync,
-    sync_directory, sync_if_present,
-};
-pub use names::{names, with_suffix};
-pub use shrink::{DoomedFile, shorten, shrink_after};
-pub use space::has_capacity;
-pub use throttle::{
-    Boost, ThrottledWork, book_rest, boost_for, is_boosted, may_rest, note_backlog, throttle,
-};
-pub use write_back::{write_back, write_behind};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use snafu::ResultExt;
+
+use crate::error::{FileSnafu, StoreError};
+use crate::limits::{COPY_FREE_BYTES_MIN, WRITE_BACK_BYTES, WRITE_BACK_COST_BYTES};
+use crate::throttle::IoThrottle;
+
+/// Writes everything in `path` to disk.
+pub fn sync(path: &Path) -> Result<(), StoreError> {
+    let synced = File::open(path).and_then(|file| file.sync_all());
+    #[cfg(madsim)]
+    let synced = synced.and_then(|()| sim_files::synced(path));
+    synced.context(FileSnafu { what: "syncing", path })
+}
+
+/// Like [`sync`], but ignores a missing file.
+pub fn sync_if_present(path: &Path) -> Result<(), StoreError> {
+    if path.exists() { sync(path) } else { Ok(()) }
+}
+
+/// Durably renames a synced file to its final name.
+pub fn publish(from: &Path, to: &Path) -> Result<(), StoreError> {
+    fs::rename(from, to).context(FileSnafu { what: "renaming", path: from })?;
+    #[cfg(madsim)]
+    sim_files::renamed(from, to);
+    sync_directory(to)
+}
+
+/// Syncs the parent directory of `path`.
+pub fn sync_directory(path: &Path) -> Result<(), StoreError> {
+    sync(directory_of(path))
+}
+
+/// Returns the parent directory of `path`, or `.` for a bare file name.
+pub fn directory_of(path: &Path) -> &Path {
+    match path.parent() {
+        Some(directory) if !directory.as_os_str().is_empty() => directory,
+        _ => Path::new("."),
+    }
+}
+
+/// Deletes `path` if it exists.
+pub fn remove(path: &Path) -> Result<(), StoreError> {
+    #[cfg(madsim)]
+    sim_files::removed(path);
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(error).context(FileSnafu { what: "deleting", path })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Durably deletes a directory tree if it exists.
+pub fn remove_directory(path: &Path) -> Result<(), StoreError> {
+    if !path.exists() {
+        return Ok(());
+    }
+    #[cfg(madsim)]
+    walk(path).iter().for_each(|file| sim_files::removed(file));
+    fs::remove_dir_all(path).context(FileSnafu { what: "deleting", path })?;
+    sync_directory(path)
+}
+
+/// Lists files recursively, without following symlinks.
+#[cfg(madsim)]
+fn walk(directory: &Path) -> Vec<PathBuf> {
+    let files = |entry: fs::DirEntry| match entry.file_type() {
+        Ok(kind) if kind.is_dir() => walk(&entry.path()),
+        _ => vec![entry.path()],
+    };
+    fs::read_dir(directory).into_iter().flatten().flatten().flat_map(files).collect()
+}
+
+/// Deletes a SQLite database and its auxiliary files. The write-ahead log is deleted first, so that
+/// a later database with the same name cannot pick it up.
+pub fn remove_database(path: &Path) -> Result<(), StoreError> {
+    remove(&with_suffix(path, "-wal"))?;
+    remove(&with_suffix(path, "-shm"))?;
+    remove(path)
+}
+
+/// Writes the dirty pages of `file` from offset `from` to disk, [`WRITE_BACK_BYTES`] at a time. A
+/// single 64 MiB sync would block Raft log writes for up to a second. During a boost, the writes
+/// are started but not awaited. Durability still requires a sync.
+pub fn write_back(file: &File, from: u64, throttle: &IoThrottle) -> io::Result<()> {
+    for offset in (from..file.metadata()?.len()).step_by(WRITE_BACK_BYTES as usize) {
+        write_back_chunk(file, offset, !throttle.is_boosted())?;
+        throttle.acquire(WRITE_BACK_COST_BYTES);
+    }
+    Ok(())
+}
+
+#[cfg(all(target_os = "linux", not(madsim)))]
+fn write_back_chunk(file: &File, offset: u64, wait: bool) -> io::Result<()> {
+    let fd = std::os::fd::AsRawFd::as_raw_fd(file);
+    let wait = if wait { libc::SYNC_FILE_RANGE_WAIT_AFTER } else { 0 };
+    let flags = libc::SYNC_FILE_RANGE_WRITE | wait;
+    // SAFETY: the call takes only integers, and `file` keeps the descriptor open.
+    if unsafe { libc::sync_file_range(fd, offset as _, WRITE_BACK_BYTES as _, flags) } == 0 {
+        return Ok(());
+    }
+    let error = io::Error::last_os_error();
+    // Some sandboxes do not support this call.
+    if error.kind() == io::ErrorKind::Unsupported { Ok(()) } else { Err(error) }
+}
+
+/// Only Linux has sync_file_range(2). Elsewhere, the next sync writes the data.
+#[cfg(not(all(target_os = "linux", not(madsim))))]
+fn write_back_chunk(_file: &File, _offset: u64, _wait: bool) -> io::Result<()> {
+    Ok(())
+}
+
+/// Appends `suffix` to the file name, as SQLite does for its auxiliary files.
+pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    PathBuf::from(name)
+}
+
+/// Returns the names of the files in directory `dir`, sorted.
+pub fn names(dir: &Path) -> Result<Vec<String>, StoreError> {
+    let read = || -> io::Result<Vec<String>> {
+        let mut names = vec![];
+        for file in fs::read_dir(dir)? {
+            names.extend(file?.file_name().into_string().ok());
+        }
+        names.sort();
+        Ok(names)
+    };
+    read().context(FileSnafu { what: "listing", path: dir })
+}
+
+/// Returns true if the disk holding `path` can fit a copy of this size with [`COPY_FREE_BYTES_MIN`]
+/// left for other writes. Also returns true if free space cannot be determined.
+pub fn has_capacity(path: &Path, bytes: u64) -> bool {
+    let space = rustix::fs::statvfs(directory_of(path))
+        .map_or(u64::MAX, |disk| disk.f_bavail * disk.f_frsize);
+    space >= bytes + COPY_FREE_BYTES_MIN
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn storage_copy_needs_space_for_itself_and_more() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("state.db");
+        let disk = rustix::fs::statvfs(dir.path()).unwrap();
+        assert!(!has_capacity(&path, disk.f_blocks * disk.f_frsize));
+        assert!(has_capacity(Path::new("/nowhere/at/all"), 1));
+    }
+}

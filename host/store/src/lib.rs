@@ -20,7 +20,8 @@
 //! - `runtime`: openraft's runtime, workers and their threads; the simulation's clock
 //! - `types`: the openraft type configuration
 //! - `error`: storage errors and their remedies
-//! - `files`: durable file operations and I/O throttling
+//! - `throttle`: the rate limiter for background I/O
+//! - `files`: durable file operations
 //! - `log`: the Raft log in redb, with its journal and single writer
 //! - `memtable`: sorted writes in memory
 //! - `state`: a shard's SQLite state file
@@ -45,6 +46,8 @@ mod runtime;
 mod types;
 
 mod error;
+
+mod throttle;
 
 mod files;
 
@@ -87,6 +90,7 @@ pub use replica::CallObserver;
 pub use runtime::sim_cost;
 pub use runtime::{Pool, Runtime, Worker};
 pub use snapshot::{Snapshot, SnapshotFile, SnapshotInbox, SnapshotReceiver};
+pub use throttle::IoThrottle;
 pub use types::{
     EncodedOutcomes, LogId, Proposal, RaftEntry, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };

@@ -33,46 +33,34 @@ pub const POOL_THREADS_MIN: usize = 4;
 /// (tens of milliseconds on a slow disk) instead of the entire file.
 pub const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 
-/// Sync interval for a large file being written by SQLite. A 200 MB/s disk writes
-/// [`UNSYNCED_BYTES_MAX`] in this time.
-#[cfg(not(madsim))]
-pub const FILE_SYNC_INTERVAL: Duration = Duration::from_millis(20);
-
 /// Write-back chunk size for state files. One chunk delays a log write by under a millisecond.
-#[cfg(all(target_os = "linux", not(madsim)))]
-pub const WRITE_BACK_BYTES: usize = 256 << 10;
+pub const WRITE_BACK_BYTES: u64 = 256 << 10;
 
-/// Bytes freed per step from a deleted file. Takes half a millisecond with online discard.
-pub const SHRINK_BYTES: u64 = 1 << 20;
+/// SQLite instructions between calls to a progress handler. Covers only a few rows, since a row can
+/// be 1 MiB.
+pub const PROGRESS_INSTRUCTIONS: i32 = 32;
 
-/// Time slice for background file work. Bounds how long a request waits for a busy core.
-pub const FILE_TURN: Duration = Duration::from_micros(250);
+// The I/O throttle.
 
-/// Pause after each time slice, as a multiple of the slice. Limits the work to a tenth of a core.
-pub const FILE_REST_FACTOR: u32 = 9;
+/// Base rate of a node's background I/O. Uses roughly a tenth of a core.
+pub const THROTTLE_BYTES_PER_SECOND: u64 = 32 << 20;
 
-/// Cap on the slice length used to compute a pause. Longer slices are commits or syncs, which
-/// mostly wait for the disk.
-pub const FILE_TURN_MAX: Duration = Duration::from_millis(2);
+/// Additional background bytes allowed per byte appended to the log. Covers flushing, snapshotting,
+/// purging and compacting that byte.
+pub const THROTTLE_WRITE_CREDIT: u64 = 16;
 
-/// SQLite instructions between time slice checks. Covers a row or two, since a row can be 1 MiB.
-pub const FILE_LOOK_INSTRUCTIONS: i32 = 10;
+/// How often a paused task checks the throttle, and thus the longest it takes to notice a boost.
+pub const THROTTLE_TICK: Duration = Duration::from_millis(2);
 
-/// Backlog allowed per [`BACKLOG_WINDOW`] before boosting. Throttled work can sustain this rate.
-pub const BACKLOG_BYTES: usize = 1 << 20;
+/// Budget that an idle throttle accumulates. About two ticks' worth, so a late wakeup loses none.
+pub const THROTTLE_BURST_BYTES: u64 = 128 << 10;
 
-/// The window over which [`BACKLOG_BYTES`] is measured.
-pub const BACKLOG_WINDOW: Duration = Duration::from_secs(1);
+/// Throttle charge per [`PROGRESS_INSTRUCTIONS`] in a flush. Small rows cost more CPU than I/O.
+pub const PROGRESS_COST_BYTES: u64 = 512;
 
-/// Boost duration each time [`BACKLOG_BYTES`] accumulate within the window. At 4 MiB/s or more,
-/// nothing is throttled.
-pub const BACKLOG_BOOST: Duration = Duration::from_millis(250);
-
-/// Maximum time a snapshot is throttled, since it blocks space reclamation in the log and state.
-pub const SNAPSHOT_RESTS_MAX: Duration = Duration::from_secs(120);
-
-/// How often a throttled snapshot checks the size of the write-ahead log that it pins.
-pub const SNAPSHOT_LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// Throttle charge per write-back chunk, which leaves the disk idle for a millisecond. Less than
+/// the chunk size, because its pages are either clean or were charged when they were written.
+pub const WRITE_BACK_COST_BYTES: u64 = 32 << 10;
 
 // The Raft log.
 
@@ -109,7 +97,7 @@ pub const LOG_CHUNK_BYTES_MAX: usize = 4 << 20;
 
 /// Log growth between size samples, which sets the precision of log size limits. A 1 GiB log needs
 /// 16,384 samples of 16 bytes.
-pub const LOG_MARK_BYTES: u64 = 64 << 10;
+pub const LOG_SAMPLE_BYTES: u64 = 64 << 10;
 
 /// Bytes purged per step over all shards. A larger entry is deleted in one step. Appends wait
 /// during a step, and redb reads what it deletes.
@@ -128,15 +116,11 @@ pub const LOG_START_PURGE_BYTES: usize = 16 << 20;
 /// Anything less is not worth compacting.
 pub const LOG_WASTE_BYTES_MAX: u64 = 64 << 20;
 
-/// Bytes per log compaction transaction. Takes a time slice or two, during which log commits wait
-/// on a slow disk.
-pub const LOG_COPY_BYTES: usize = 256 << 10;
-
-/// Bytes per compaction transaction when boosted. Despite an fsync each, it must outpace appends.
-pub const LOG_COPY_BOOST_BYTES: usize = 1 << 20;
+/// Bytes per log compaction transaction. Despite an fsync each, compaction must outpace appends.
+pub const LOG_COPY_BYTES: usize = 1 << 20;
 
 /// Maximum bytes in the final compaction pass, which blocks log commits.
-pub const LOG_COPY_REST_MAX: u64 = 1 << 20;
+pub const LOG_FINAL_PASS_BYTES_MAX: u64 = 1 << 20;
 
 /// Maximum catch-up passes before compaction is abandoned. Each pass has less to copy, unless the
 /// log grows as fast as it is copied.
@@ -175,10 +159,6 @@ const _: () = assert!(APPLY_BATCH_ENTRIES_MAX <= APPLY_REQUEST_ENTRIES_MAX);
 /// size; those read by a watch are also kept decoded.
 pub const MEMTABLE_BYTES_MAX: usize = 32 << 20;
 
-/// Writes count as backlog once the next memtable reaches its limit divided by this. The remaining
-/// three quarters give background work time to finish before apply stalls.
-pub const BOOST_PART: usize = 4;
-
 /// Memory overhead per buffered record, outcome or alias: a map slot, plus allocator overhead for
 /// two small allocations.
 pub const RECORD_OVERHEAD_BYTES: usize = 256;
@@ -213,7 +193,7 @@ pub const IDLE_CONNECTIONS_MAX: usize = 8;
 /// at most 1,002 bytes of a row, including numeric columns, in a 4 KiB page ("Database File
 /// Format", section 1.6). Longer rows keep half that and spill to overflow pages. In a rowid table,
 /// 1,000-byte values take a third of the space, 4,000-byte values take nine tenths, and reads and
-/// writes take about half the time (`docs/performance.md`, "Large values").
+/// writes take about half the time (`docs/design/performance-history.md`, "Large values").
 pub const INLINE_BYTES_MAX: usize = 900;
 
 /// Write-ahead log growth that triggers a checkpoint. The state is synced once per 64 MiB of
@@ -221,7 +201,7 @@ pub const INLINE_BYTES_MAX: usize = 900;
 pub const CHECKPOINT_BYTES: u64 = 64 << 20;
 
 /// Write-ahead log size that a vacuum leaves in place. Reclaiming less is not worth an fsync.
-pub const WAL_AT_REST_BYTES_MAX: u64 = 1 << 20;
+pub const IDLE_WAL_BYTES_MAX: u64 = 1 << 20;
 
 /// Free space allowed in a state file, in addition to an amount equal to its live data. Beyond
 /// this, the state is copied to a new file. A snapshot may exceed its state by the same margin.
@@ -239,7 +219,7 @@ pub const CHECKPOINT_WAIT: Duration = Duration::from_millis(100);
 pub const CHANGE_ROW_BYTES: usize = 64 << 10;
 
 /// Maximum expired change log rows removed per flush. At 64 MiB, this is more than a flush writes.
-pub const FORGOTTEN_CHANGE_ROWS_MAX: u32 = 1_024;
+pub const EXPIRED_CHANGE_ROWS_MAX: u32 = 1_024;
 
 /// Maximum change set batches read from memory at a time, since the read blocks apply.
 pub const CHANGE_BATCHES_READ: usize = 256;

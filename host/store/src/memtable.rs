@@ -94,12 +94,6 @@ impl Memtables {
         self.oldest_first.drain(..count);
     }
 
-    /// Frees the memtables that no reader shares, and calls `throttle` after each record.
-    pub fn free(self, throttle: impl Fn()) {
-        let unshared = self.oldest_first.into_iter().filter_map(Arc::into_inner);
-        unshared.flat_map(|memtable| memtable.records).for_each(|_| throttle());
-    }
-
     /// Returns the number of memtables.
     pub fn count(&self) -> usize {
         self.oldest_first.len()
@@ -143,11 +137,10 @@ impl<'a> MergeIterator<'a> {
         range: &KeyRange,
         reverse: bool,
     ) -> Self {
-        let newest_first = match range.is_empty() {
-            true => vec![],
-            false => {
-                newest_first.map(|memtable| memtable.range(range, reverse).peekable()).collect()
-            }
+        let newest_first = if range.is_empty() {
+            vec![]
+        } else {
+            newest_first.map(|memtable| memtable.range(range, reverse).peekable()).collect()
         };
         Self { newest_first, reverse }
     }
@@ -197,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_memtables_stay_few_and_those_of_readers_stay_as_they_are() {
+    fn storage_memtables_merge_without_affecting_readers() {
         let (mut memtables, mut readers) = (Memtables::default(), vec![]);
         for batch in 0..1000 {
             memtables.push(memtable(batch * 3..batch * 3 + 3), 0);
@@ -210,9 +203,9 @@ mod tests {
         }
         drop(readers);
         memtables.push(memtable(0..1), 0);
-        assert_eq!(memtables.count(), 1, "nobody reads any more");
+        assert_eq!(memtables.count(), 1, "no readers remain");
         memtables.push(memtable(0..1), 1);
         memtables.push(memtable(1..2), 1);
-        assert_eq!(memtables.count(), 2, "an immutable memtable stays by itself");
+        assert_eq!(memtables.count(), 2, "an immutable memtable is not merged");
     }
 }

@@ -11,9 +11,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use aspen_core::apply::{AppliedEntry, apply};
+use aspen_core::entry::Entry;
 use aspen_core::function::Functions;
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::Entry;
 use aspen_core::state::{Header, Resident, State};
 use aspen_core::view::View;
 use snafu::ResultExt;
@@ -21,12 +21,12 @@ use snafu::ResultExt;
 use crate::apply::{StateConfig, apply_entry};
 use crate::buffer::{BufferedState, LiveState};
 use crate::error::{StateStorageSnafu, StoreError, chain};
-use crate::files::Boost;
 use crate::limits::MEMTABLE_BYTES_MAX;
 use crate::recovery::{self, OpenState};
 use crate::snapshot::{self, Snapshots};
 use crate::state::{Owner, SqliteState, StateFileError};
 use crate::sync::lock;
+use crate::throttle::IoThrottle;
 use crate::types::{LogId, RaftEntry};
 
 /// The state that entries are replayed into.
@@ -36,8 +36,6 @@ pub struct Replay {
     live: Arc<Mutex<LiveState>>,
     owner: Owner,
     router: ShardRouter,
-    /// A user is waiting for the replay, so it is not throttled.
-    _boost: Boost,
 }
 
 impl Replay {
@@ -65,7 +63,7 @@ impl Replay {
         let state = state.map_err(StateFileError::into_sqlite);
         let path = file.path();
         let state = state.context(StateStorageSnafu { what: "opening", path })?;
-        Ok(Replay { state, file, live, owner, router, _boost: Boost::begin() })
+        Ok(Replay { state, file, live, owner, router })
     }
 
     /// Returns the last applied entry.
@@ -102,7 +100,9 @@ impl Replay {
     /// Moves the applied entries from memory to the file.
     pub fn flush(&mut self) -> io::Result<()> {
         let flush = self.state.flush();
-        self.file.write(&flush).map_err(|error| io::Error::other(chain(&error)))?;
+        self.file
+            .write(&flush, &IoThrottle::unlimited())
+            .map_err(|error| io::Error::other(chain(&error)))?;
         lock(&self.live).end_flush(flush.progress.applied);
         Ok(())
     }

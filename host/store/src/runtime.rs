@@ -22,7 +22,7 @@ mod worker;
 pub use pool::Pool;
 #[cfg(madsim)]
 pub use sim_runtime::Delay;
-pub use worker::{Worker, block_until, spawn_worker};
+pub use worker::{Worker, spawn_worker, worker_timeout};
 
 /// openraft's runtime: tokio.
 #[cfg(not(madsim))]

@@ -8,7 +8,6 @@
 mod confirmation;
 mod due;
 mod file;
-mod held_view;
 mod inbox;
 mod manifest;
 mod receiver;

@@ -8,9 +8,9 @@
 mod change_rows;
 mod check;
 mod checksum;
+mod copy;
 mod error;
 mod meta;
-mod throttled_io;
 mod records;
 mod resident_store;
 mod schema;
@@ -22,6 +22,7 @@ mod view;
 
 pub use change_rows::{first_after as first_change_after, read as read_changes};
 pub use check::examine;
+pub use copy::copy;
 pub use error::StateFileError;
 pub use meta::{MEMBERSHIP, Owner, PROGRESS, Progress, get};
 pub use resident_store::ResidentStore;

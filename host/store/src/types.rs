@@ -1,11 +1,11 @@
 //! The openraft type configuration, and aliases for the types derived from it.
 //!
-//! A proposal is opaque here: it is an encoded [`aspen_core::protocol::Entry`] or batch, which
+//! A proposal is opaque here: it is an encoded [`aspen_core::entry::Entry`] or batch, which
 //! apply decodes once. Out of scope: the disk and wire formats (`log/entry_codec.rs`).
 
 use std::fmt;
 
-use aspen_core::protocol::entry_count;
+use aspen_core::entry::entry_count;
 use bytes::Bytes;
 use openraft::{EntryPayload, alias};
 use serde::{Deserialize, Serialize};
@@ -22,8 +22,8 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-/// The content of a log entry: one or more of [`aspen_core::protocol::Entry`], as
-/// [`aspen_core::protocol::pack`] writes them.
+/// The content of a log entry: one or more of [`aspen_core::entry::Entry`], as
+/// [`aspen_core::entry::encode_batch`] writes them.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal(pub Bytes);
 
@@ -39,7 +39,7 @@ impl fmt::Debug for Proposal {
     }
 }
 
-/// The result of applying an entry: an encoded [`aspen_core::protocol::Outcome`] for each entry of
+/// The result of applying an entry: an encoded [`aspen_core::entry::Outcome`] for each entry of
 /// the proposal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EncodedOutcomes(pub Vec<Bytes>);
@@ -48,7 +48,7 @@ pub struct EncodedOutcomes(pub Vec<Bytes>);
 pub type Vote = alias::VoteOf<TypeConfig>;
 /// Term, leader and index of an entry.
 pub type LogId = alias::LogIdOf<TypeConfig>;
-/// A Raft log entry. Its payload may hold an [`aspen_core::protocol::Entry`].
+/// A Raft log entry. Its payload may hold an [`aspen_core::entry::Entry`].
 pub type RaftEntry = alias::EntryOf<TypeConfig>;
 /// The last entry in a snapshot, and the members as of that entry.
 pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;

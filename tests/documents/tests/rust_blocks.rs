@@ -4,13 +4,13 @@
 
 use std::path::Path;
 
-use aspen::build::{BuildOptions, build};
-use aspen::dev::DevCluster;
-use aspen::language::Language;
 use aspen_client::Client;
 use aspen_node::Timing;
+use aspen_server::dev::DevCluster;
 use aspen_tests::guests::component;
 use aspen_tests::typed::bank::Bank;
+use aspen_toolchain::build::{BuildOptions, build};
+use aspen_toolchain::language::Language;
 
 /// The code blocks, by page. Some bindings exist only for illustration and are unused.
 #[allow(unused, clippy::all, reason = "the code is written for the reader of a page")]
@@ -29,26 +29,22 @@ async fn documents_rust_blocks_run_as_printed() {
     let ticket = std::fs::read_to_string(".aspen/ticket").unwrap();
     let client = Client::connect(&ticket).await.unwrap();
 
-    // The README shows the function that `aspen new counter` writes, and a program that calls it.
-    aspen::scaffold::create("counter", Language::Rust).unwrap();
+    // The README shows the function that `aspen new counter` writes.
+    aspen_toolchain::scaffold::create("counter", Language::Rust).unwrap();
     let readme = include_str!("../../../README.md");
     let shown = readme.split("\n```rust\n").nth(1).unwrap().split("\n```").next().unwrap();
     assert!(std::fs::read_to_string("counter/src/lib.rs").unwrap().contains(shown));
     let guests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/new-guests");
     let options = BuildOptions { target_dir: Some(guests), ..BuildOptions::default() };
     let counter = build(Path::new("counter"), &options).unwrap();
-    client.upload("counter", counter.component).await.unwrap();
-    let program = tokio::task::spawn_blocking(|| pages::readme::run().map_err(|e| e.to_string()));
-    program.await.unwrap().unwrap();
+    client.functions().upload("counter", counter.component).await.unwrap();
 
-    pages::client::run().await.unwrap();
-
-    client.upload("bank", component("bank")).await.unwrap();
+    client.functions().upload("bank", component("bank")).await.unwrap();
     let bank = Bank::new(client.clone());
     for account in ["{berlin}/ada", "{berlin}/ben", "{rome}/eve"] {
         bank.open(account, 100).key(account).await.unwrap();
     }
-    pages::functions::run(client).await.unwrap();
+    pages::run(client).await.unwrap();
 
     for server in cluster.into_servers() {
         server.stop().await;

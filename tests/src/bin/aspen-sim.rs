@@ -4,7 +4,7 @@
 
 #[cfg(not(madsim))]
 fn main() -> std::process::ExitCode {
-    eprintln!("this is a normal build, without the simulator: use `make sim`");
+    eprintln!("this build does not include the simulator; run `make sim`");
     std::process::ExitCode::from(2)
 }
 
@@ -156,9 +156,9 @@ mod simulator {
             let slot = rate.clone();
             run_seed(seed, false, move |trace| async move {
                 let measured = scale::measure(seed, nodes, shards, &path, trace).await;
-                *slot.lock().expect("no panic under the lock") = measured;
+                *slot.lock().expect("lock is not poisoned") = measured;
             });
-            let rate = *rate.lock().expect("no panic under the lock");
+            let rate = *rate.lock().expect("lock is not poisoned");
             points.push((shards, rate));
             let (first, one) = points[0];
             let times = rate / one * f64::from(first);
@@ -325,7 +325,7 @@ mod simulator {
     fn named_bug(name: &str) -> Result<Bug, String> {
         let found = Bug::ALL.into_iter().find(|bug| bug.name() == name);
         let known = || Bug::ALL.map(Bug::name).join(", ");
-        found.ok_or_else(|| format!("no bug {name:?}; known are {}", known()))
+        found.ok_or_else(|| format!("no bug {name:?}; known bugs: {}", known()))
     }
 
     /// Returns the variant in `all` that is called `name`.

@@ -192,7 +192,7 @@ pub fn explain(index: &Index<'_>, timelines: &[Timeline<'_>], edge: &Edge) -> St
             let [first, second]: [&Transaction; 2] =
                 [edge.from, edge.to].map(|at| index.transaction(at as usize));
             let (ended, began) = (first.completed, second.invoked);
-            format!("{from} was over at {ended}, {to} began at {began}")
+            format!("{from} ended at {ended}, {to} began at {began}")
         }
     }
 }

@@ -136,7 +136,7 @@ impl<'a> Evidence<'a> {
                 Kind::NonMonotonicVersions,
                 sighting,
                 &[reader],
-                "such a record cannot be",
+                "impossible record",
             );
         }
         let mut claim = Claim { key, revision, writer: None, seen: Some((reader, record)) };
@@ -159,7 +159,7 @@ impl<'a> Evidence<'a> {
                 Kind::FutureRead,
                 sighting,
                 &[reader],
-                "it wrote that only afterwards",
+                "read precedes its own write",
             );
             return;
         }

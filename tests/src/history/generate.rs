@@ -102,7 +102,7 @@ struct Store {
 /// # Panics
 /// If a cluster cannot have that many shards.
 pub fn serial(shards: u16, plans: &[Plan]) -> History {
-    let router = ShardRouter::new(shards).expect("a cluster has 1 to 256 shards");
+    let router = ShardRouter::new(shards).expect("a cluster must have 1 to 256 shards");
     let mut store = Store { router, records: BTreeMap::new(), revisions: BTreeMap::new() };
     let mut transactions = vec![];
     for (at, plan) in plans.iter().enumerate() {

@@ -51,10 +51,10 @@ impl<'a> OwnView<'a> {
                 self.wrong.push((Kind::InternalRead, format!("did not read its write of {key}")));
             }
             Some((_, false)) => {
-                self.wrong.push((kind, format!("read {key} in two ways")));
+                self.wrong.push((kind, format!("read {key} with two different results")));
             }
             None if is_scanned && found.is_some() => {
-                self.wrong.push((Kind::Phantom, format!("scanned no {key}, and yet read it")));
+                self.wrong.push((Kind::Phantom, format!("read {key}, but its scan omitted it")));
             }
             None => {
                 self.keys.insert(key, (value, false));

@@ -25,7 +25,7 @@ struct Log {
 
 /// An in-flight transaction.
 #[derive(Debug)]
-#[must_use = "dropped at once, its outcome is unknown"]
+#[must_use = "canceled immediately; its outcome is unknown"]
 pub struct Running {
     log: Arc<Log>,
     process: u64,

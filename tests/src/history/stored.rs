@@ -48,7 +48,7 @@ impl FromStr for History {
 
 impl fmt::Display for StoredError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {} is not of a history: {}", self.line, self.source)
+        write!(f, "line {} is not a valid history record: {}", self.line, self.source)
     }
 }
 

@@ -176,7 +176,7 @@ fn merge<'a>(
         && effect.value == Some(&record.value[..])
         && let Some(reported) = effect.after.filter(|reported| *reported != record.version)
     {
-        let what = format!("{} was told v{reported}, {} read {record}", name(writer), name(reader));
+        let what = format!("{} received v{reported}, {} read {record}", name(writer), name(reader));
         report(Kind::RecordsDisagree, what, vec![writer, reader]);
     }
     let is_present = effect.map_or(seen.is_some(), |effect| effect.value.is_some());

@@ -139,7 +139,7 @@ impl Walk<'_, '_> {
         if let Some(created) = created
             && fresh != (created == state.revision)
         {
-            let what = format!("v{before} before it, and yet created at r{created}");
+            let what = format!("v{before} before it, but created at r{created}");
             return self.report(at, Kind::NonMonotonicVersions, what);
         }
         // A record that predates its writer was created by an earlier writer.

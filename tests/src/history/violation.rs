@@ -93,7 +93,7 @@ impl fmt::Display for Kind {
             Kind::Phantom => "phantom",
             Kind::StaleRead => "stale read",
             Kind::FutureRead => "future read",
-            Kind::WriteOrder => "write order against time",
+            Kind::WriteOrder => "write order contradicts real time",
         })
     }
 }

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use aspen_client::{
-    Client, Item, Key, KeyRange, OperationResult, Read, RequestError, ScanOptions, Value,
-    WriteCommand, WriteError, WriteOp,
+    Client, Error, ErrorKind, Item, Key, KeyRange, OperationResult, Read, ScanOptions, Value,
+    WriteCommand, WriteOp,
 };
 
 use crate::history::{Choices, Operation, Outcome, Record, Recorder};
@@ -130,7 +130,7 @@ impl Workload {
     pub async fn scan(&self) {
         let range = KeyRange::prefix(self.prefix);
         let running = self.recorder.begin(self.process);
-        match self.client.scan(range, ScanOptions::default()).await {
+        match self.client.scan_all(range, ScanOptions::default()).await {
             Ok(items) => {
                 running.end(nothing_written(), vec![self.scanned(&items)]);
             }
@@ -209,7 +209,7 @@ impl Workload {
     ) -> (Outcome, Vec<Operation>) {
         let write_set = writes.iter().filter_map(write).collect();
         let command = WriteCommand::OptimisticTransaction { read_set, write_set };
-        let outcome = match self.client.write(command).await {
+        let outcome = match self.client.commit(command).await {
             Ok(committed) => {
                 for (write, reported) in writes.iter_mut().zip(&committed.results) {
                     if let Operation::Set { version, .. } | Operation::Delete { version, .. } =
@@ -233,12 +233,8 @@ impl Workload {
 }
 
 /// Infers a write's outcome from its error.
-fn outcome_of(error: &WriteError) -> Outcome {
-    match error {
-        WriteError::Conflict { .. } | WriteError::Refusal { .. } => Outcome::Aborted,
-        WriteError::Request { source: RequestError::Invalid { .. } } => Outcome::Aborted,
-        WriteError::Request { .. } => Outcome::Unknown,
-    }
+fn outcome_of(error: &Error) -> Outcome {
+    if error.kind() == ErrorKind::OutcomeUnknown { Outcome::Unknown } else { Outcome::Aborted }
 }
 
 fn nothing_written() -> Outcome {

@@ -7,9 +7,9 @@
 
 use aspen::txn_text::parse_ms;
 use aspen_core::change::{Cause, Change, Image};
+use aspen_core::entry::Command;
 use aspen_core::ids::Revision;
 use aspen_core::key::escape;
-use aspen_core::protocol::Command;
 use aspen_core::state::{Retention, State};
 
 use crate::script::print::print;
@@ -51,7 +51,7 @@ pub fn retain(world: &mut World, words: &str) -> Vec<String> {
 
 fn cause(cause: &Cause) -> String {
     match cause {
-        Cause::Transaction { caller } => format!("a transaction of {caller}"),
+        Cause::Transaction { caller } => format!("a transaction from {caller}"),
         Cause::Call { caller, function, .. }
         | Cause::CallWithArguments { caller, function, .. } => {
             format!("a call of {function} by {caller}")
@@ -59,7 +59,7 @@ fn cause(cause: &Cause) -> String {
         Cause::Schedule { name, function, .. } => {
             format!("schedule {name}, which calls {function}")
         }
-        Cause::Expiry => "the end of leases".into(),
+        Cause::Expiry => "lease expiration".into(),
         Cause::CrossShard { txn } => format!("{txn} across shards"),
     }
 }

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use aspen::txn_text::parse;
 use aspen_core::codec::decode;
 use aspen_core::cross_shard::{Action, Coordinator, CoordinatorReply, Event, Split};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{RequestId, ShardId, Timestamp, TxnId};
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::state::State;
 use aspen_core::transaction::Transact;
 use aspen_core::two_phase::{CommitReply, Decide, Decision, Finish};
@@ -198,10 +198,12 @@ impl Attempt {
                 print_answer(&self.transact, &outcome)
             }
             CoordinatorReply::Locked(shard, by) => {
-                vec![format!("try again: {by} holds something on {shard}")]
+                vec![format!("try again: {by} holds a lock on {shard}")]
             }
-            CoordinatorReply::Silent(shard) => vec![format!("try again: {shard} does not answer")],
-            CoordinatorReply::Unknown => vec!["unknown: the decision may be made or not".into()],
+            CoordinatorReply::Silent(shard) => vec![format!("try again: {shard} is unreachable")],
+            CoordinatorReply::Unknown => {
+                vec!["unknown: the decision may have been recorded".into()]
+            }
         };
         lines.iter().map(|line| format!("{name} says {line}")).collect()
     }
@@ -214,7 +216,7 @@ impl Attempt {
         let kept = world.apply(self.txn.coordinator, Some(self.request), command);
         let kept: Outcome = decode(&kept).expect("apply encoded it");
         let lines = print_answer(&self.transact, &kept).into_iter();
-        lines.map(|line| format!("the client is told {line}")).collect()
+        lines.map(|line| format!("the client receives {line}")).collect()
     }
 }
 

@@ -3,10 +3,10 @@
 //! In scripts, a component is a string, which is also printed in place of its hash.
 
 use aspen_core::apply::resolve;
+use aspen_core::entry::{Command, Upload};
 use aspen_core::function::Call;
 use aspen_core::ids::{ComponentHash, ComponentRef, Name, ShardId};
 use aspen_core::key::Key;
-use aspen_core::protocol::{Command, Upload};
 use aspen_core::val::encode_vals;
 use aspen_core::view::Components;
 use bytes::Bytes;

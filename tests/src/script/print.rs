@@ -1,7 +1,7 @@
 //! Outcomes as lines of a script.
 
 use aspen::txn_print::{print_outcome, print_results};
-use aspen_core::protocol::Outcome;
+use aspen_core::entry::Outcome;
 use aspen_core::transaction::Transact;
 use aspen_core::two_phase::{Branch, Decision, Vote};
 

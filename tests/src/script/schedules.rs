@@ -2,8 +2,8 @@
 
 use aspen::txn_print::print_ms;
 use aspen::txn_text::parse_ms;
+use aspen_core::entry::Command;
 use aspen_core::ids::{Name, ShardId, Timestamp};
-use aspen_core::protocol::Command;
 use aspen_core::state::{FirstRun, LastRun, NewSchedule, Schedule, State};
 
 use crate::script::names::call;

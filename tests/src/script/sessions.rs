@@ -2,8 +2,8 @@
 
 use aspen::txn_print::print_outcome;
 use aspen::txn_text::parse;
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{Caller, RequestId, SessionId, ShardId};
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::state::State;
 
 use crate::script::print::print;

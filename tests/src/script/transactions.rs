@@ -2,9 +2,9 @@
 
 use aspen::txn_print::{print_outcome, print_record, word_of};
 use aspen::txn_text::parse;
+use aspen_core::entry::Command;
 use aspen_core::ids::{RequestId, ShardId};
 use aspen_core::key::{Key, KeyRange};
-use aspen_core::protocol::Command;
 use aspen_core::state::{Model, State};
 use aspen_core::transaction::Transact;
 use aspen_core::view::View;

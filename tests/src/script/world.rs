@@ -5,9 +5,9 @@
 
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Entry, Outcome};
 use aspen_core::ids::{Caller, RequestId, SessionId, ShardId, Timestamp};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Command, Entry, Outcome};
 use aspen_core::state::Model;
 use aspen_core::transaction::Transact;
 use bytes::Bytes;

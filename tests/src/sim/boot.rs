@@ -63,7 +63,7 @@ impl Boot {
         };
         let functions = Arc::new(WasmFunctions::new(options).expect("the engine starts"));
         functions.injected().leak_clock(self.leaks_clock.load(Ordering::Relaxed));
-        functions.injected().make_newer(self.is_newer.load(Ordering::Relaxed));
+        functions.injected().set_upgraded(self.is_newer.load(Ordering::Relaxed));
         let [file, journal] = self.disk.attach();
         let log = Log::with_backend(file, journal, identity.store()).map_err(text)?;
         let (states, clock) = (self.states.clone(), self.clock.clone());

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use aspen_client::{Client, Options};
 use aspen_core::ids::{NodeId, ShardId};
-use aspen_core::protocol::ReplicaStatus;
 use aspen_net::PeerAddr;
 use aspen_node::{Clock, Identity, ShardedRaftNode};
+use aspen_protocol::ReplicaStatus;
 use aspen_store::sim_files;
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle};
@@ -37,7 +37,7 @@ use super::transport::{SimTransport, socket_of};
 const CLUSTER: u128 = 0xa59e;
 
 /// The replica polling interval, short enough for several polls between elections.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The interval at which clocks drift, and the maximum drift per interval in milliseconds (2%).
 pub const DRIFT_STEP: Duration = Duration::from_millis(100);
@@ -54,7 +54,7 @@ const STOP_WAIT: Duration = Duration::from_secs(20);
 const END_WAIT: Duration = Duration::from_secs(3);
 
 /// How long a power failure waits for the disk operation that it should interrupt.
-const CUT_WAIT: Duration = Duration::from_millis(300);
+const PARTITION_WAIT: Duration = Duration::from_millis(300);
 
 /// An external handle to the cluster. Machines are numbered from 1.
 pub struct SimCluster {
@@ -143,7 +143,7 @@ impl SimCluster {
             machines.insert(number, machine);
         }
         let watch = Arc::new(Mutex::new(Watch::new(trace.clone())));
-        let looks = look_on(running.clone(), watch.clone(), trace.clone());
+        let looks = observe(running.clone(), watch.clone(), trace.clone());
         let (looker, drifter) = (madsim::task::spawn(looks), madsim::task::spawn(drift(drifts)));
         let (initial_members, shards) = (plan.nodes, plan.shards);
         let trace = trace.clone();
@@ -177,7 +177,7 @@ impl SimCluster {
             let transport = SimTransport::bind(address, network, trace).await;
             let transport = transport.expect("the address is free");
             loop {
-                match Client::over(transport.clone(), nodes.clone(), options).await {
+                match Client::with_transport(transport.clone(), nodes.clone(), options).await {
                     Ok(client) => return work(client).await,
                     Err(_) => sleep(Duration::from_millis(100)).await,
                 }
@@ -241,7 +241,7 @@ impl SimCluster {
     /// Cuts a machine's power after `operations` more log disk operations, and waits for it.
     pub async fn fail_power(&self, number: u8, operations: u32) {
         let Machine { handle, states, disk, .. } = &self.machines[&number];
-        disk.fail_power(handle.id(), operations, CUT_WAIT).await;
+        disk.fail_power(handle.id(), operations, PARTITION_WAIT).await;
         self.take_down(number).await;
         let (kept, lost) = disk.settle();
         let states_lost = rand::random_bool(0.5);
@@ -250,7 +250,7 @@ impl SimCluster {
         }
         let states = if states_lost { "lost" } else { "kept" };
         self.trace.event(format_args!(
-            "  n{number} without power: sectors kept {kept} lost {lost}, unsynced states {states}"
+            "  n{number} lost power: sectors kept {kept} lost {lost}, unsynced states {states}"
         ));
     }
 
@@ -337,7 +337,7 @@ impl SimCluster {
     }
 
     /// Selects the newer or older binary for a machine's next restart.
-    pub fn make_newer(&self, number: u8, is_newer: bool) {
+    pub fn set_upgraded(&self, number: u8, is_newer: bool) {
         self.machines[&number].is_newer.store(is_newer, Ordering::Relaxed);
     }
 
@@ -425,7 +425,7 @@ impl SimCluster {
                 if is_whole && status.len() == placed && is_equal(&status) {
                     return status;
                 }
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         let Ok(equal) = timeout(CONVERGE_WAIT, equal).await else {
@@ -454,12 +454,12 @@ impl SimCluster {
             let node = self.running.lock().nodes.remove(&number);
             let node = node.unwrap_or_else(|| panic!("n{number} runs at the end"));
             let stopped = timeout(STOP_WAIT, node.stop()).await;
-            stopped.unwrap_or_else(|_| panic!("n{number} does not stop"));
+            stopped.unwrap_or_else(|_| panic!("n{number} did not stop"));
             self.running.lock().logs.remove(&number);
             Handle::current().kill(self.machines[&number].handle.id());
         }
         // A killed machine's tasks exit and close their files when they are next scheduled.
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
         self.trace.event("all nodes are stopped");
     }
 }
@@ -486,7 +486,7 @@ async fn drift(clocks: Vec<(Clock, Drift)>) {
 }
 
 /// Polls the replicas until aborted.
-async fn look_on(running: RunningNodes, watch: Arc<Mutex<Watch>>, trace: Trace) {
+async fn observe(running: RunningNodes, watch: Arc<Mutex<Watch>>, trace: Trace) {
     for look in 0u64.. {
         let known = running.lock().diverging;
         for (id, status) in running.status() {
@@ -495,6 +495,6 @@ async fn look_on(running: RunningNodes, watch: Arc<Mutex<Watch>>, trace: Trace) 
         if look % 50 == 0 {
             trace.checkpoint();
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -114,8 +114,8 @@ async fn begin_move(cluster: &SimCluster, client: &Client, shard: ShardId, from:
     let (from, to) = (node(from), node(to));
     let begun = Instant::now();
     // The move is rejected while another placement change is in progress.
-    while let Err(error) = client.move_replica(shard, Some(from), to).await {
-        assert!(begun.elapsed() < STEP_WAIT, "the move does not begin: {error}");
+    while let Err(error) = client.admin().move_replica(shard, Some(from), to).await {
+        assert!(begun.elapsed() < STEP_WAIT, "the move did not start: {error}");
         sleep(Duration::from_millis(100)).await;
     }
 }

@@ -13,7 +13,7 @@
 use std::time::Duration;
 
 use aspen_client::Client;
-use aspen_core::protocol::ClusterInfo;
+use aspen_protocol::ClusterInfo;
 use aspen_store::sim_files;
 use madsim::time::sleep;
 
@@ -34,8 +34,10 @@ pub async fn mishandle_directories(cluster: &SimCluster, client: &Client, trace:
 }
 
 async fn start_copy(cluster: &SimCluster, number: u8, client: &Client, trace: &Trace) {
-    let (spare, node) =
-        (cluster.initial_members + 1, cluster.node_id(number).expect("it is a founder"));
+    let (spare, node) = (
+        cluster.initial_members + 1,
+        cluster.node_id(number).expect("the node is an initial member"),
+    );
     trace.event(format_args!("the directory of n{number} is copied, and both start"));
     cluster.crash(number).await;
     cluster.copy_directory(number, spare);

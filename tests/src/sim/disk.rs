@@ -226,7 +226,7 @@ impl File {
                 Change::Bytes(offset, bytes) => write(&mut self.durable, offset, &bytes),
             }
         }
-        assert_eq!(self.durable.len(), self.view.len(), "a sync makes durable what readers see");
+        assert_eq!(self.durable.len(), self.view.len(), "a sync persists all visible writes");
     }
 }
 

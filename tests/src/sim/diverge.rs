@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use aspen_client::Client;
 use aspen_core::ids::LogIndex;
-use aspen_core::protocol::ReplicaStatus;
+use aspen_protocol::ReplicaStatus;
 use madsim::time::{Instant, sleep, sleep_until, timeout};
 
 use super::cluster::SimCluster;
@@ -39,7 +39,7 @@ pub async fn diverge(
     cluster.crash(number).await;
     cluster.restart(number);
     let found = timeout(FOUND_WAIT, found(cluster, number)).await;
-    assert!(found.is_ok(), "divergence: nothing is found");
+    assert!(found.is_ok(), "divergence: not detected");
     liveness::check(client, cluster.shards).await;
     sleep_until(calls_end + APPLIED_WAIT).await;
     let is_unnoticed =
@@ -73,7 +73,8 @@ fn check_named(reason: &str, equal: LogIndex) {
     let exact = reason.strip_prefix("diverged at entry ");
     let named = exact.or_else(|| reason.strip_prefix("diverged at or before entry "));
     let at = named.and_then(|rest| rest.split(':').next()?.parse::<u64>().ok());
-    let at = at.unwrap_or_else(|| panic!("divergence: no entry is named: {reason}"));
+    let at =
+        at.unwrap_or_else(|| panic!("divergence: the error does not identify an entry: {reason}"));
     assert!(equal.get() < at, "divergence: seen equal at {equal}: {reason}");
 }
 

@@ -332,8 +332,8 @@ impl<'a> Attack<'a> {
         // The request may be rejected or fail. Only the rest of the run is checked.
         let asked = async {
             match evens_out {
-                true => client.rebalance().await,
-                false => client.move_replica(shard, None, to).await,
+                true => client.admin().rebalance().await,
+                false => client.admin().move_replica(shard, None, to).await,
             }
         };
         if let Ok(Err(refused)) = timeout(Duration::from_secs(1), asked).await {

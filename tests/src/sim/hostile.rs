@@ -12,20 +12,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use aspen_client::{
-    AccessChange, Client, FirstRun, Item, KeyRange, Lease, Options, Owner, RequestError,
-    ScanOptions, ScheduledCall, Val,
+    AccessChange, Client, Error, ErrorKind, FirstRun, Item, KeyRange, Lease, Options, Owner,
+    ReadAt, ScanOptions, ScheduledCall, Val,
 };
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::{Caller, ComponentHash, Name, ShardId};
-use aspen_core::protocol::{ErrorReply, Request, Response, Timed};
 use aspen_net::{Purpose, Transport};
+use aspen_protocol::{ErrorReply, Request, Response, Timed};
 use futures::future::join_all;
 use madsim::runtime::Handle;
 use madsim::time::{Instant, sleep, timeout};
 
 use super::addresses::{CLIENTS, client_address, client_key, node_address};
 use super::join::until_done;
-use super::site::{PATIENCE, Site, insist};
+use super::site::{PATIENCE, Site, retry_until_ok};
 use super::transport::{SimTransport, socket_of};
 use crate::hostile::{Hostile, PERMISSIONS, SECRET, check_response};
 
@@ -41,7 +41,9 @@ const REQUESTS_MAX: usize = 800;
 /// Shorter than a view's idle timeout.
 const SCAN_WAIT: Duration = Duration::from_secs(8);
 
-const OPTIONS: Options = Options { limit: PATIENCE, attempt: Duration::from_secs(2) };
+fn options() -> Options {
+    Options::default().timeout(PATIENCE).attempt_timeout(Duration::from_secs(2))
+}
 
 /// The honest tenant, with what it stored before the attack.
 struct Victim {
@@ -58,13 +60,13 @@ struct Attacker {
 }
 
 fn name(text: &str) -> Name {
-    Name::new(text).expect("it is a name")
+    Name::new(text).expect("valid name")
 }
 
 /// Runs the scenario. `admin` is an administrator's client.
 pub async fn attack_tenants(site: &Site<'_>, admin: &Client) {
     let bank = &site.components["bank"];
-    insist(|| admin.upload("vault", bank.clone())).await;
+    retry_until_ok(|| admin.functions().upload("vault", bank.clone())).await;
     let budget = [None, None, Some(300), Some(5_000)][rand::random_range(0..4)];
     enroll(admin, "hostile", HOSTILE, &PERMISSIONS, budget).await;
     let of_victim = ["read:{v}*", "write:{v}*", "read:account/{v}*", "call:vault"];
@@ -83,8 +85,8 @@ pub async fn attack_tenants(site: &Site<'_>, admin: &Client) {
     for _ in 0..if budget.is_none() { 20 } else { 0 } {
         attacker.send(&hoard).await;
     }
-    let consistent = ScanOptions { snapshot: true, ..ScanOptions::default() };
-    let scan = insist(|| admin.scan(KeyRange::prefix("none/"), consistent));
+    let consistent = ScanOptions::default().at(ReadAt::Snapshot);
+    let scan = retry_until_ok(|| admin.scan_all(KeyRange::prefix("none/"), consistent));
     assert!(timeout(SCAN_WAIT, scan).await.is_ok(), "reserve: an administrator's scan is blocked");
     victim.check().await;
     remove_and_release(admin, &client).await;
@@ -99,11 +101,14 @@ async fn enroll(
     budget: Option<u32>,
 ) {
     let key = Caller::new(*client_key(number).as_bytes());
-    let permissions =
-        permissions.iter().map(|it| it.parse().expect("it is a permission")).collect();
+    let permissions = permissions.iter().map(|it| it.parse().expect("valid permission")).collect();
     change(admin, AccessChange::SetRole { role: name(principal), permissions }).await;
-    let initial_admin =
-        insist(|| admin.access()).await.1.find(key).expect("it is a founder").clone();
+    let initial_admin = retry_until_ok(|| admin.admin().access())
+        .await
+        .1
+        .find(key)
+        .expect("the node is an initial member")
+        .clone();
     change(admin, AccessChange::RemovePrincipal { principal: initial_admin }).await;
     let (principal, roles, key) = (name(principal), vec![name(principal)], Some(key));
     let budget = Some(budget);
@@ -112,8 +117,8 @@ async fn enroll(
 }
 
 async fn change(admin: &Client, change: AccessChange) {
-    let none = |_: &RequestError| false;
-    until_done("a change of the access list", || admin.change_access(change.clone()), none).await;
+    let none = |_: &Error| false;
+    until_done("an access list change", || admin.admin().change_access(change.clone()), none).await;
 }
 
 /// Returns a client on a machine of its own, and its socket.
@@ -124,7 +129,11 @@ async fn connect(site: &Site<'_>, number: u8) -> (Client, Arc<SimTransport>) {
     let bound = SimTransport::bind(address, site.cluster.network.clone(), site.trace.clone());
     let transport = machine.build().spawn(bound).await.expect("it ends").expect("the port is free");
     let nodes: Vec<_> = (1..=site.cluster.initial_members).map(node_address).collect();
-    (insist(|| Client::over(transport.clone(), nodes.clone(), OPTIONS)).await, transport)
+    (
+        retry_until_ok(|| Client::with_transport(transport.clone(), nodes.clone(), options()))
+            .await,
+        transport,
+    )
 }
 
 /// Restarts a node during half of the attacks.
@@ -142,18 +151,21 @@ async fn sometimes_crash(site: &Site<'_>) {
 async fn remove_and_release(admin: &Client, hostile: &Client) {
     let call = ScheduledCall::new("vault", "touch", "{h}", &[]).expect("the call is short");
     let every = Some(Duration::from_secs(1));
-    insist(|| hostile.schedule("h-last", call.clone(), FirstRun::After(0), every)).await;
+    retry_until_ok(|| {
+        hostile.functions().schedule("h-last", call.clone(), FirstRun::After(0), every)
+    })
+    .await;
     change(admin, AccessChange::RemovePrincipal { principal: name("hostile") }).await;
     let owner = Owner::of(&name("hostile"));
     let runs = async || {
-        let all = insist(|| admin.schedules()).await.into_iter();
+        let all = retry_until_ok(|| admin.functions().schedules()).await.into_iter();
         all.filter(|(it, _)| it.as_str().starts_with('h')).map(|(_, it)| it.runs).sum::<u64>()
     };
     let before = runs().await;
     sleep(Duration::from_millis(2_500)).await;
     assert_eq!(runs().await, before, "revocation: a schedule runs without its author");
     // The run's leak check detects anything that remains.
-    insist(|| admin.release(owner, true)).await;
+    retry_until_ok(|| admin.admin().release(owner, true)).await;
 }
 
 impl Attacker {
@@ -179,7 +191,7 @@ impl Attacker {
             else {
                 return;
             };
-            node = at.parse().expect("it is an address");
+            node = at.parse().expect("valid address");
         }
     }
 }
@@ -187,14 +199,15 @@ impl Attacker {
 impl Victim {
     async fn settle(client: Client) -> Victim {
         // An unanswered attempt may leave a lease behind, which must expire before the run ends.
-        let grant = || insist(|| client.grant_lease("{v}", Duration::from_secs(45)));
+        let grant = || retry_until_ok(|| client.leases().grant("{v}", Duration::from_secs(45)));
         let leases = [grant().await, grant().await];
-        insist(|| client.put("{v}plain", SECRET)).await;
-        insist(|| client.put_expiring(format!("{{v}}{SECRET}"), SECRET, leases[0].into())).await;
+        retry_until_ok(|| client.put("{v}plain", SECRET)).await;
+        retry_until_ok(|| client.put_expiring(format!("{{v}}{SECRET}"), SECRET, leases[0].into()))
+            .await;
         for account in ["{v}a", "{v}b"] {
             let args = [Val::String(account.into()), Val::U64(100)];
-            insist(async || match client.call("vault", "open", "{v}", &args).await {
-                Err(aspen_client::CallError::Aborted { .. }) => Ok(()),
+            retry_until_ok(async || match client.call("vault", "open", "{v}", &args).await {
+                Err(error) if error.kind() == ErrorKind::FunctionError => Ok(()),
                 other => other.map(drop),
             })
             .await;
@@ -203,18 +216,22 @@ impl Victim {
     }
 
     async fn items(client: &Client) -> Vec<Item> {
-        let scan =
-            |prefix| insist(move || client.scan(KeyRange::prefix(prefix), ScanOptions::default()));
+        let scan = |prefix| {
+            retry_until_ok(move || {
+                client.scan_all(KeyRange::prefix(prefix), ScanOptions::default())
+            })
+        };
         [scan("{v}").await, scan("account/{v}").await].concat()
     }
 
     async fn check(self) {
         assert_eq!(Self::items(&self.client).await, self.items, "isolation: keys have changed");
         for (lease, keys) in self.leases.into_iter().zip([1, 0]) {
-            let found = insist(|| self.client.lease(lease)).await.map(|it| it.keys.len());
+            let found =
+                retry_until_ok(|| self.client.leases().get(lease)).await.map(|it| it.keys.len());
             assert_eq!(found, Some(keys), "isolation: lease {} has changed", lease.id);
             // If this fails, the lease simply expires.
-            let _ = self.client.revoke_lease(lease).await;
+            let _ = self.client.leases().revoke(lease).await;
         }
     }
 }

@@ -30,7 +30,7 @@ pub mod staleness;
 mod terms;
 
 use aspen_core::ids::{LogIndex, NodeId, ShardId};
-use aspen_core::protocol::ReplicaStatus;
+use aspen_protocol::ReplicaStatus;
 
 use super::trace::Trace;
 

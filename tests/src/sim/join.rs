@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use aspen_client::{Client, RequestError};
+use aspen_client::{Client, Error};
 use aspen_core::ids::NodeId;
-use aspen_core::protocol::ClusterInfo;
+use aspen_protocol::ClusterInfo;
 use madsim::time::{sleep, timeout};
 
 use super::addresses::node_address;
@@ -20,9 +20,9 @@ pub async fn join(cluster: &SimCluster, number: u8, client: &Client, trace: &Tra
     if let Some(old) = cluster.node_id(number) {
         remove(client, old).await;
     }
-    let (address, none) = (node_address(number), |_: &RequestError| false);
-    let node = until_done("adding a node", || client.add_node(&address), none).await;
-    let node = node.expect("only a removal can be done before");
+    let (address, none) = (node_address(number), |_: &Error| false);
+    let node = until_done("adding a node", || client.admin().add_node(&address), none).await;
+    let node = node.expect("only a removal can already be complete");
     let is_in = move |info: &ClusterInfo| info.placement.nodes.contains_key(&node);
     let info = until_settled("an added node that is not there", client, is_in).await;
     let nodes = info.placement.nodes.values();
@@ -36,12 +36,12 @@ pub async fn join(cluster: &SimCluster, number: u8, client: &Client, trace: &Tra
 
 /// Removes a node from the cluster if it is still a member.
 pub async fn remove(client: &Client, node: NodeId) {
-    until_done("removing a node", || client.force_remove_node(node), is_gone).await;
+    until_done("removing a node", || client.admin().force_remove_node(node), is_gone).await;
     let is_out = move |info: &ClusterInfo| !info.placement.nodes.contains_key(&node);
     until_settled("a removed node", client, is_out).await;
 }
 
-fn is_gone(error: &RequestError) -> bool {
+fn is_gone(error: &Error) -> bool {
     error.to_string().contains("not found")
 }
 
@@ -49,10 +49,10 @@ fn is_gone(error: &RequestError) -> bool {
 pub async fn until_done<T, F>(
     what: &str,
     change: impl Fn() -> F,
-    is_done: impl Fn(&RequestError) -> bool,
+    is_done: impl Fn(&Error) -> bool,
 ) -> Option<T>
 where
-    F: Future<Output = Result<T, RequestError>>,
+    F: Future<Output = Result<T, Error>>,
 {
     let mut last = None;
     let attempts = async {
@@ -67,7 +67,7 @@ where
     };
     let done = timeout(CONVERGE_WAIT, attempts).await;
     done.unwrap_or_else(|_| {
-        panic!("liveness: {what} is not done within {CONVERGE_WAIT:?}: {last:?}")
+        panic!("liveness: {what} did not finish within {CONVERGE_WAIT:?}: {last:?}")
     })
 }
 
@@ -79,7 +79,7 @@ pub async fn until_settled(
 ) -> ClusterInfo {
     let waits = async {
         loop {
-            match client.settle(is_there).await {
+            match client.admin().wait_for_placement(is_there).await {
                 Ok(info) => return info,
                 Err(_) => sleep(Duration::from_millis(200)).await,
             }

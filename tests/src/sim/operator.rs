@@ -7,15 +7,15 @@
 
 use std::time::Duration;
 
-use aspen::health::Observation;
-use aspen_client::{Client, RequestError};
+use aspen_client::{Client, Error};
+use aspen_server::health::Observation;
 use madsim::time::{Instant, sleep};
 
 use super::addresses::node_address;
 use super::cluster::SimCluster;
 use super::invariants::liveness;
 use super::join::{join, remove, until_done, until_settled};
-use super::site::insist;
+use super::site::retry_until_ok;
 use super::trace::Trace;
 
 /// Timeout for the health checks to pass once all nodes are running.
@@ -30,15 +30,15 @@ pub async fn pause(ms_max: u64) {
 pub async fn lose_the_replacement(cluster: &SimCluster, client: &Client, trace: &Trace) {
     let (lost, spare) =
         (rand::random_range(1..=cluster.initial_members), cluster.initial_members + 1);
-    let old = cluster.node_id(lost).expect("it is a founder");
+    let old = cluster.node_id(lost).expect("the node is an initial member");
     trace.event(format_args!("n{lost} is lost"));
     cluster.crash(lost).await;
     sleep(Duration::from_secs(2)).await;
-    assert!(!problems(client).await.is_empty(), "health: all is well without n{lost}");
+    assert!(!problems(client).await.is_empty(), "health: no problem reported after losing n{lost}");
 
-    let (address, never) = (node_address(spare), |_: &RequestError| false);
-    let new = until_done("adding a node", || client.add_node(&address), never).await;
-    let new = new.expect("only a removal can be done before");
+    let (address, never) = (node_address(spare), |_: &Error| false);
+    let new = until_done("adding a node", || client.admin().add_node(&address), never).await;
+    let new = new.expect("only a removal can already be complete");
     let info =
         until_settled("a new node", client, |it| it.placement.nodes.contains_key(&new)).await;
     let peers = info.placement.nodes.values().filter_map(|node| node.address.parse().ok());
@@ -46,7 +46,7 @@ pub async fn lose_the_replacement(cluster: &SimCluster, client: &Client, trace: 
     cluster.restart(spare);
     pause(6_000).await;
     if rand::random() {
-        until_done("removing a node", || client.remove_node(old), never).await;
+        until_done("removing a node", || client.admin().remove_node(old), never).await;
         pause(2_000).await;
     }
     trace.event(format_args!("n{spare}, its replacement, is lost"));
@@ -62,7 +62,7 @@ pub async fn lose_the_replacement(cluster: &SimCluster, client: &Client, trace: 
 pub async fn roll_back(cluster: &SimCluster, client: &Client, trace: &Trace) {
     let (number, spare) =
         (rand::random_range(1..=cluster.initial_members), cluster.initial_members + 1);
-    let node = cluster.node_id(number).expect("it is a founder");
+    let node = cluster.node_id(number).expect("the node is an initial member");
     trace.event(format_args!("the directory of n{number} is copied"));
     cluster.crash(number).await;
     cluster.copy_directory(number, spare);
@@ -82,7 +82,7 @@ pub async fn roll_back(cluster: &SimCluster, client: &Client, trace: &Trace) {
 }
 
 async fn problems(client: &Client) -> Vec<String> {
-    insist(|| Observation::of(client)).await.diagnosis().problems()
+    retry_until_ok(|| Observation::of(client)).await.diagnosis().problems()
 }
 
 /// Waits until the cluster is healthy, then stops a node other than `repaired`.
@@ -100,7 +100,7 @@ async fn survive_one_more(cluster: &SimCluster, repaired: u8, client: &Client, t
     }
     let other = 1
         + (repaired + rand::random_range(0..cluster.initial_members - 1)) % cluster.initial_members;
-    trace.event(format_args!("all is well, and n{other} is lost"));
+    trace.event(format_args!("the cluster is healthy, and n{other} is lost"));
     cluster.crash(other).await;
     liveness::check(client, cluster.shards).await;
     cluster.restart(other);

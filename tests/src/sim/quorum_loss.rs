@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aspen::backup::{self, Files, Keys, Manifest};
-use aspen_client::{Client, KeyRange, Options, Timestamp, TransactionOutcome};
+use aspen_backup::{self as backup, Files, Keys, Manifest};
+use aspen_client::{Client, KeyRange, Options, Timestamp};
 use aspen_functions::WasmFunctions;
 use aspen_node::{Recovered, recover};
 use madsim::time::sleep;
@@ -36,7 +36,8 @@ fn keys(number: u64) -> [String; 2] {
 /// Runs the scenario once.
 pub async fn lose_quorum(cluster: &SimCluster, trace: &Trace) {
     let ledger = Arc::new(Mutex::new(Ledger::default()));
-    let options = Options { limit: Duration::from_secs(5), attempt: Duration::from_secs(1) };
+    let options =
+        Options::default().timeout(Duration::from_secs(5)).attempt_timeout(Duration::from_secs(1));
     let shared = ledger.clone();
     let writers = cluster.run_client(CLIENTS - 1, options, |client| async move {
         futures::future::join_all((0..WRITERS).map(|_| write(&client, &shared))).await;
@@ -83,8 +84,8 @@ async fn write(client: &Client, ledger: &Mutex<Ledger>) {
         let number = lock().sent.len() as u64;
         lock().sent.insert(number, None);
         let [one, other] = keys(number);
-        let outcome = client.transaction().write(one, "").write(other, "").commit().await;
-        if let Ok(TransactionOutcome::Committed(commit)) = outcome {
+        let outcome = client.transaction().put(one, "").put(other, "").commit().await;
+        if let Ok(commit) = outcome {
             lock().sent.insert(number, Some(commit.time));
         }
     }

@@ -11,7 +11,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use aspen_client::{AccessChange, Client, Options, RequestError, stale};
+use aspen_client::{AccessChange, Client, Error, Options, ReadAt};
 use aspen_core::ids::{Caller, Name};
 use madsim::time::{Instant, sleep, timeout};
 
@@ -44,7 +44,7 @@ struct Guest {
 
 impl Guest {
     /// Records that a request started at `begun` was served.
-    fn note_served(&mut self, begun: Instant) {
+    fn record_served(&mut self, begun: Instant) {
         let is_unknown_peer = self.removed.is_some_and(|removed| begun > removed);
         assert!(!is_unknown_peer, "access: a client without permissions is served");
         self.served += 1;
@@ -56,15 +56,15 @@ fn lock(guest: &Mutex<Guest>) -> MutexGuard<'_, Guest> {
 }
 
 /// Repeatedly removes a principal while a node is partitioned.
-pub async fn remove_while_cut_off(cluster: &SimCluster, client: &Client, trace: &Trace) {
-    let [guests, guest] = ["guests", "guest"].map(|name| Name::new(name).expect("it is a name"));
-    let permissions = vec!["read:guarded/*".parse().expect("it is a permission")];
+pub async fn remove_while_partitioned(cluster: &SimCluster, client: &Client, trace: &Trace) {
+    let [guests, guest] = ["guests", "guest"].map(|name| Name::new(name).expect("valid name"));
+    let permissions = vec!["read:guarded/*".parse().expect("valid permission")];
     let role = AccessChange::SetRole { role: guests.clone(), permissions };
     change(client, role).await;
     let put = async || client.put(KEY, "value").await.map_err(|_| ());
     while put().await.is_err() {}
     let key = Caller::new(*client_key(GUEST).as_bytes());
-    let (_, list) = super::site::insist(|| client.access()).await;
+    let (_, list) = super::site::retry_until_ok(|| client.admin().access()).await;
     let initial_admin = list.find(key).expect("the first list has all clients").clone();
     change(client, AccessChange::RemovePrincipal { principal: initial_admin }).await;
     let back = AccessChange::SetPrincipal {
@@ -76,7 +76,9 @@ pub async fn remove_while_cut_off(cluster: &SimCluster, client: &Client, trace: 
     };
     change(client, back.clone()).await;
     let state = Arc::new(Mutex::new(Guest::default()));
-    let options = Options { limit: Duration::from_secs(2), attempt: Duration::from_millis(300) };
+    let options = Options::default()
+        .timeout(Duration::from_secs(2))
+        .attempt_timeout(Duration::from_millis(300));
     let of_guest = state.clone();
     let reads = cluster.run_client(GUEST, options, |client| read(client, of_guest));
     for _ in 0..ROUNDS {
@@ -87,19 +89,20 @@ pub async fn remove_while_cut_off(cluster: &SimCluster, client: &Client, trace: 
         sleep(Duration::from_millis(rand::random_range(0..3_000))).await;
         change(client, AccessChange::RemovePrincipal { principal: guest.clone() }).await;
         lock(&state).removed = Some(Instant::now());
-        trace.event("the guest has no permission any more");
+        trace.event("the guest's permissions are revoked");
         sleep(Duration::from_millis(rand::random_range(0..5_000))).await;
         lock(&state).removed = None;
         cut_off(cluster, number, false);
         change(client, back.clone()).await;
     }
     lock(&state).is_over = true;
-    reads.await.expect("the guest ends without a panic");
+    reads.await.expect("the guest does not panic");
 }
 
 async fn change(client: &Client, change: AccessChange) {
-    let none = |_: &RequestError| false;
-    until_done("a change of the access list", || client.change_access(change.clone()), none).await;
+    let none = |_: &Error| false;
+    until_done("an access list change", || client.admin().change_access(change.clone()), none)
+        .await;
 }
 
 fn cut_off(cluster: &SimCluster, number: u8, is_cut: bool) {
@@ -113,9 +116,9 @@ fn cut_off(cluster: &SimCluster, number: u8, is_cut: bool) {
 async fn read(client: Client, state: Arc<Mutex<Guest>>) {
     while !lock(&state).is_over {
         let begun = Instant::now();
-        let read = client.read([KEY], stale(AGE_MAX)).await;
+        let read = client.get_many([KEY], ReadAt::Stale(AGE_MAX)).await;
         if read.is_ok() {
-            lock(&state).note_served(begun);
+            lock(&state).record_served(begun);
         }
         sleep(Duration::from_millis(rand::random_range(1..100))).await;
     }

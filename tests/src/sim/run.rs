@@ -21,9 +21,9 @@ use super::invariants::{leaks, liveness, replicas};
 use super::operator::{lose_the_replacement, roll_back};
 use super::plan::Plan;
 use super::quorum_loss::lose_quorum;
-use super::removal::remove_while_cut_off;
+use super::removal::remove_while_partitioned;
 use super::scenario::Scenario;
-use super::shapes::cut_in_every_shape;
+use super::shapes::partition_in_every_shape;
 use super::site::{PATIENCE, Site};
 use super::trace::Trace;
 use super::upgrade::upgrade;
@@ -51,7 +51,7 @@ pub async fn run(
     } else {
         1
     };
-    let client = lend_client(&cluster, Duration::from_secs(attempt)).await;
+    let client = harness_client(&cluster, Duration::from_secs(attempt)).await;
     let site = Site::new(&cluster, &plan, components, &trace, 1);
     for workload in &plan.workloads {
         workload.prepare(&client, &site).await;
@@ -66,8 +66,8 @@ pub async fn run(
             diverge(&cluster, number, &client, site.until, &trace).await;
         }
         Some(Scenario::Upgrade) => upgrade(&cluster, plan.nodes, &client, &trace).await,
-        Some(Scenario::Shapes) => cut_in_every_shape(&cluster, &client, &trace).await,
-        Some(Scenario::Removal) => remove_while_cut_off(&cluster, &client, &trace).await,
+        Some(Scenario::Shapes) => partition_in_every_shape(&cluster, &client, &trace).await,
+        Some(Scenario::Removal) => remove_while_partitioned(&cluster, &client, &trace).await,
         Some(Scenario::Comeback) => come_back_empty(&cluster, &client, &trace).await,
         Some(Scenario::Directories) => mishandle_directories(&cluster, &client, &trace).await,
         Some(Scenario::Replace) => lose_the_replacement(&cluster, &client, &trace).await,
@@ -79,11 +79,11 @@ pub async fn run(
     NetSim::current().update_config(|config| {
         config.packet_loss_rate = plan.loss.min(LOSS_HEALED_MAX);
     });
-    trace.event("everything is mended");
+    trace.event("all faults are healed");
     liveness::check(&client, plan.shards).await;
     for mut work in started {
         for worker in work.clients.drain(..) {
-            worker.await.expect("a client ends without a panic");
+            worker.await.expect("a client does not panic");
         }
         (work.check)(client.clone()).await;
     }
@@ -100,9 +100,9 @@ pub async fn run(
 const LOSS_HEALED_MAX: f64 = 0.05;
 
 /// Returns a client with a long timeout, for the harness's own requests.
-async fn lend_client(cluster: &SimCluster, attempt: Duration) -> Client {
+async fn harness_client(cluster: &SimCluster, attempt: Duration) -> Client {
     let (sender, receiver) = oneshot::channel();
-    let options = Options { limit: PATIENCE, attempt };
+    let options = Options::default().timeout(PATIENCE).attempt_timeout(attempt);
     cluster.run_client(CLIENTS, options, |client| async move {
         // This cannot fail, because the caller is waiting.
         let _ = sender.send(client);

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use aspen_core::ids::NodeId;
-use aspen_core::protocol::ReplicaStatus;
 use aspen_node::ShardedRaftNode;
+use aspen_protocol::ReplicaStatus;
 
 /// The running nodes, and the reasons why others halted. Clones share the same state.
 #[derive(Clone, Default)]

@@ -34,7 +34,8 @@ pub struct Costs {
 
 /// Costs measured on two real cores, scaled by 100 because the simulator's clock has millisecond
 /// resolution: 32 us of leader CPU per two-key transfer call, including apply, consensus and
-/// network (docs/performance.md); 0.31 ms per log commit and 2 us per entry (redb, fdatasync).
+/// network (docs/design/performance-history.md); 0.31 ms per log commit and 2 us per entry (redb,
+/// fdatasync).
 pub const COSTS: Costs = Costs {
     apply: Duration::from_micros(3_200),
     commit: Duration::from_millis(31),
@@ -87,8 +88,8 @@ pub async fn measure(
     }
     let (done, counter) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
     let each = CLIENTS * usize::from(shards) / usize::from(MACHINES);
-    let Options { limit, attempt } = Options::default();
-    let options = Options { limit: limit * 100, attempt: attempt * 100 };
+    let Options { timeout: limit, attempt_timeout: attempt, .. } = Options::default();
+    let options = Options::default().timeout(limit * 100).attempt_timeout(attempt * 100);
     for machine in 1..=MACHINES {
         let (done, counter) = (done.clone(), counter.clone());
         cluster.run_client(machine, options, move |client: Client| async move {

@@ -54,7 +54,7 @@ where
         (trace.text(), trace.messages(), trace.faults(), simulated)
     };
     let thread = thread::Builder::new().stack_size(STACK_BYTES).spawn(simulation);
-    let ended = thread.expect("there is room for a thread").join();
+    let ended = thread.expect("a thread can be spawned").join();
     let (trace, messages, faults, simulated) =
         ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     Report { trace, messages, faults, simulated, real: started.elapsed() }

@@ -31,9 +31,9 @@ const ELECTION_WAIT: Duration = Duration::from_secs(20);
 type Shape = BTreeSet<(usize, usize)>;
 
 /// Applies each topology in turn. Every shard and the system group must remain available.
-pub async fn cut_in_every_shape(cluster: &SimCluster, client: &Client, trace: &Trace) {
+pub async fn partition_in_every_shape(cluster: &SimCluster, client: &Client, trace: &Trace) {
     let shapes = shapes();
-    assert_eq!(shapes.len(), 20, "five machines have so many shapes with a triangle");
+    assert_eq!(shapes.len(), 20, "number of five-node topologies with a triangle");
     for shape in shapes {
         let order = deal();
         let links = pairs().into_iter().filter(|link| !shape.contains(link));
@@ -42,7 +42,7 @@ pub async fn cut_in_every_shape(cluster: &SimCluster, client: &Client, trace: &T
         set(cluster, &cut, true);
         liveness::check(client, cluster.shards).await;
         let led = timeout(ELECTION_WAIT, system_leads(cluster)).await;
-        assert!(led.is_ok(), "liveness: nobody leads the system group with {cut:?} cut");
+        assert!(led.is_ok(), "liveness: the system group has no leader with {cut:?} cut");
         // The leader must be stable, not transient.
         sleep(Duration::from_millis(rand::random_range(0..3_000))).await;
         liveness::check(client, cluster.shards).await;

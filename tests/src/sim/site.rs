@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aspen_client::{Client, Options};
+use aspen_client::{Client, Error, ErrorKind, Options};
 use aspen_net::BoxFuture;
 use bytes::Bytes;
 use madsim::task::JoinHandle;
@@ -66,7 +66,7 @@ impl Worker {
     }
 
     /// Records a client event.
-    pub fn note(&self, what: impl std::fmt::Display) {
+    pub fn log(&self, what: impl std::fmt::Display) {
         self.trace.event(format_args!("c{} {what}", self.number));
     }
 }
@@ -104,14 +104,20 @@ impl<'a> Site<'a> {
         // Allow for a healthy clock's error, the tolerance for entries, and half a clock probe's
         // round trip.
         let ahead_ms_max = self.plan.clock_off_ms(0) + drift + 1_000 + 500;
-        self.cluster.run_client(number, Options { limit, attempt }, move |client| async move {
+        let options = Options::default().timeout(limit).attempt_timeout(attempt);
+        self.cluster.run_client(number, options, move |client| async move {
             work(Worker { number, client, trace, is_steady, ahead_ms_max, until, pause }).await
         })
     }
 }
 
+/// Returns true for the errors that injected faults are allowed to cause.
+pub fn is_outage(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::OutcomeUnknown)
+}
+
 /// Retries an essential request until it succeeds.
-pub async fn insist<T, E: std::fmt::Display, F: Future<Output = Result<T, E>>>(
+pub async fn retry_until_ok<T, E: std::fmt::Display, F: Future<Output = Result<T, E>>>(
     request: impl Fn() -> F,
 ) -> T {
     for _ in 0..100 {
@@ -121,5 +127,5 @@ pub async fn insist<T, E: std::fmt::Display, F: Future<Output = Result<T, E>>>(
         }
     }
     let error = request().await.err().map(|error| error.to_string());
-    panic!("liveness: what must be done first is refused for long: {error:?}")
+    panic!("liveness: a setup request keeps failing: {error:?}")
 }

@@ -11,8 +11,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aspen_client::{Error, ErrorKind};
+use aspen_core::codec::decode;
 use aspen_net::limits::BODY_BYTES_MAX;
 use aspen_net::{BoxFuture, Handler, NetError, PeerAddr, PeerId, Purpose, Transport};
+use aspen_protocol::{Response, Timed};
 use bytes::Bytes;
 use futures::future::{Either, select};
 use madsim::net::Endpoint;
@@ -141,7 +144,8 @@ impl Transport for SimTransport {
                 purpose: purpose.to_byte(),
                 body: body.clone(),
             };
-            if network.duplicates() {
+            let is_duplicated = network.duplicates();
+            if is_duplicated {
                 let (endpoint, again) = (endpoint.clone(), ask());
                 // Nobody waits for its reply.
                 drop(madsim::task::spawn(async move {
@@ -156,14 +160,24 @@ impl Transport for SimTransport {
                 answered
             };
             match timeout(deadline, travel).await {
+                // A real transport delivers at most once, so a rejection proves that a write was
+                // not applied. Here the duplicate may still succeed, so the rejection is withheld.
+                Ok(Ok(WireReply::Answered(reply)))
+                    if is_duplicated
+                        && purpose == Purpose::Client
+                        && rejects_write(&body, &reply) =>
+                {
+                    let source = Arc::new(io::Error::other("the request was duplicated"));
+                    Err(NetError::ConnectionLost { peer, sent: true, source })
+                }
                 Ok(Ok(WireReply::Answered(body))) => Ok(body),
                 Ok(Ok(WireReply::Refused(reason))) => Err(NetError::Refused { peer, reason }),
                 Ok(Ok(WireReply::Dismissed)) => {
-                    let source = Arc::new(io::Error::other("the peer ended the connection"));
+                    let source = Arc::new(io::Error::other("the peer closed the connection"));
                     Err(NetError::ConnectionLost { peer, sent: true, source })
                 }
                 Ok(Ok(WireReply::OtherPeer)) => {
-                    let source = Arc::new(io::Error::other("another peer lives there"));
+                    let source = Arc::new(io::Error::other("a different peer has this address"));
                     Err(NetError::Unreachable { peer, source })
                 }
                 Ok(Err(error)) => {
@@ -178,4 +192,12 @@ impl Transport for SimTransport {
     fn left(&self) -> Vec<PeerAddr> {
         vec![]
     }
+}
+
+/// Returns true if `request` is a write and `reply` rejects it for a temporary reason.
+fn rejects_write(request: &[u8], reply: &[u8]) -> bool {
+    let Ok(Timed { message: Response::Error(error), .. }) = decode(reply) else { return false };
+    let request = decode::<Timed<aspen_protocol::Request>>(request);
+    request.is_ok_and(|it| it.message.is_mutation())
+        && Error::from(error).kind() == ErrorKind::Unavailable
 }

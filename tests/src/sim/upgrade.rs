@@ -5,15 +5,15 @@
 
 use std::time::Duration;
 
-use aspen_client::{Client, RequestError};
+use aspen_client::{Client, ErrorKind};
 use aspen_core::ids::ProfileId;
-use aspen_core::protocol::ErrorReply;
 use aspen_functions::injected::NEXT_PROFILE;
+use aspen_protocol::ErrorReply;
 use madsim::time::{sleep, timeout};
 
 use super::cluster::SimCluster;
 use super::invariants::liveness;
-use super::site::insist;
+use super::site::retry_until_ok;
 use super::trace::Trace;
 
 /// Long enough for a node to start, catch up and reach the first entry that it cannot apply.
@@ -27,7 +27,7 @@ pub async fn upgrade(cluster: &SimCluster, machines: u8, client: &Client, trace:
         replace(cluster, number, true, trace).await;
         liveness::check(client, cluster.shards).await;
     }
-    insist(|| client.switch_profile(NEXT_PROFILE)).await;
+    retry_until_ok(|| client.admin().switch_profile(NEXT_PROFILE)).await;
     trace.event(format_args!("functions run with {NEXT_PROFILE}"));
     let all = || (1..=machines).flat_map(|number| cluster.replicas(number));
     until("every replica follows", || all().all(|replica| replica.profile == NEXT_PROFILE)).await;
@@ -41,7 +41,7 @@ pub async fn upgrade(cluster: &SimCluster, machines: u8, client: &Client, trace:
         let mut reported = replicas.chain(cluster.halted().remove(&1));
         reported.any(|why| why.contains("install a newer version of Aspen"))
     };
-    until("the older program gives up", gives_up).await;
+    until("the older binary exits", gives_up).await;
     replace(cluster, 1, true, trace).await;
     liveness::check(client, cluster.shards).await;
 }
@@ -49,8 +49,8 @@ pub async fn upgrade(cluster: &SimCluster, machines: u8, client: &Client, trace:
 /// Restarts a machine with a different binary.
 async fn replace(cluster: &SimCluster, number: u8, is_newer: bool, trace: &Trace) {
     let which = if is_newer { "newer" } else { "older" };
-    trace.event(format_args!("n{number} gets the {which} program"));
-    cluster.make_newer(number, is_newer);
+    trace.event(format_args!("n{number} gets the {which} binary"));
+    cluster.set_upgraded(number, is_newer);
     cluster.crash(number).await;
     cluster.restart(number);
 }
@@ -58,13 +58,16 @@ async fn replace(cluster: &SimCluster, number: u8, is_newer: bool, trace: &Trace
 /// Checks that the switch is rejected because a node is unreachable or does not support the
 /// profile.
 async fn refused(client: &Client) {
-    match client.switch_profile(NEXT_PROFILE).await {
-        Err(RequestError::Refused { refused: ErrorReply::Invalid { .. } }) => {}
+    match client.admin().switch_profile(NEXT_PROFILE).await {
+        Err(error) if matches!(error.reply(), Some(ErrorReply::Invalid { .. })) => {}
         // A node is still starting.
-        Err(RequestError::Unreachable { .. }) => {}
-        other => panic!("upgrade: nodes that do not know a profile were switched to it: {other:?}"),
+        Err(error)
+            if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::OutcomeUnknown) => {}
+        other => {
+            panic!("upgrade: nodes that do not support a profile were switched to it: {other:?}")
+        }
     }
-    let Ok(mut profiles) = client.profiles().await else { return };
+    let Ok(mut profiles) = client.admin().profiles().await else { return };
     let Some(present) = profiles.present.pop() else { return };
     assert_eq!(present, ProfileId::FIRST, "upgrade: switched too early");
 }
@@ -75,5 +78,5 @@ async fn until(what: &str, is_so: impl Fn() -> bool) {
             sleep(Duration::from_millis(100)).await;
         }
     };
-    assert!(timeout(WAIT, wait).await.is_ok(), "upgrade: {what} does not happen");
+    assert!(timeout(WAIT, wait).await.is_ok(), "upgrade: timed out waiting until {what}");
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use aspen_client::{CallError, Client, Consistency, GuestFault};
+use aspen_client::{Client, Error, GuestFault, ReadAt};
 use aspen_node::Timing;
 use aspen_tests::cluster::{Cluster, pause};
 use bytes::Bytes;
@@ -35,11 +35,11 @@ fn component(function: &str, body: &str) -> Bytes {
     wat::parse_str(text).unwrap().into()
 }
 
-async fn ask(client: &Client, how: How, name: &str, function: &str) -> Result<(), CallError> {
-    let consistency = Consistency::Linearizable;
+async fn ask(client: &Client, how: How, name: &str, function: &str) -> Result<(), Error> {
+    let consistency = ReadAt::Latest;
     match how {
         How::Call => client.call(name, function, "k", &[]).await.map(drop),
-        How::CrossShardCall => client.call_across(name, function, "k", &[]).await.map(drop),
+        How::CrossShardCall => client.call_cross_shard(name, function, "k", &[]).await.map(drop),
         How::Query => client.query(name, function, "k", &[], consistency).await.map(drop),
     }
 }
@@ -67,7 +67,7 @@ impl Loops {
 async fn spin(client: Client, how: How, loops: Arc<Loops>) {
     while !loops.stop.load(Ordering::SeqCst) {
         let ended = ask(&client, how, "endless", "spin").await.unwrap_err();
-        assert!(matches!(ended, CallError::Faulted { fault: GuestFault::OutOfFuel, .. }));
+        assert!(matches!(ended.fault(), Some(GuestFault::OutOfFuel)));
         loops.ended.fetch_add(1, Ordering::SeqCst);
     }
 }
@@ -76,8 +76,8 @@ async fn spin(client: Client, how: How, loops: Arc<Loops>) {
 async fn check(how: How) {
     let cluster = Cluster::with_shards(3, 1, Timing::default()).await;
     let (client, bad) = (cluster.client().await, cluster.client().await);
-    client.upload("polite", component("nod", "")).await.unwrap();
-    bad.upload("endless", component("spin", "(loop (br 0))")).await.unwrap();
+    client.functions().upload("polite", component("nod", "")).await.unwrap();
+    bad.functions().upload("endless", component("spin", "(loop (br 0))")).await.unwrap();
     ask(&client, how, "polite", "nod").await.unwrap();
 
     let loops = Arc::<Loops>::default();
@@ -108,16 +108,16 @@ async fn check(how: How) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_lets_few_loops_in_between_cheap_calls() {
+async fn cluster_loops_do_not_starve_cheap_calls() {
     check(How::Call).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_lets_few_loops_in_between_cheap_queries() {
+async fn cluster_loops_do_not_starve_cheap_queries() {
     check(How::Query).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_lets_few_loops_in_between_cheap_calls_across_shards() {
+async fn cluster_loops_do_not_starve_cheap_cross_shard_calls() {
     check(How::CrossShardCall).await;
 }

@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use aspen_client::{
-    At, Cause, Change, ChangeSet, Client, ClientTransaction, Cut, Image, KeyRange, RequestError,
-    Retention, Revision, ScanOptions, Timestamp, TransactionOutcome, Value, Watch, WatchFrom,
-    WatchOptions,
+    Cause, Change, ChangeBatch, ChangeSet, Client, ClientTransaction, Error, Image, KeyRange,
+    ReadAt, Retention, Revision, ScanOptions, Timestamp, Value, Watch, WatchFrom, WatchOptions,
 };
 use aspen_core::ids::ShardId;
 use aspen_node::Timing;
@@ -16,7 +15,7 @@ use aspen_tests::cluster::Cluster;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 async fn watch(client: &Client, from: WatchFrom) -> Watch {
-    let options = WatchOptions { from, ..WatchOptions::default() };
+    let options = WatchOptions::default().from(from);
     client.watch(KeyRange::prefix("k"), options).await.unwrap()
 }
 
@@ -24,7 +23,7 @@ async fn watch(client: &Client, from: WatchFrom) -> Watch {
 async fn take(watch: &mut Watch, count: usize) -> Vec<ChangeSet> {
     let mut sets = vec![];
     while sets.len() < count {
-        let next = tokio::time::timeout(PATIENCE, watch.next()).await.expect("a change is missing");
+        let next = tokio::time::timeout(PATIENCE, watch.recv()).await.expect("a change is missing");
         // The watch continues even if it contacts a stopping node.
         sets.extend(next);
     }
@@ -75,7 +74,7 @@ async fn cluster_watch_reports_every_change_once_while_nodes_stop() {
     let mut again = watch(&other, WatchFrom::Token(text.parse().unwrap())).await;
     assert_eq!(take(&mut again, 60).await, reported);
     assert_eq!(again.token(), now.token());
-    let silence = tokio::time::timeout(Duration::from_millis(100), again.next()).await;
+    let silence = tokio::time::timeout(Duration::from_millis(100), again.recv()).await;
     assert!(silence.is_err(), "nothing more: {silence:?}");
     other.close().await;
     client.close().await;
@@ -90,9 +89,9 @@ async fn cluster_watch_of_all_shards_names_what_belongs_together() {
     let mut watch = watch(&client, WatchFrom::Start).await;
     let keys: Vec<String> = (0..8).map(|number| format!("k{number}")).collect();
     let all = |value: &'static str| {
-        keys.iter().fold(client.transaction(), |chain, key| chain.write(key, value))
+        keys.iter().fold(client.transaction(), |chain, key| chain.put(key, value))
     };
-    let TransactionOutcome::Committed(_) = all("1").commit().await.unwrap() else { panic!() };
+    all("1").commit().await.unwrap();
     let mut shards = BTreeSet::new();
     let mut reported = BTreeSet::new();
     let mut txns = BTreeSet::new();
@@ -123,35 +122,32 @@ async fn cluster_reads_history_until_it_is_forgotten() {
         client.put("other", "x").await.unwrap();
     }
     for (revision, record) in &then {
-        let found = client.get_at("k", At::Revision(*revision)).await.unwrap();
+        let found = client.get_at("k", ReadAt::Revision(*revision)).await.unwrap();
         assert_eq!(found, *record, "{revision}");
         let after = Revision::new(revision.get() + 1);
-        assert_eq!(client.get_at("k", At::Revision(after)).await.unwrap(), *record, "{after}");
+        assert_eq!(client.get_at("k", ReadAt::Revision(after)).await.unwrap(), *record, "{after}");
     }
     let kept = versions(&client).await;
     assert!(kept.iter().map(|set| set.revision).eq(then.keys().copied()));
     for set in &kept {
         let last = kept.iter().rfind(|other| other.time == set.time).unwrap();
-        let found = client.get_at("k", At::Time(set.time)).await.unwrap();
+        let found = client.get_at("k", ReadAt::Time(set.time)).await.unwrap();
         assert_eq!(found, then[&last.revision], "{:?}", set.time);
     }
-    let early = At::Time(aspen_client::Timestamp::new(kept[0].time.get() - 1));
+    let early = ReadAt::Time(aspen_client::Timestamp::new(kept[0].time.get() - 1));
     assert_eq!(client.get_at("k", early).await.unwrap(), None);
 
     // Requests before the horizon are rejected rather than given wrong results.
     let token = watch(&client, WatchFrom::Start).await.token();
     let shard = ShardId::new(0);
-    client.retain(Retention { ms: 0, ..Retention::default() }).await.unwrap();
+    client.admin().set_retention(Retention { ms: 0, ..Retention::default() }).await.unwrap();
     client.put("k", "unseen").await.unwrap();
-    client.retain(Retention::default()).await.unwrap();
-    let horizon = client.change_logs().await.unwrap()[0].1.horizon;
-    let compacted = |error: RequestError| match error {
-        RequestError::Compacted { shard: of, horizon: Some(at) } => (of, at) == (shard, horizon),
-        _ => panic!("{error}"),
-    };
-    let options = WatchOptions { from: WatchFrom::Token(token), ..WatchOptions::default() };
+    client.admin().set_retention(Retention::default()).await.unwrap();
+    let horizon = client.admin().change_logs().await.unwrap()[0].1.horizon;
+    let compacted = |error: Error| (error.shard(), error.horizon()) == (Some(shard), Some(horizon));
+    let options = WatchOptions::default().from(WatchFrom::Token(token));
     assert!(compacted(client.watch(KeyRange::all(), options).await.err().unwrap()));
-    let first = At::Revision(*then.keys().next().unwrap());
+    let first = ReadAt::Revision(*then.keys().next().unwrap());
     assert!(compacted(client.get_at("k", first).await.unwrap_err()));
     assert!(compacted(client.get_at("k", early).await.unwrap_err()));
     assert_eq!(versions(&client).await, []);
@@ -181,8 +177,8 @@ async fn pay(client: &Client, payer: u64) {
             let (from, to) = (from.clone(), to.clone());
             async move {
                 let (has, had) = (t.get(&from).await?, t.get(&to).await?);
-                t.set(&from, (cents(has.as_ref()) - 1).to_string());
-                t.set(&to, (cents(had.as_ref()) + 1).to_string());
+                t.put(&from, (cents(has.as_ref()) - 1).to_string());
+                t.put(&to, (cents(had.as_ref()) + 1).to_string());
                 Ok(())
             }
         });
@@ -196,22 +192,23 @@ async fn pay(client: &Client, payer: u64) {
 async fn cluster_historical_scans_are_of_one_point_in_time_on_all_shards() {
     let cluster = Cluster::with_shards(3, 4, Timing::default()).await;
     let client = cluster.client().await;
-    let open = |chain: ClientTransaction, number| chain.write(account(number), "100");
+    let open = |chain: ClientTransaction, number| chain.put(account(number), "100");
     (0..ACCOUNTS).fold(client.transaction(), open).commit().await.unwrap();
     let pay = futures::future::join_all([0, 2, 4].map(|payer| pay(&client, payer)));
-    let options = WatchOptions { from: WatchFrom::Start, ..WatchOptions::default() };
-    let mut cuts = client.watch_cuts(KeyRange::prefix("k"), options).await.unwrap();
-    let mut followed = vec![cuts.next().await.unwrap()];
+    let options = WatchOptions::default().from(WatchFrom::Start);
+    let mut cuts = client.watch_ordered(KeyRange::prefix("k"), options).await.unwrap();
+    let mut followed = vec![cuts.recv().await.unwrap()];
     let follow = async {
-        let changes = |cut: &Cut| cut.sets.iter().map(|set| set.changes.len() as u64).sum::<u64>();
+        let changes =
+            |cut: &ChangeBatch| cut.sets.iter().map(|set| set.changes.len() as u64).sum::<u64>();
         while followed.iter().map(changes).sum::<u64>() < ACCOUNTS + 3 * PAYMENTS * 2 {
-            followed.push(cuts.next().await.unwrap());
+            followed.push(cuts.recv().await.unwrap());
         }
     };
     futures::join!(pay, follow);
     drop(cuts);
     assert!(followed.len() > 1);
-    let ends = |cut: &Cut| (cut.sets[0].time, cut.sets.last().unwrap().time, cut.time);
+    let ends = |cut: &ChangeBatch| (cut.sets[0].time, cut.sets.last().unwrap().time, cut.time);
     let ends: Vec<_> = followed.iter().map(ends).collect();
     assert!(ends.windows(2).all(|cuts| cuts[0].1 <= cuts[0].2 && cuts[0].2 < cuts[1].0));
     let sets: Vec<ChangeSet> = followed.into_iter().flat_map(|cut| cut.sets).collect();
@@ -225,8 +222,8 @@ async fn cluster_historical_scans_are_of_one_point_in_time_on_all_shards() {
             let after = |change: &Change| (change.key.clone(), change.after.clone().unwrap());
             then.extend(set.changes.iter().map(after));
         }
-        let options = ScanOptions { at: Some(At::Time(time)), ..ScanOptions::default() };
-        let found = client.scan(KeyRange::prefix("k"), options).await.unwrap();
+        let options = ScanOptions::default().at(ReadAt::Time(time));
+        let found = client.scan_all(KeyRange::prefix("k"), options).await.unwrap();
         let found: BTreeMap<_, _> =
             found.into_iter().map(|item| (item.key, Image::from(&item.record))).collect();
         assert_eq!(found, then, "{time:?}");
@@ -238,19 +235,19 @@ async fn cluster_historical_scans_are_of_one_point_in_time_on_all_shards() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_historical_read_that_is_no_moment_is_refused() {
+async fn cluster_historical_read_at_an_invalid_point_is_refused() {
     let cluster = Cluster::with_shards(1, 4, Timing::default()).await;
     let client = cluster.client().await;
     client.put("k0", "1").await.unwrap();
     let scan = async |at| {
-        let options = ScanOptions { at: Some(at), ..ScanOptions::default() };
-        client.scan(KeyRange::prefix("k"), options).await.unwrap_err().to_string()
+        let options = ScanOptions::default().at(at);
+        client.scan_all(KeyRange::prefix("k"), options).await.unwrap_err().to_string()
     };
-    assert!(scan(At::Revision(Revision::new(1))).await.contains("give a time"));
+    assert!(scan(ReadAt::Revision(Revision::new(1))).await.contains("specify a timestamp"));
     let tomorrow = Timestamp::new(u64::MAX / 2);
-    assert_eq!(scan(At::Time(tomorrow)).await, "that timestamp is in the future");
+    assert_eq!(scan(ReadAt::Time(tomorrow)).await, "the timestamp is in the future");
     let shard = aspen_core::placement::ShardRouter::new(4).unwrap().shard(b"k0");
-    let never = client.get_at("k0", At::Revision(Revision::new(u64::MAX))).await.unwrap_err();
+    let never = client.get_at("k0", ReadAt::Revision(Revision::new(u64::MAX))).await.unwrap_err();
     assert!(never.to_string().starts_with(&format!("{shard} is at r")), "{never}");
     client.close().await;
     cluster.stop().await;
@@ -284,11 +281,15 @@ async fn cluster_historical_read_is_refused_where_values_are_not_kept_or_too_man
     let directory = tempfile::tempdir().unwrap();
     let store = aspen_node::open(directory.path()).await.unwrap();
     let client = store.client();
-    client.retain(Retention { bytes: 1 << 30, ..Retention::default() }).await.unwrap();
+    client
+        .admin()
+        .set_retention(Retention { bytes: 1 << 30, ..Retention::default() })
+        .await
+        .unwrap();
     let many = (0..65).map(|number| format!("many/{number}"));
     let mut at = None;
     for key in many.clone().chain(["two/a".into(), "two/b".into()]) {
-        at = Some(At::Revision(client.put(key, vec![7; 1 << 20]).await.unwrap().revision));
+        at = Some(ReadAt::Revision(client.put(key, vec![7; 1 << 20]).await.unwrap().revision));
     }
     // One transaction removes both.
     client.transaction().delete("two/a").delete("two/b").commit().await.unwrap();
@@ -296,10 +297,10 @@ async fn cluster_historical_read_is_refused_where_values_are_not_kept_or_too_man
         client.delete(key).await.unwrap();
     }
     let scan = |prefix: &'static str| {
-        client.scan(KeyRange::prefix(prefix), ScanOptions { at, ..ScanOptions::default() })
+        client.scan_all(KeyRange::prefix(prefix), ScanOptions::default().at(at.unwrap_or_default()))
     };
     for (prefix, words) in
-        [("two/", "the value of two/a is not kept"), ("many/", "by more than 64 MiB")]
+        [("two/", "the value of two/a was not retained"), ("many/", "more than 64 MiB of changes")]
     {
         let error = scan(prefix).await.map(|items| items.len()).unwrap_err().to_string();
         assert!(error.contains(words), "{error}");

@@ -11,11 +11,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-use aspen::server::{BoundServer, Server};
 use aspen_client::{Client, Options, Secret, Ticket};
 use aspen_core::access::{AccessChange, AuditKind, Grant, Permission, Signature};
-use aspen_core::authorize::authorize;
 use aspen_core::codec::{decode, encode};
+use aspen_core::entry::Command;
 use aspen_core::function::Call;
 use aspen_core::ids::{
     Caller, ComponentHash, LeaseId, LogIndex, Name, NodeId, ProfileId, RequestId, Revision,
@@ -23,13 +22,15 @@ use aspen_core::ids::{
 };
 use aspen_core::key::{Key, KeyRange, Pattern, Value};
 use aspen_core::placement::PlacementChange;
-use aspen_core::protocol::{
-    At, ChangesFrom, ChangesRequest, Command, Consistency, ErrorReply, Query, Request, Response,
-    ScanRequest,
-};
 use aspen_core::transaction::{Transact, WriteOp};
+use aspen_core::view::At;
 use aspen_net::{Handler, IrohConfig, IrohTransport, Purpose, Transport};
 use aspen_node::{NodeHandler, Timing};
+use aspen_protocol::authorize::authorize;
+use aspen_protocol::{
+    ChangesFrom, ChangesRequest, Consistency, ErrorReply, Query, Request, Response, ScanRequest,
+};
+use aspen_server::server::{BoundServer, Server};
 use aspen_tests::cluster::{from_node, pause, to_node};
 
 const CLUSTER: u128 = 1;
@@ -98,13 +99,13 @@ fn about_keys() -> Vec<Request> {
         }),
         Request::OpenView { shard, range: range.clone() },
         Request::OpenHistorical { shard, range: range.clone(), at },
-        Request::Passed { shard, range, time: Timestamp::new(1) },
+        Request::Watermark { shard, range, time: Timestamp::new(1) },
         Request::CloseView { view: ViewId::new(3) },
         Request::CrossShard { shard, request, transact },
         Request::CrossShardCall { shard, request, call },
         Request::Query(query.clone()),
         Request::QueryHistorical { query, at },
-        Request::Note { shard, request },
+        Request::CallLog { shard, request },
     ]
 }
 
@@ -133,7 +134,7 @@ fn about_the_cluster() -> Vec<Request> {
         Request::Component { component, offset: 0 },
         Request::Describe { component: "shop".parse().unwrap() },
         Request::History { name: name("shop") },
-        Request::Notes { shard, after: LogIndex::new(0), of: None },
+        Request::CallLogs { shard, after: LogIndex::new(0), of: None },
         Request::Statistics { shard },
         Request::Schedules { shard },
         Request::CatalogLog { shard, after: Default::default() },
@@ -182,12 +183,12 @@ async fn connect(server: &Server, secret: &Secret) -> Client {
 /// Returns a new key with restricted permissions.
 async fn let_in(admin: &Client) -> Secret {
     let role = AccessChange::SetRole { role: name("app"), permissions: permissions().into() };
-    admin.change_access(role).await.unwrap();
+    admin.admin().change_access(role).await.unwrap();
     let secret = Secret::generate();
     let (principal, key) = (name("app"), Some(Caller::new(*secret.public().as_bytes())));
     let roles = vec![name("app")];
     let add = AccessChange::SetPrincipal { principal, key, roles, lasts_ms: None, budget: None };
-    admin.change_access(add).await.unwrap();
+    admin.admin().change_access(add).await.unwrap();
     secret
 }
 

@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use aspen_client::{
-    Client, Consumer, ConsumerError, ConsumerOptions, KeyRange, TransactionOutcome, WatchFrom,
-};
+use aspen_client::{Client, Consumer, ConsumerOptions, Error, ErrorKind, KeyRange, WatchFrom};
 use aspen_node::Timing;
 use aspen_tests::cluster::Cluster;
 
 const ORDERS: u32 = 60;
 
 fn options(takeover: Duration) -> ConsumerOptions {
-    ConsumerOptions { from: WatchFrom::Start, takeover, ..ConsumerOptions::default() }
+    ConsumerOptions::default().from(WatchFrom::Start).takeover_timeout(takeover)
 }
 
 fn orders(client: &Client, takeover: Duration) -> Consumer {
@@ -19,10 +17,10 @@ fn orders(client: &Client, takeover: Duration) -> Consumer {
 }
 
 /// Counts and sums orders indefinitely.
-async fn work(client: Client) -> Result<(), ConsumerError> {
+async fn work(client: Client) -> Result<(), Error> {
     let mut consumer = orders(&client, Duration::from_millis(300));
     loop {
-        let set = consumer.next().await?;
+        let set = consumer.recv().await?;
         let numbers = set.changes.iter().filter_map(|change| {
             let number = std::str::from_utf8(change.key.as_bytes()).ok()?.strip_prefix("order/")?;
             number.parse::<u32>().ok()
@@ -31,11 +29,11 @@ async fn work(client: Client) -> Result<(), ConsumerError> {
         for number in numbers {
             let seen = client.get("sum").await?;
             let sum = seen.as_ref().map_or(0, |seen| parse(seen.value.as_bytes()));
-            effects = effects.read("sum", &seen).write("sum", (sum + number).to_string());
+            effects = effects.expect("sum", &seen).put("sum", (sum + number).to_string());
         }
         // Only another worker could cause a conflict, which is reported as an error.
-        let done = consumer.commit(effects).await?;
-        assert!(matches!(done, TransactionOutcome::Committed(_)), "{done:?}");
+        let done = consumer.commit(effects).await;
+        done.inspect_err(|error| assert_ne!(error.kind(), ErrorKind::Conflict))?;
     }
 }
 
@@ -86,38 +84,45 @@ async fn cluster_consumer_that_stood_still_commits_nothing() {
     let (client, other) = (cluster.client().await, cluster.client().await);
     client.put("order/1", "new").await.unwrap();
     let mut slow = orders(&client, Duration::from_secs(1));
-    let reported = slow.next().await.unwrap();
+    let reported = slow.recv().await.unwrap();
     // A closed client stops renewing its lease, like a stalled process.
     client.close().await;
     let mut next = orders(&other, Duration::from_secs(1));
-    assert_eq!(next.next().await.unwrap(), reported);
+    assert_eq!(next.recv().await.unwrap(), reported);
     let again = cluster.client().await;
-    let error = slow.commit(again.transaction().write("effect", "slow")).await.unwrap_err();
-    assert!(matches!(error, ConsumerError::TakenOver), "{error}");
-    next.commit(other.transaction().write("effect", "next")).await.unwrap();
+    let error = slow.commit(again.transaction().put("effect", "slow")).await.unwrap_err();
+    assert!(
+        error.kind() == ErrorKind::FailedPrecondition && error.to_string().contains("taken over"),
+        "{error}"
+    );
+    next.commit(other.transaction().put("effect", "next")).await.unwrap();
 
     // After a conflict, a worker either receives the same changes again or immediately commits
     // different effects.
-    let effect = next.next().await.unwrap();
+    let effect = next.recv().await.unwrap();
     assert_eq!(effect.changes[0].key.to_string(), "effect");
     for _ in 0..2 {
-        let taken = other.transaction().absent("effect").write("seen", "x");
-        let conflict = next.commit(taken).await.unwrap();
-        assert!(matches!(conflict, TransactionOutcome::Conflict { .. }), "{conflict:?}");
-        assert_eq!(next.next().await.unwrap(), effect);
+        let taken = other.transaction().expect_absent("effect").put("seen", "x");
+        let conflict = next.commit(taken).await.unwrap_err();
+        assert_eq!(conflict.kind(), ErrorKind::Conflict);
+        assert_eq!(next.recv().await.unwrap(), effect);
     }
-    next.commit(other.transaction().absent("effect")).await.unwrap();
-    next.commit(other.transaction().write("seen", "x")).await.unwrap();
+    next.commit(other.transaction().expect_absent("effect")).await.unwrap();
+    next.commit(other.transaction().put("seen", "x")).await.unwrap();
     next.close().await;
 
     // The cursor remembers its range.
     let mut narrow =
         again.consumer("orders", KeyRange::prefix("order/"), options(Duration::from_secs(1)));
-    let error = narrow.as_mut().unwrap().next().await.unwrap_err();
-    assert!(matches!(error, ConsumerError::OtherRange { .. }), "{error}");
+    let error = narrow.as_mut().unwrap().recv().await.unwrap_err();
+    assert!(
+        error.kind() == ErrorKind::FailedPrecondition
+            && error.to_string().contains("different range"),
+        "{error}"
+    );
     assert!(again.consumer("no name", KeyRange::all(), ConsumerOptions::default()).is_err());
     let mut last = orders(&again, Duration::from_secs(1));
-    assert_eq!(last.next().await.unwrap().changes[0].key.to_string(), "seen");
+    assert_eq!(last.recv().await.unwrap().changes[0].key.to_string(), "seen");
     again.close().await;
     other.close().await;
     cluster.stop().await;
@@ -130,13 +135,13 @@ async fn cluster_idle_consumer_moves_its_cursor_though_each_wait_is_cancelled() 
     client.put("order/1", "new").await.unwrap();
     // The cursor is due after 3 s, and no wait lasts that long.
     let mut worker = orders(&client, Duration::from_millis(500));
-    worker.next().await.unwrap();
+    worker.recv().await.unwrap();
     worker.commit(client.transaction()).await.unwrap();
     let cursor = async || client.get("{consumer/orders}cursor").await.unwrap().unwrap().version;
     let (before, begun) = (cursor().await, std::time::Instant::now());
     while cursor().await == before {
-        assert!(begun.elapsed() < Duration::from_secs(60), "the cursor stays");
-        assert!(tokio::time::timeout(Duration::from_secs(1), worker.next()).await.is_err());
+        assert!(begun.elapsed() < Duration::from_secs(60), "the cursor is unchanged");
+        assert!(tokio::time::timeout(Duration::from_secs(1), worker.recv()).await.is_err());
     }
     cluster.stop().await;
 }

@@ -9,13 +9,13 @@ use std::hash::Hasher;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use aspen_client::{Client, Consistency, Ticket, stale};
+use aspen_client::{Client, Ticket};
 use aspen_core::ids::ShardId;
 use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{ErrorReply, ReplicaStatus, Request, Response};
 use aspen_net::{IrohConfig, IrohTransport, Purpose, Transport};
 use aspen_node::Timing;
+use aspen_protocol::{Consistency, ErrorReply, ReplicaStatus, Request, Response};
 use aspen_tests::cluster::{Cluster, from_node, pause, to_node};
 
 const TIMING: fn() -> Timing = || Timing {
@@ -151,7 +151,9 @@ async fn diverges_and_is_repaired(leads: bool, has_snapshot: bool) {
     .await;
 
     // The diverged replica rejects all reads and reports why.
-    for consistency in [Consistency::Linearizable, stale(PATIENCE)] {
+    for consistency in
+        [Consistency::Linearizable, Consistency::Stale { max_age_ms: PATIENCE.as_millis() as u64 }]
+    {
         let answer = ask(&cluster, 0, consistency).await;
         let Response::Error(ErrorReply::Failed { reason }) = answer else { panic!("{answer:?}") };
         assert_eq!(reason, failed);
@@ -167,7 +169,8 @@ async fn diverges_and_is_repaired(leads: bool, has_snapshot: bool) {
     client.put("odd", "3").await.unwrap();
     fill(&client, 40).await;
     cluster.equal_digests().await;
-    let answer = ask(&cluster, 0, stale(PATIENCE)).await;
+    let answer =
+        ask(&cluster, 0, Consistency::Stale { max_age_ms: PATIENCE.as_millis() as u64 }).await;
     let Response::Records { records, .. } = answer else { panic!("{answer:?}") };
     assert_eq!(records[0].as_ref().unwrap().version.get(), 3);
     assert!(file(&cluster, 0, |name| name == "diverged").is_none(), "the mark is gone");
@@ -188,7 +191,7 @@ async fn cluster_divergence_of_a_leader_is_repaired_from_another_replica() {
 /// The leader's snapshots would spread the divergence to the follower, and the two would form a
 /// quorum.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_divergence_of_a_leader_does_not_reach_a_follower_that_was_away() {
+async fn cluster_divergence_of_a_leader_does_not_spread_to_a_restarted_follower() {
     let mut cluster = Cluster::with_timing(3, TIMING()).await;
     let client = cluster.client().await;
     client.put("odd", "1").await.unwrap();
@@ -202,7 +205,7 @@ async fn cluster_divergence_of_a_leader_does_not_reach_a_follower_that_was_away(
     fill(&client, 400).await;
     until("both warn", || [0, 1].iter().all(|n| status(&cluster, *n).warning.is_some())).await;
     for node in [0, 1] {
-        assert!(status(&cluster, node).snapshot <= before, "a state in doubt is no snapshot");
+        assert!(status(&cluster, node).snapshot <= before, "a suspect state is not snapshotted");
     }
     // Stop the correct replica too; the returning one still computes its own state.
     cluster.stop_node(1).await;

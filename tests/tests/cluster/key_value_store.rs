@@ -36,11 +36,11 @@ async fn use_it(store: &impl KeyValueStore, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn key_value_store_is_one_far_away_and_at_hand() {
+async fn key_value_store_works_remotely_and_in_process() {
     // Five nodes, three replicas: no node has all shards.
     let cluster = Cluster::with_shards(5, 4, Timing::default()).await;
     let client = cluster.client().await;
-    client.upload("bank", guests::component("bank")).await.unwrap();
+    client.functions().upload("bank", guests::component("bank")).await.unwrap();
     use_it(&client, "far").await;
     for server in cluster.servers.iter().flatten() {
         let node = server.node();
@@ -51,10 +51,10 @@ async fn key_value_store_is_one_far_away_and_at_hand() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn key_value_store_is_one_alone_too() {
+async fn key_value_store_works_standalone() {
     let dir = tempfile::tempdir().unwrap();
     let store = aspen_node::open(dir.path()).await.unwrap();
-    store.client().upload("bank", guests::component("bank")).await.unwrap();
+    store.client().functions().upload("bank", guests::component("bank")).await.unwrap();
     use_it(&**store.node(), "alone").await;
     store.close().await;
 }

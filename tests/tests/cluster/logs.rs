@@ -1,7 +1,7 @@
 //! Tests call logs and metrics on real clusters. Each call is recorded once, even across leader
 //! changes.
 
-use aspen_client::{CallEndKind, CallError, CallNote, Client, GuestFault, LogPosition};
+use aspen_client::{CallEndKind, CallNote, Client, Error, GuestFault, LogPosition};
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
 use aspen_node::Timing;
@@ -39,16 +39,14 @@ fn keys() -> Vec<String> {
     router.all().map(on).collect()
 }
 
-async fn call(client: &Client, function: &str, key: &str) -> Result<(), CallError> {
+async fn call(client: &Client, function: &str, key: &str) -> Result<(), Error> {
     client.call("talker", function, key, &[]).await.map(|_| ())
 }
 
 /// Checks that a failed call returns its log to the caller.
-fn must_have_failed(failed: &CallError) {
-    let CallError::Faulted { fault: GuestFault::Unreachable, log, .. } = failed else {
-        panic!("{failed}")
-    };
-    assert_eq!(log[..], ["hello"]);
+fn must_have_failed(failed: &Error) {
+    assert_eq!(failed.fault(), Some(&GuestFault::Unreachable), "{failed}");
+    assert_eq!(failed.log(), ["hello"]);
 }
 
 /// Shard, function, lines, and whether it faulted.
@@ -65,24 +63,24 @@ fn short(notes: &[CallNote]) -> Vec<(u16, &str, usize, bool)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_logs_have_each_call_once_also_when_the_lead_goes() {
+async fn cluster_logs_record_each_call_once_despite_failover() {
     let mut cluster = Cluster::with_shards(3, SHARDS, Timing::default()).await;
     let client = cluster.client().await;
-    client.upload("talker", talker()).await.unwrap();
+    client.functions().upload("talker", talker()).await.unwrap();
     let keys = keys();
     let mut position = LogPosition::default();
-    assert_eq!(client.logs(None, &mut position).await.unwrap(), []);
+    assert_eq!(client.functions().logs(None, &mut position).await.unwrap(), []);
     for key in &keys {
         call(&client, "silent", key).await.unwrap();
         call(&client, "say", key).await.unwrap();
         must_have_failed(&call(&client, "fail", key).await.unwrap_err());
     }
-    let notes = client.logs(Some("talker"), &mut position).await.unwrap();
+    let notes = client.functions().logs(Some("talker"), &mut position).await.unwrap();
     let want =
         [(0, "say", 1, false), (0, "fail", 1, true), (1, "say", 1, false), (1, "fail", 1, true)];
     assert_eq!(short(&notes), want);
     let first = (notes[0].component, notes[0].caller);
-    assert_eq!(client.logs(None, &mut position).await.unwrap(), []);
+    assert_eq!(client.functions().logs(None, &mut position).await.unwrap(), []);
 
     // Every replica has the same records, so the next leader continues without duplicates.
     for key in &keys {
@@ -90,21 +88,24 @@ async fn cluster_logs_have_each_call_once_also_when_the_lead_goes() {
     }
     let leader = cluster.leader().await;
     cluster.stop_node(leader).await;
-    let after = client.logs(Some("talker"), &mut position).await.unwrap();
+    let after = client.functions().logs(Some("talker"), &mut position).await.unwrap();
     assert_eq!(short(&after), [(0, "say", 1, false), (1, "say", 1, false)]);
-    let all = client.logs(None, &mut LogPosition::default()).await.unwrap();
+    let all = client.functions().logs(None, &mut LogPosition::default()).await.unwrap();
     assert_eq!(all, [notes, after].concat());
-    assert_eq!(client.logs(Some("other"), &mut LogPosition::default()).await.unwrap(), []);
+    assert_eq!(
+        client.functions().logs(Some("other"), &mut LogPosition::default()).await.unwrap(),
+        []
+    );
 
     // A cross-shard call is logged on its coordinator shard, even after a leader change.
-    client.call_across("talker", "say", &keys[1], &[]).await.unwrap();
-    let failed = client.call_across("talker", "fail", &keys[1], &[]).await.unwrap_err();
+    client.call_cross_shard("talker", "say", &keys[1], &[]).await.unwrap();
+    let failed = client.call_cross_shard("talker", "fail", &keys[1], &[]).await.unwrap_err();
     must_have_failed(&failed);
-    let across = client.logs(Some("talker"), &mut position).await.unwrap();
+    let across = client.functions().logs(Some("talker"), &mut position).await.unwrap();
     assert_eq!(short(&across), [(1, "say", 1, false), (1, "fail", 1, true)]);
     assert!(across.iter().all(|note| (note.component, note.caller) == first));
 
-    let statistics = client.statistics().await.unwrap();
+    let statistics = client.functions().statistics().await.unwrap();
     let [fail, say, silent] = &statistics[..] else { panic!("{statistics:?}") };
     assert_eq!((fail.function.as_str(), fail.calls()), ("fail", 3));
     assert_eq!(fail.faulted, [(GuestFault::Unreachable, 3)]);
@@ -116,7 +117,7 @@ async fn cluster_logs_have_each_call_once_also_when_the_lead_goes() {
     cluster.start_node(leader).await;
     let second = cluster.leader().await;
     cluster.stop_node(second).await;
-    let again = client.logs(None, &mut LogPosition::default()).await.unwrap();
+    let again = client.functions().logs(None, &mut LogPosition::default()).await.unwrap();
     assert!(again.ends_with(&across), "{again:?}");
     client.close().await;
     cluster.stop().await;

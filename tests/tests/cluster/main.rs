@@ -6,7 +6,6 @@
 #![cfg(not(madsim))]
 
 mod access;
-mod cross_shard;
 mod admission_control;
 mod changes;
 mod clients;
@@ -17,17 +16,18 @@ mod key_value_store;
 mod logs;
 mod members;
 mod names;
+mod outcomes;
 mod paths;
-mod placement;
 mod query;
 mod ranges;
 mod replay;
 mod space;
 mod scan;
 mod schedules;
-mod shards;
+mod sharding;
 mod stops;
 mod storage;
+mod streams;
 mod tenants;
 mod time;
 mod transactions;

@@ -5,18 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use aspen::join;
-use aspen::server::Server;
 use aspen_client::{
-    CallError, Client, ConnectError, GuestFault, KeyRange, OperationResult, Options, PeerAddr,
-    Read, Refusal, RequestError, ScanOptions, Secret, Ticket, Transact, Val, Version, WriteCommand,
-    WriteError, WriteOp,
+    Client, Error, ErrorKind, GuestFault, KeyRange, OperationResult, Options, PeerAddr, Read,
+    Refusal, ScanOptions, Secret, Ticket, Transact, Val, Version, WriteCommand, WriteOp,
 };
 use aspen_core::ids::NodeId;
 use aspen_core::key::{Key, Value};
 use aspen_core::limits::{KEY_BYTES_MAX, LARGE_COMPONENT_BYTES_MAX, VALUE_BYTES_MAX};
-use aspen_core::protocol::{ClusterInfo, ErrorReply};
 use aspen_node::Timing;
+use aspen_protocol::{ClusterInfo, ErrorReply};
+use aspen_server::join;
+use aspen_server::server::Server;
 use aspen_tests::cluster::{Cluster, pause};
 use aspen_tests::guests;
 
@@ -41,13 +40,12 @@ async fn cluster_serves_reads_writes_and_scans() {
     while let Some(written) = writes.join_next().await {
         written.unwrap().unwrap();
     }
-    let all = client.scan(KeyRange::prefix("k"), ScanOptions::default()).await.unwrap();
+    let all = client.scan_all(KeyRange::prefix("k"), ScanOptions::default()).await.unwrap();
     let keys: Vec<String> = all.iter().map(|item| item.key.to_string()).collect();
     assert_eq!(keys, (0..2500).map(|n| format!("k{n:04}")).collect::<Vec<_>>());
     assert_eq!(all[7].record.value.as_bytes(), b"v7");
-    let options =
-        ScanOptions { reverse: true, keys_only: true, limit: 1500, ..ScanOptions::default() };
-    let last = client.scan(KeyRange::prefix("k"), options).await.unwrap();
+    let options = ScanOptions::default().reverse(true).keys_only(true).limit(1500);
+    let last = client.scan_all(KeyRange::prefix("k"), options).await.unwrap();
     assert_eq!(last.len(), 1500);
     assert_eq!(
         (last[0].key.to_string(), last[1499].key.to_string()),
@@ -69,14 +67,12 @@ async fn cluster_transaction_conflicts_name_the_present() {
         read_set: vec![Read::key(key(), version)],
         write_set: vec![WriteOp::set(key(), Value::try_from("0").unwrap())],
     };
-    let taken = client.write(take(1)).await.unwrap();
+    let taken = client.commit(take(1)).await.unwrap();
     assert_eq!(taken.results, [OperationResult::Written { version: Version::new(2) }]);
-    let Err(WriteError::Conflict { conflicts, .. }) = client.write(take(1)).await else {
-        panic!("the stock was taken")
-    };
+    let conflicts = client.commit(take(1)).await.unwrap_err().conflicts().to_vec();
     assert_eq!(conflicts[0].actual.version, Version::new(2));
-    let empty = client.write(Transact::default()).await.unwrap_err();
-    assert_eq!(empty.to_string(), "the request is empty");
+    let empty = client.commit(Transact::default()).await.unwrap_err();
+    assert_eq!(empty.to_string(), "transaction is empty");
     client.close().await;
     cluster.stop().await;
 }
@@ -136,14 +132,14 @@ async fn cluster_all_nodes_restart_and_keep_everything() {
     }
     // The same client, the same session.
     assert_eq!(client.put("k7", "w").await.unwrap().version.get(), 2);
-    let all = client.scan(KeyRange::all(), ScanOptions::default()).await.unwrap();
+    let all = client.scan_all(KeyRange::all(), ScanOptions::default()).await.unwrap();
     assert_eq!(all.len(), 50);
     client.close().await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_follower_that_was_away_catches_up_by_snapshot() {
+async fn cluster_lagging_follower_catches_up_by_snapshot() {
     let timing = Timing { snapshot_every: 60, log_keep: 5, ..Timing::default() };
     let mut cluster = Cluster::with_timing(3, timing).await;
     let client = cluster.client().await;
@@ -184,14 +180,22 @@ async fn cluster_unknown_client_is_refused_with_the_reason() {
     let key = outsider.public();
     let forged = Ticket::new(ticket.cluster(), ticket.nodes().to_vec(), Some(outsider)).unwrap();
     let refused = Client::connect_with(&forged, Options::default()).await.err().unwrap();
-    let ConnectError::Request { source: RequestError::Denied { reason } } = refused else {
-        panic!("{refused}")
-    };
-    assert_eq!(reason, format!("key {key} is not a client of this cluster; ask for a ticket"));
+    assert_eq!(refused.kind(), ErrorKind::PermissionDenied);
+    let reason = refused.to_string().replace("access denied: ", "");
+    assert_eq!(
+        reason,
+        format!(
+            "key {key} is not a client of this cluster; request a ticket from an administrator"
+        )
+    );
     let other = Ticket::new(7, ticket.nodes().to_vec(), ticket.secret().cloned()).unwrap();
     let other = Client::connect_with(&other, Options::default()).await.err().unwrap();
-    assert!(matches!(other, ConnectError::OtherCluster { expected: 7, .. }), "{other}");
-    assert!(matches!(Client::connect("aspen1!").await, Err(ConnectError::BadTicket { .. })));
+    assert!(other.to_string().contains(&format!("is for cluster {:032x}", 7)), "{other}");
+    assert!(
+        Client::connect("aspen1!")
+            .await
+            .is_err_and(|error| error.kind() == ErrorKind::InvalidArgument)
+    );
     cluster.client().await.put("a", "1").await.unwrap();
     cluster.stop().await;
 }
@@ -200,28 +204,28 @@ async fn cluster_unknown_client_is_refused_with_the_reason() {
 async fn cluster_oversized_requests_are_refused_and_others_continue() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;
-    let message = |error: WriteError| error.to_string();
+    let message = |error: Error| error.to_string();
     let long = "k".repeat(KEY_BYTES_MAX + 1);
     assert_eq!(
         message(client.put(&long, "v").await.unwrap_err()),
-        "key is 1025 bytes, allowed are 1 to 1024"
+        "key is 1025 bytes; the valid range is 1 to 1024"
     );
     assert!(client.get("").await.is_err());
     assert_eq!(
         message(client.put("k", vec![0; VALUE_BYTES_MAX + 1]).await.unwrap_err()),
-        "value is 1048577 bytes, limit is 1048576"
+        "value is 1048577 bytes; the limit is 1048576"
     );
     let component = vec![0; LARGE_COMPONENT_BYTES_MAX + 1];
     assert_eq!(
-        message(client.upload("big", component).await.unwrap_err()),
-        "component is 25165825 bytes, limit is 25165824"
+        message(client.functions().upload("big", component).await.unwrap_err()),
+        "component is 25165825 bytes; the limit is 25165824"
     );
     let write = |n: usize| {
         let key = Key::try_from(format!("k{n}").as_str()).unwrap();
         WriteOp::set(key, Value::new(vec![0; VALUE_BYTES_MAX]).unwrap())
     };
-    let large = client.write(Transact::writes((0..5).map(write))).await.unwrap_err();
-    assert!(matches!(large, WriteError::Refusal { refusal: Refusal::TransactionTooLarge { .. } }));
+    let large = client.commit(Transact::writes((0..5).map(write))).await.unwrap_err();
+    assert!(matches!(large.refusal(), Some(Refusal::TransactionTooLarge { .. })));
     let largest = client.put(&long[1..], vec![7; VALUE_BYTES_MAX]).await.unwrap();
     assert_eq!(largest.version.get(), 1);
     let read = client.get(&long[1..]).await.unwrap().unwrap();
@@ -236,7 +240,8 @@ async fn cluster_bad_components_are_refused_by_name() {
     let client = cluster.client().await;
     let bank = guests::component("bank");
     let wasi = wat::parse_str(
-        r#"(component (import "wasi:random/random@0.2.0" (instance (export "get-random-u64" (func (result u64))))))"#,
+        r#"(component (import "wasi:random/random@0.2.0"
+            (instance (export "get-random-u64" (func (result u64))))))"#,
     );
     let cases: [(&str, Vec<u8>, &str); 5] = [
         ("random bytes", b"not wasm at all".to_vec(), "WebAssembly"),
@@ -246,17 +251,15 @@ async fn cluster_bad_components_are_refused_by_name() {
         ("wasi", wasi.unwrap(), "wasi:random/random@0.2.0"),
     ];
     for (what, bytes, names) in cases {
-        let refused = client.upload("bad", bytes).await.unwrap_err();
-        let WriteError::Request { source: RequestError::Refused { refused } } = &refused else {
-            panic!("{what}: {refused}")
-        };
+        let refused = client.functions().upload("bad", bytes).await.unwrap_err();
+        let Some(refused) = refused.reply() else { panic!("{what}: {refused}") };
         let ErrorReply::BadComponent { reason } = refused else { panic!("{what}: {refused}") };
         assert!(reason.contains(names), "{what}: {reason}");
     }
-    assert!(client.components().await.unwrap().is_empty());
-    assert!(client.upload("Bad Name", bank.clone()).await.is_err());
-    client.upload("bank", bank).await.unwrap();
-    assert_eq!(client.components().await.unwrap().len(), 1);
+    assert!(client.functions().list().await.unwrap().is_empty());
+    assert!(client.functions().upload("Bad Name", bank.clone()).await.is_err());
+    client.functions().upload("bank", bank).await.unwrap();
+    assert_eq!(client.functions().list().await.unwrap().len(), 1);
     client.close().await;
     cluster.stop().await;
 }
@@ -265,21 +268,19 @@ async fn cluster_bad_components_are_refused_by_name() {
 async fn cluster_calls_are_typed_and_wrong_ones_do_nothing() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
-    client.upload("bank", guests::component("bank")).await.unwrap();
+    client.functions().upload("bank", guests::component("bank")).await.unwrap();
     let call =
         async |function: &str, args: &[Val]| client.call("bank", function, "bank", args).await;
     call("open", &["ada".into(), 100u64.into()]).await.unwrap();
     call("open", &["ben".into(), 0u64.into()]).await.unwrap();
     let receipt = call("transfer", &["ada".into(), "ben".into(), 30u64.into()]).await.unwrap();
     assert_eq!(receipt.writes, 2);
-    let Err(CallError::Aborted { error, .. }) =
-        call("transfer", &["ada".into(), "ben".into(), 300u64.into()]).await
-    else {
+    let Err(error) = call("transfer", &["ada".into(), "ben".into(), 300u64.into()]).await else {
         panic!("ada has only 70")
     };
-    assert_eq!(error, Some("account ada has only 70".into()));
+    assert_eq!(error.payload(), Some(&"account ada has only 70".into()));
     let refusal = async |function: &str, args: &[Val]| match call(function, args).await {
-        Err(CallError::CallRefusal { refusal }) => refusal,
+        Err(error) => error.refusal().unwrap().clone(),
         other => panic!("{other:?}"),
     };
     assert_eq!(refusal("steal", &[]).await, Refusal::FunctionUnknown);
@@ -295,7 +296,7 @@ async fn cluster_calls_are_typed_and_wrong_ones_do_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_function_that_never_ends_is_stopped_on_all_replicas_alike() {
+async fn cluster_infinite_loop_is_stopped_identically_on_all_replicas() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let endless = wat::parse_str(
@@ -304,13 +305,10 @@ async fn cluster_function_that_never_ends_is_stopped_on_all_replicas_alike() {
             (core instance $i (instantiate $m))
             (func (export "spin") (canon lift (core func $i "f"))))"#,
     );
-    client.upload("endless", endless.unwrap()).await.unwrap();
+    client.functions().upload("endless", endless.unwrap()).await.unwrap();
     for _ in 0..3 {
         let fault = client.call("endless", "spin", "k", &[]).await.unwrap_err();
-        assert!(
-            matches!(fault, CallError::Faulted { fault: GuestFault::OutOfFuel, .. }),
-            "{fault}"
-        );
+        assert!(matches!(fault.fault(), Some(GuestFault::OutOfFuel)), "{fault}");
     }
     client.put("k", "v").await.unwrap();
     cluster.equal_digests().await;
@@ -319,7 +317,7 @@ async fn cluster_function_that_never_ends_is_stopped_on_all_replicas_alike() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_garbage_on_the_socket_harms_nobody() {
+async fn cluster_garbage_on_the_socket_is_harmless() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;
     let address = cluster.servers[0].as_ref().unwrap().address().addr.socket().unwrap();
@@ -346,7 +344,10 @@ async fn cluster_is_found_behind_many_dead_nodes_of_a_ticket() {
     nodes.extend(ticket.nodes());
     let ticket = Ticket::new(ticket.cluster(), nodes, ticket.secret().cloned()).unwrap();
     let limit = Duration::from_secs(4);
-    let client = Client::connect_with(&ticket, Options { limit, attempt: limit }).await.unwrap();
+    let client =
+        Client::connect_with(&ticket, Options::default().timeout(limit).attempt_timeout(limit))
+            .await
+            .unwrap();
     client.close().await;
     cluster.stop().await;
 }
@@ -368,26 +369,26 @@ async fn cluster_node_joins_votes_and_leaves() {
         join::wait_for_replicas(&ticket, server.node().id()).await.unwrap();
         joined.push(server);
     }
-    let placement = client.cluster().await.unwrap().placement;
+    let placement = client.admin().cluster().await.unwrap().placement;
     assert_eq!(placement.shards[0].now.len(), 3);
     // The remaining two nodes continue without the first.
     first.stop().await;
     client.put("without the first", "1").await.unwrap();
-    let refused = client.remove_node(NodeId::new(2)).await.unwrap_err();
-    assert!(refused.to_string().contains("no majority"), "{refused}");
-    client.remove_node(NodeId::new(1)).await.unwrap();
+    let refused = client.admin().remove_node(NodeId::new(2)).await.unwrap_err();
+    assert!(refused.to_string().contains("no quorum"), "{refused}");
+    client.admin().remove_node(NodeId::new(1)).await.unwrap();
     let is_gone =
         |id| move |info: &ClusterInfo| !info.placement.nodes.contains_key(&NodeId::new(id));
-    client.settle(is_gone(1)).await.unwrap();
-    let unknown = client.remove_node(NodeId::new(9)).await.unwrap_err();
+    client.admin().wait_for_placement(is_gone(1)).await.unwrap();
+    let unknown = client.admin().remove_node(NodeId::new(9)).await.unwrap_err();
     assert_eq!(unknown.to_string(), "not found: node n9");
-    let placement = client.cluster().await.unwrap().placement;
+    let placement = client.admin().cluster().await.unwrap().placement;
     let members: Vec<u64> = placement.nodes.keys().map(|node| node.get()).collect();
     assert_eq!(members, [2, 3]);
     let nobody: PeerAddr = format!("{}@127.0.0.1:1", "00".repeat(32)).parse().unwrap();
-    assert_eq!(client.add_node(&nobody).await.unwrap(), NodeId::new(4));
-    client.remove_node(NodeId::new(4)).await.unwrap();
-    client.settle(is_gone(4)).await.unwrap();
+    assert_eq!(client.admin().add_node(&nobody).await.unwrap(), NodeId::new(4));
+    client.admin().remove_node(NodeId::new(4)).await.unwrap();
+    client.admin().wait_for_placement(is_gone(4)).await.unwrap();
     client.close().await;
     for server in joined {
         server.stop().await;
@@ -396,7 +397,7 @@ async fn cluster_node_joins_votes_and_leaves() {
 
 /// A node that was offline does not know the members that joined since, including the leader.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_node_that_was_away_follows_a_leader_that_joined_meanwhile() {
+async fn cluster_restarted_node_follows_a_newly_joined_leader() {
     // A restarted node must not regain leadership.
     let timing = Timing { election: Duration::from_secs(2), ..Timing::default() };
     let mut cluster = Cluster::with_timing(3, timing).await;
@@ -410,9 +411,9 @@ async fn cluster_node_that_was_away_follows_a_leader_that_joined_meanwhile() {
     join::wait_for_replicas(&ticket, joined.node().id()).await.unwrap();
     cluster.servers.push(Some(joined));
     // One of the two remaining nodes transfers leadership to the other when it stops.
-    client.force_remove_node(NodeId::new(1)).await.unwrap();
+    client.admin().force_remove_node(NodeId::new(1)).await.unwrap();
     let is_gone = |info: &ClusterInfo| !info.placement.nodes.contains_key(&NodeId::new(1));
-    client.settle(is_gone).await.unwrap();
+    client.admin().wait_for_placement(is_gone).await.unwrap();
     cluster.stop_node(0).await;
     if cluster.leader().await == 1 {
         cluster.stop_node(1).await;

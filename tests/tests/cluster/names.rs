@@ -1,9 +1,9 @@
 //! Tests the component lifecycle: updating, rolling back and removing aliases, and pinning hashes.
 
-use aspen_client::{CallError, Client, ProfileId, Refusal, RequestError, Val, WriteError};
+use aspen_client::{Client, Error, ErrorKind, ProfileId, Refusal, Val};
 use aspen_core::ids::ComponentHash;
-use aspen_core::protocol::ErrorReply;
 use aspen_node::Timing;
+use aspen_protocol::ErrorReply;
 use aspen_tests::cluster::Cluster;
 use aspen_tests::guests::component;
 use bytes::Bytes;
@@ -16,12 +16,12 @@ fn bank(version: u8) -> Bytes {
     bytes.into()
 }
 
-async fn touch(client: &Client, component: &str) -> Result<(), CallError> {
+async fn touch(client: &Client, component: &str) -> Result<(), Error> {
     client.call(component, "touch", "k", &[]).await.map(|_| ())
 }
 
-fn is_unknown(result: Result<(), CallError>) -> bool {
-    matches!(result, Err(CallError::CallRefusal { refusal: Refusal::ComponentUnknown }))
+fn is_unknown(result: Result<(), Error>) -> bool {
+    result.as_ref().is_err_and(|error| matches!(error.refusal(), Some(Refusal::ComponentUnknown)))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -30,43 +30,40 @@ async fn cluster_name_goes_back_and_away_also_over_a_restart() {
     let client = cluster.client().await;
     let mut hashes = vec![];
     for version in 1..=2 {
-        hashes.push(client.upload("bank", bank(version)).await.unwrap());
+        hashes.push(client.functions().upload("bank", bank(version)).await.unwrap());
     }
     let [first, second] = [hashes[0], hashes[1]];
     let pinned = |hash: ComponentHash| format!("sha256:{hash}");
-    client.point("bank", first).await.unwrap();
-    client.point("old-bank", second).await.unwrap();
+    client.functions().set_alias("bank", first).await.unwrap();
+    client.functions().set_alias("old-bank", second).await.unwrap();
     for node in 0..3 {
         cluster.stop_node(node).await;
         cluster.start_node(node).await;
     }
-    let history = client.history("bank").await.unwrap().history;
+    let history = client.functions().history("bank").await.unwrap().history;
     let components: Vec<_> = history.iter().map(|pointed| pointed.component).collect();
     assert_eq!(components, [first, second, first]);
     assert!(history.is_sorted_by_key(|pointed| pointed.time));
     for name in ["bank", "old-bank", &pinned(first), &pinned(second)] {
         touch(&client, name).await.unwrap();
     }
-    let listed = client.components().await.unwrap();
+    let listed = client.functions().list().await.unwrap();
     let listed: Vec<_> = listed.iter().map(|it| (it.name.as_str(), it.component)).collect();
     assert_eq!(listed, [("bank", first), ("old-bank", second)]);
-    assert_eq!(client.describe(&pinned(second)).await.unwrap().component, second);
+    assert_eq!(client.functions().describe(&pinned(second)).await.unwrap().component, second);
 
-    assert!(client.remove_name("bank").await.unwrap());
-    assert!(!client.remove_name("bank").await.unwrap());
+    assert!(client.functions().remove_alias("bank").await.unwrap());
+    assert!(!client.functions().remove_alias("bank").await.unwrap());
     assert!(is_unknown(touch(&client, "bank").await));
     assert!(is_unknown(touch(&client, &pinned(first)).await), "it is compiled, but gone");
     touch(&client, &pinned(second)).await.unwrap();
-    let gone = client.history("bank").await.unwrap_err();
-    assert!(
-        matches!(gone, RequestError::Refused { refused: ErrorReply::NotFound { .. } }),
-        "{gone}"
-    );
-    let gone = client.point("bank", first).await.unwrap_err();
-    let WriteError::Refusal { refusal: Refusal::ComponentUnknown } = gone else { panic!("{gone}") };
+    let gone = client.functions().history("bank").await.unwrap_err();
+    assert!(gone.kind() == ErrorKind::NotFound, "{gone}");
+    let gone = client.functions().set_alias("bank", first).await.unwrap_err();
+    let Some(Refusal::ComponentUnknown) = gone.refusal().cloned() else { panic!("{gone}") };
     // A removed component can be uploaded again, and replicas that had it compiled and those that
     // had not agree.
-    client.upload("bank", bank(1)).await.unwrap();
+    client.functions().upload("bank", bank(1)).await.unwrap();
     touch(&client, &pinned(first)).await.unwrap();
     client.close().await;
     cluster.stop().await;
@@ -97,9 +94,9 @@ async fn places(client: &Client) -> Vec<bool> {
 async fn cluster_canary_gets_its_share_of_tags_and_the_same_ones_after_a_restart() {
     let mut cluster = Cluster::with_shards(3, 2, Timing::default()).await;
     let client = cluster.client().await;
-    let first = client.upload("it", which(1)).await.unwrap();
-    let second = client.upload("it-next", which(2)).await.unwrap();
-    client.canary("it", Some((second, 25))).await.unwrap();
+    let first = client.functions().upload("it", which(1)).await.unwrap();
+    let second = client.functions().upload("it-next", which(2)).await.unwrap();
+    client.functions().canary("it", Some((second, 25))).await.unwrap();
     let places_before = places(&client).await;
     let share = places_before.iter().filter(|is_second| **is_second).count();
     assert!((25..=75).contains(&share), "{share} of 200");
@@ -108,14 +105,14 @@ async fn cluster_canary_gets_its_share_of_tags_and_the_same_ones_after_a_restart
         cluster.start_node(node).await;
     }
     assert_eq!(places(&client).await, places_before);
-    let listed = client.components().await.unwrap();
+    let listed = client.functions().list().await.unwrap();
     assert_eq!((listed[0].component, listed[0].canary), (first, Some((second, 25))));
     // After the alias is removed, the canary still holds the component.
-    client.remove_name("it-next").await.unwrap();
-    client.canary("it", Some((second, 100))).await.unwrap();
+    client.functions().remove_alias("it-next").await.unwrap();
+    client.functions().canary("it", Some((second, 100))).await.unwrap();
     assert!(places(&client).await.iter().all(|is_second| *is_second));
-    client.point("it", second).await.unwrap();
-    let alias = client.history("it").await.unwrap();
+    client.functions().set_alias("it", second).await.unwrap();
+    let alias = client.functions().history("it").await.unwrap();
     assert_eq!((alias.now().component, alias.canary), (second, None));
     client.close().await;
     cluster.stop().await;
@@ -126,18 +123,18 @@ async fn cluster_profile_is_switched_only_to_what_every_node_knows() {
     let cluster = Cluster::with_shards(3, 2, Timing::default()).await;
     let client = cluster.client().await;
     client.put("k", "v").await.unwrap();
-    let profiles = client.profiles().await.unwrap();
+    let profiles = client.admin().profiles().await.unwrap();
     let (first, unknown) = (ProfileId::FIRST, ProfileId::new(ProfileId::FIRST.get() + 1));
     assert_eq!((profiles.present, profiles.newest), (vec![first], Some(first)));
     assert_eq!(profiles.of_nodes.len(), 3);
-    client.switch_profile(first).await.unwrap();
-    let refused = client.switch_profile(unknown).await.unwrap_err();
+    client.admin().switch_profile(first).await.unwrap();
+    let refused = client.admin().switch_profile(unknown).await.unwrap_err();
     assert!(
-        matches!(&refused, RequestError::Refused { refused: ErrorReply::Invalid { reason } }
-            if reason.contains(&format!("cannot run {unknown}: install a newer version there"))),
+        matches!(refused.reply(), Some(ErrorReply::Invalid { reason })
+            if reason.contains(&format!("cannot run {unknown}; upgrade that node"))),
         "{refused}"
     );
-    assert_eq!(client.profiles().await.unwrap().present, [first]);
+    assert_eq!(client.admin().profiles().await.unwrap().present, [first]);
     client.close().await;
     cluster.stop().await;
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use aspen_client::{At, CallError, Client, Consistency, FirstRun, ScheduledCall, Val};
+use aspen_client::{Client, FirstRun, ReadAt, ScheduledCall, Val};
 use aspen_core::function::CallEndKind;
 use aspen_core::placement::ShardRouter;
 use aspen_node::Timing;
@@ -55,7 +55,7 @@ fn other_tag(same_shard: bool) -> String {
 async fn start(prefixes: &[&str]) -> (Cluster, Client) {
     let cluster = Cluster::with_shards(1, SHARDS, Timing::default()).await;
     let client = cluster.client().await;
-    client.upload("probe", component("probe")).await.unwrap();
+    client.functions().upload("probe", component("probe")).await.unwrap();
     for prefix in prefixes {
         client.put(format!("{prefix}a"), "1").await.unwrap();
         client.put(format!("{prefix}b"), "2").await.unwrap();
@@ -69,24 +69,24 @@ async fn run(client: &Client, path: Path, case: &str, prefix: &str) -> Result<St
     let value = match path {
         Path::Apply => client.call("probe", "run", HOME, &args).await.map(|it| it.value),
         Path::CrossShard => {
-            client.call_across("probe", "run", HOME, &args).await.map(|it| it.value)
+            client.call_cross_shard("probe", "run", HOME, &args).await.map(|it| it.value)
         }
         Path::Query => {
-            let fresh = Consistency::Linearizable;
+            let fresh = ReadAt::Latest;
             client.query("probe", "run", HOME, &args, fresh).await.map(|it| it.value)
         }
         Path::DryRun => {
             client.dry_run("probe", "run", HOME, &args).await.unwrap().reply.map(|it| it.value)
         }
         Path::HistoricalQuery => {
-            let at = At::Time(client.mark(..).await.unwrap().time);
-            client.query_at("probe", "run", HOME, &args, at).await.map(|it| it.value)
+            let at = ReadAt::Time(client.watermark(..).await.unwrap().time);
+            client.query("probe", "run", HOME, &args, at).await.map(|it| it.value)
         }
         Path::Schedule => return run_scheduled(client, &args).await,
     };
     match value {
         Ok(Some(Val::String(text))) => Ok(text),
-        Err(CallError::Faulted { fault, .. }) => Err(fault.to_string()),
+        Err(error) if error.fault().is_some() => Err(error.fault().unwrap().to_string()),
         other => panic!("{case} on {path:?}: {other:?}"),
     }
 }
@@ -94,19 +94,23 @@ async fn run(client: &Client, path: Path, case: &str, prefix: &str) -> Result<St
 async fn run_scheduled(client: &Client, args: &[Val]) -> Result<String, String> {
     let call = ScheduledCall::new("probe", "run", HOME, args).unwrap();
     let (begun, every) = (Instant::now(), Some(Duration::from_secs(3600)));
-    client.schedule("probe", call, FirstRun::At(Default::default()), every).await.unwrap();
+    client
+        .functions()
+        .schedule("probe", call, FirstRun::At(Default::default()), every)
+        .await
+        .unwrap();
     let ended = loop {
-        if let Some(last) = client.schedules().await.unwrap().remove(0).1.last {
+        if let Some(last) = client.functions().schedules().await.unwrap().remove(0).1.last {
             break last.ended.unwrap();
         }
         assert!(begun.elapsed().as_secs() < 60, "the schedule does not run");
         pause().await;
     };
-    client.unschedule("probe", HOME).await.unwrap();
+    client.functions().unschedule("probe", HOME).await.unwrap();
     if let CallEndKind::Faulted(fault) = ended {
         return Err(fault.to_string());
     }
-    let mut notes = client.logs(None, &mut Default::default()).await.unwrap();
+    let mut notes = client.functions().logs(None, &mut Default::default()).await.unwrap();
     Ok(notes.pop().unwrap().lines.remove(0))
 }
 
@@ -160,11 +164,11 @@ async fn cluster_keys_of_other_shards_fault_unless_the_call_is_cross_shard() {
     let far = other_tag(false);
     let (cluster, client) = start(&[&far, "untagged/"]).await;
     for case in STORE {
-        only_cross_shard(&client, case, &far, "of shard").await;
+        only_cross_shard(&client, case, &far, "on shard").await;
     }
-    only_cross_shard(&client, ("scan", "a b"), "untagged/", "keys on other shards").await;
+    only_cross_shard(&client, ("scan", "a b"), "untagged/", "may span multiple shards").await;
     // The fault names the range, and must be readable although the bound is longer than any key.
-    only_cross_shard(&client, ("scan", ""), &"x".repeat(2000), "keys on other shards").await;
+    only_cross_shard(&client, ("scan", ""), &"x".repeat(2000), "may span multiple shards").await;
     client.close().await;
     cluster.stop().await;
 }
@@ -176,10 +180,16 @@ async fn cluster_tag_rule_holds_on_every_path_whatever_the_data() {
     assert_eq!(run(&client, Path::Apply, "scan", &near).await.as_deref(), Ok("a b"));
     cluster.servers[0].as_ref().unwrap().node().check_tags();
     for case in STORE {
-        only_cross_shard(&client, case, &near, "has another tag").await;
+        only_cross_shard(&client, case, &near, "does not share the call's tag").await;
         assert_eq!(run(&client, Path::Schedule, case.0, HOME).await.as_deref(), Ok(case.1));
     }
-    only_cross_shard(&client, ("scan", ""), &format!("{near}empty/"), "has another tag").await;
+    only_cross_shard(
+        &client,
+        ("scan", ""),
+        &format!("{near}empty/"),
+        "does not share the call's tag",
+    )
+    .await;
     client.close().await;
     cluster.stop().await;
 }
@@ -191,7 +201,7 @@ async fn cluster_cross_shard_call_reads_as_many_keys_as_a_transaction() {
         client.put(format!("flight/{number}"), "x").await.unwrap();
     }
     let count = async |count: u32, together: bool| {
-        client.call_across("probe", "count", HOME, &[count.into(), together.into()]).await
+        client.call_cross_shard("probe", "count", HOME, &[count.into(), together.into()]).await
     };
     assert_eq!(count(1024, true).await.unwrap().value, Some(Val::U32(4)));
     assert_eq!(count(300, false).await.unwrap().value, Some(Val::U32(3)));

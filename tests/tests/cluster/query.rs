@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use aspen_client::{
-    CallError, Client, Consistency, GuestFault, Refusal, RequestError, Val, WriteOp, stale,
-};
+use aspen_client::{Client, Error, ErrorKind, GuestFault, ReadAt, Refusal, Val, WriteOp};
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::ErrorReply;
 use aspen_node::Timing;
+use aspen_protocol::ErrorReply;
 use aspen_tests::cluster::Cluster;
 use aspen_tests::guests::component;
 
@@ -30,14 +28,14 @@ fn home(name: &str) -> String {
 async fn bank() -> (Cluster, Client) {
     let cluster = Cluster::with_shards(3, SHARDS, Timing::default()).await;
     let client = cluster.client().await;
-    client.upload("bank", component("bank")).await.unwrap();
+    client.functions().upload("bank", component("bank")).await.unwrap();
     for name in ["{t}ada", "{t}ben", &account(0), &account(1)] {
         client.call("bank", "open", home(name), &[name.into(), 100u64.into()]).await.unwrap();
     }
     (cluster, client)
 }
 
-async fn balance(client: &Client, name: &str, consistency: Consistency) -> Result<u64, CallError> {
+async fn balance(client: &Client, name: &str, consistency: ReadAt) -> Result<u64, Error> {
     let reply = client.query("bank", "balance", home(name), &[name.into()], consistency).await?;
     let Some(Val::U64(cents)) = reply.value else { panic!("{:?}", reply.value) };
     Ok(cents)
@@ -45,7 +43,7 @@ async fn balance(client: &Client, name: &str, consistency: Consistency) -> Resul
 
 /// Applied entries of all replicas.
 async fn entries(cluster: &Cluster, client: &Client) -> u64 {
-    let status = client.status().await;
+    let status = client.admin().status().await;
     assert_eq!(status.len(), cluster.servers.len());
     let shards = status.iter().flat_map(|node| &node.1.as_ref().unwrap().shards);
     shards.map(|shard| shard.last.get()).sum()
@@ -57,46 +55,38 @@ async fn cluster_query_reads_what_was_written_and_leaves_no_entry() {
     let transfer = [Val::from("{t}ada"), "{t}ben".into(), 30u64.into()];
     for moved in 1..=3 {
         client.call("bank", "transfer", home("{t}ada"), &transfer).await.unwrap();
-        let left = balance(&client, "{t}ada", Consistency::Linearizable).await.unwrap();
+        let left = balance(&client, "{t}ada", ReadAt::Latest).await.unwrap();
         assert_eq!(left, 100 - moved * 30);
     }
     let before = entries(&cluster, &client).await;
     for _ in 0..20 {
-        let has = balance(&client, "{t}ben", Consistency::Linearizable).await.unwrap();
+        let has = balance(&client, "{t}ben", ReadAt::Latest).await.unwrap();
         assert_eq!(has, 190);
         // Any replica may respond, but only within the staleness bound.
-        let has = balance(&client, "{t}ben", stale(Duration::from_secs(60))).await.unwrap();
+        let has = balance(&client, "{t}ben", ReadAt::Stale(Duration::from_secs(60))).await.unwrap();
         assert!([100, 130, 160, 190].contains(&has), "{has}");
     }
     // 40 queries; an election leaves an entry on each replica.
     assert!(entries(&cluster, &client).await - before < 20);
 
-    let lean = balance(&client, "nobody", Consistency::Linearizable).await.unwrap_err();
-    assert!(matches!(lean, CallError::Aborted { error: Some(Val::String(_)), .. }), "{lean}");
+    let lean = balance(&client, "nobody", ReadAt::Latest).await.unwrap_err();
+    assert!(matches!(lean.payload(), Some(Val::String(_))), "{lean}");
     let writes = [Val::from("{t}ben"), "{t}ada".into(), 30u64.into()];
-    let linearizable = Consistency::Linearizable;
+    let linearizable = ReadAt::Latest;
     let query = client.query("bank", "transfer", home("{t}ben"), &writes, linearizable).await;
-    let Err(CallError::CallRequest {
-        source: RequestError::Refused { refused: ErrorReply::QueryWrites { key } },
-    }) = query
-    else {
+    let Some(ErrorReply::QueryWrites { key }) = query.as_ref().unwrap_err().reply().cloned() else {
         panic!("{query:?}")
     };
     assert_eq!(key.to_string(), home("{t}ada"), "the first in order of keys");
     let none = client.query("bank", "nothing", "k", &[], linearizable).await.unwrap_err();
-    assert!(matches!(none, CallError::CallRefusal { refusal: Refusal::FunctionUnknown }), "{none}");
+    assert!(matches!(none.refusal(), Some(Refusal::FunctionUnknown)), "{none}");
     let none = client.query("none", "nothing", "k", &[], linearizable).await.unwrap_err();
-    assert!(
-        matches!(none, CallError::CallRefusal { refusal: Refusal::ComponentUnknown }),
-        "{none}"
-    );
+    assert!(matches!(none.refusal(), Some(Refusal::ComponentUnknown)), "{none}");
     let (near, far) = (account(0), account(1));
     let args = [Val::from(far.as_str())];
     let foreign = client.query("bank", "balance", home(&near), &args, linearizable).await;
     let foreign = foreign.unwrap_err();
-    let CallError::Faulted { fault: GuestFault::WrongShard { key, .. }, .. } = &foreign else {
-        panic!("{foreign}")
-    };
+    let Some(GuestFault::WrongShard { key, .. }) = foreign.fault() else { panic!("{foreign}") };
     assert_eq!(key.to_string(), home(&far));
     client.close().await;
     cluster.stop().await;
@@ -110,13 +100,14 @@ async fn cluster_dry_run_reports_what_the_call_then_does() {
     for name in ["{t}ada", "{t}ben"] {
         assert_eq!(client.get(home(name)).await.unwrap().unwrap().version.get(), 1);
     }
-    let reads: Vec<_> = tried.did.reads.iter().map(|(key, n)| (key.to_string(), n.get())).collect();
+    let reads: Vec<_> =
+        tried.effects.reads.iter().map(|(key, n)| (key.to_string(), n.get())).collect();
     assert_eq!(reads, [(home("{t}ada"), 1), (home("{t}ben"), 1)]);
-    assert_eq!((tried.did.more_reads, tried.did.log.len()), (0, 0));
+    assert_eq!((tried.effects.more_reads, tried.effects.log.len()), (0, 0));
     let trial = tried.reply.unwrap();
     let done = client.call("bank", "transfer", home("{t}ada"), &args).await.unwrap();
     assert_eq!(done, trial, "result, fuel, writes and revision");
-    for write in &tried.did.writes {
+    for write in &tried.effects.writes {
         let WriteOp::Set { key, value, .. } = write else { panic!("{write:?}") };
         let record = client.get(key.as_bytes()).await.unwrap().unwrap();
         assert_eq!((&record.value, record.version.get()), (value, 2), "{key}");
@@ -124,8 +115,12 @@ async fn cluster_dry_run_reports_what_the_call_then_does() {
     }
     let args = [Val::from("{t}ada"), "{t}ben".into(), 1000u64.into()];
     let tried = client.dry_run("bank", "transfer", home("{t}ada"), &args).await.unwrap();
-    assert!(matches!(tried.reply, Err(CallError::Aborted { .. })), "{:?}", tried.reply);
-    assert_eq!((tried.did.reads.len(), tried.did.writes.len()), (1, 0));
+    assert!(
+        tried.reply.as_ref().is_err_and(|error| error.kind() == ErrorKind::FunctionError),
+        "{:?}",
+        tried.reply
+    );
+    assert_eq!((tried.effects.reads.len(), tried.effects.writes.len()), (1, 0));
     client.close().await;
     cluster.stop().await;
 }
@@ -138,8 +133,8 @@ async fn cluster_query_never_misses_a_transaction_across_shards_that_was_acknowl
     for moved in 1..=60u64 {
         // The call returns once it is decided, so one shard's locked keys still have their old
         // values.
-        client.call_across("bank", "transfer", home(&a), &args).await.unwrap();
-        let linearizable = Consistency::Linearizable;
+        client.call_cross_shard("bank", "transfer", home(&a), &args).await.unwrap();
+        let linearizable = ReadAt::Latest;
         let both = (balance(&client, &a, linearizable), balance(&client, &b, linearizable));
         let (left, has) = tokio::join!(both.0, both.1);
         assert_eq!((left.unwrap(), has.unwrap()), (100 - moved, 100 + moved));

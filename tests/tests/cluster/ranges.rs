@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use aspen_client::{Client, Consistency, KeyRange, Record, RequestError, TransactionError};
+use aspen_client::{Client, ErrorKind, KeyRange, ReadAt, Record};
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
 use tokio::task::JoinSet;
@@ -17,11 +17,11 @@ async fn take_first(client: &Client, dropped: &[&str], meanwhile: &[&str]) -> (S
     let is_first = &is_first;
     let taken = client.transact(|t| async move {
         // With writes of its own the transaction reads more keys than it returns.
-        t.set("done/1", "");
+        t.put("done/1", "");
         for key in dropped {
             t.delete(key);
         }
-        let jobs = t.scan(KeyRange::prefix("job/"), 1).await?;
+        let jobs = t.scan(KeyRange::prefix("job/"), Some(1)).await?;
         if is_first.swap(false, Ordering::Relaxed) {
             for key in meanwhile {
                 client.put(key, "new").await.unwrap();
@@ -36,7 +36,7 @@ async fn take_first(client: &Client, dropped: &[&str], meanwhile: &[&str]) -> (S
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_taking_the_first_of_a_queue_conflicts_only_with_what_comes_before() {
+async fn cluster_dequeue_conflicts_only_with_earlier_keys() {
     for shards in [1, SHARDS] {
         let dir = tempfile::tempdir().unwrap();
         let store = aspen_node::open_sharded(dir.path(), shards).await.unwrap();
@@ -67,21 +67,21 @@ async fn cluster_range_that_is_read_again_counts_once() {
     let write = async |writes: usize| {
         let done = client.transact(|t| async move {
             for _ in 0..8 {
-                t.scan(KeyRange::prefix("job/"), 0).await?;
+                t.scan(KeyRange::prefix("job/"), None).await?;
             }
-            t.scan("job/1".."job/2", 0).await?;
-            (0..writes).for_each(|n| t.set(format!("k{n}"), ""));
+            t.scan("job/1".."job/2", None).await?;
+            (0..writes).for_each(|n| t.put(format!("k{n}"), ""));
             Ok(())
         });
         done.await
     };
     write(1001).await.unwrap();
     // One read on each shard.
-    let TransactionError::TransactionRefusal { refusal } = write(1017).await.unwrap_err() else {
+    let Some(refusal) = write(1017).await.unwrap_err().refusal().cloned() else {
         panic!("the limit is 1024")
     };
-    let want =
-        "transaction has 8 reads and 1017 writes, limit is 1024 together: split the transaction";
+    let want = "transaction has 8 reads and 1017 writes; the limit is 1024 in total: split the \
+         transaction";
     assert_eq!(refusal.to_string(), want);
     store.close().await;
 }
@@ -122,8 +122,8 @@ async fn cluster_keys_on_several_shards_are_read_at_one_point_in_time() {
                         u64::from_le_bytes(value.as_bytes().try_into().unwrap())
                     };
                     let cents = read(&has).min(1);
-                    t.set(from, (read(&has) - cents).to_le_bytes());
-                    t.set(to, (read(&had) + cents).to_le_bytes());
+                    t.put(from, (read(&has) - cents).to_le_bytes());
+                    t.put(to, (read(&had) + cents).to_le_bytes());
                     Ok(())
                 });
                 moved.await.unwrap();
@@ -143,7 +143,7 @@ async fn cluster_keys_on_several_shards_are_read_at_one_point_in_time() {
         // Every other read includes the constantly changing key.
         let busy = if read % 2 == 0 { "busy" } else { "none" };
         let keys = accounts.iter().map(String::as_str).chain([busy, none.as_str()]);
-        let found = client.read(keys, Consistency::Linearizable).await.unwrap().records;
+        let found = client.get_many(keys, ReadAt::Latest).await.unwrap().records;
         assert_eq!(found[..3].iter().map(number).sum::<u64>(), 300, "read {read}");
         assert_eq!((found[3].is_some(), &found[4]), (read % 2 == 0, &None));
     }
@@ -151,8 +151,8 @@ async fn cluster_keys_on_several_shards_are_read_at_one_point_in_time() {
     while let Some(done) = writers.join_next().await {
         done.unwrap();
     }
-    let stale = aspen_client::stale(std::time::Duration::from_secs(1));
-    let refused = client.read(&accounts, stale).await.unwrap_err();
-    assert!(matches!(refused, RequestError::Invalid { .. }), "{refused}");
+    let stale = aspen_client::ReadAt::Stale(std::time::Duration::from_secs(1));
+    let refused = client.get_many(&accounts, stale).await.unwrap_err();
+    assert!(refused.kind() == ErrorKind::InvalidArgument, "{refused}");
     store.close().await;
 }

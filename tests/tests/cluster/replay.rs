@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use aspen_client::{CallError, Client, Val, WriteOp};
+use aspen_client::{Client, Error, ErrorKind, Val, WriteOp};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{LogIndex, ShardId};
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::val::decode_vals;
 use aspen_node::{ReplayError, ReplayReport, Timing, replay};
 use aspen_tests::cluster::Cluster;
@@ -13,7 +13,7 @@ use aspen_tests::guests::component;
 
 const SHARD: ShardId = ShardId::new(0);
 
-async fn transfer(client: &Client, cents: u64) -> Result<(), CallError> {
+async fn transfer(client: &Client, cents: u64) -> Result<(), Error> {
     let args = [Val::from("ada"), "ben".into(), cents.into()];
     client.call("bank", "transfer", "account/ada", &args).await.map(|_| ())
 }
@@ -34,13 +34,15 @@ fn last(cluster: &Cluster) -> LogIndex {
 async fn replay_reports_what_a_call_did_on_every_node_and_changes_no_file() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
-    client.upload("bank", component("bank")).await.unwrap();
+    client.functions().upload("bank", component("bank")).await.unwrap();
     for name in ["ada", "ben"] {
         let args = [Val::from(name), 100u64.into()];
         client.call("bank", "open", "account/ada", &args).await.unwrap();
     }
     transfer(&client, 30).await.unwrap();
-    assert!(matches!(transfer(&client, 1_000).await, Err(CallError::Aborted { .. })));
+    assert!(
+        transfer(&client, 1_000).await.is_err_and(|error| error.kind() == ErrorKind::FunctionError)
+    );
     client.put("other", "key").await.unwrap();
     cluster.equal_digests().await;
     let last = last(&cluster).get();
@@ -88,21 +90,21 @@ async fn replay_reports_what_a_call_did_on_every_node_and_changes_no_file() {
         assert_eq!(files(&data.join("shard-0")), before);
         cluster.start_node(node).await;
         let in_use = at(last).unwrap_err();
-        assert!(in_use.to_string().contains("is in use: "), "{in_use}");
+        assert!(in_use.to_string().contains("is in use by"), "{in_use}");
     }
     let nowhere = tempfile::tempdir().unwrap();
     assert!(replay(nowhere.path(), SHARD, 1).is_err());
-    assert_eq!(std::fs::read_dir(nowhere.path()).unwrap().count(), 0, "nothing is made there");
+    assert_eq!(std::fs::read_dir(nowhere.path()).unwrap().count(), 0, "nothing is created there");
     cluster.equal_digests().await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replay_begins_at_the_snapshot_and_says_what_is_gone() {
+async fn replay_starts_at_the_snapshot_and_reports_purged_entries() {
     let timing = Timing { snapshot_every: 40, log_keep: 5, ..Timing::default() };
     let mut cluster = Cluster::with_shards(1, 1, timing).await;
     let client = cluster.client().await;
-    client.upload("bank", component("bank")).await.unwrap();
+    client.functions().upload("bank", component("bank")).await.unwrap();
     for name in ["ada", "ben"] {
         let args = [Val::from(name), 100_000u64.into()];
         client.call("bank", "open", "account/ada", &args).await.unwrap();
@@ -129,7 +131,7 @@ async fn replay_begins_at_the_snapshot_and_says_what_is_gone() {
     assert_eq!(versions, [done, done], "each transfer before it wrote both");
     let gone = replay(&data, SHARD, 10).unwrap_err();
     let text = gone.to_string();
-    assert!(text.contains("entry 10 of s0 cannot be run again: the log has"), "{text}");
+    assert!(text.contains("entry 10 of s0 cannot be replayed: only entries"), "{text}");
     cluster.start_node(0).await;
     cluster.stop().await;
 }
@@ -138,7 +140,7 @@ async fn replay_begins_at_the_snapshot_and_says_what_is_gone() {
 async fn replay_of_a_batch_reports_each_call_with_its_own_reads() {
     let mut cluster = Cluster::with_shards(1, 1, Timing::default()).await;
     let client = cluster.client().await;
-    client.upload("bank", component("bank")).await.unwrap();
+    client.functions().upload("bank", component("bank")).await.unwrap();
     for name in ["ada", "ben"] {
         let args = [Val::from(name), 1_000_000_000u64.into()];
         client.call("bank", "open", "account/ada", &args).await.unwrap();

@@ -6,8 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aspen_client::{
-    Client, Invalid, Item, KeyRange, RequestError, ScanOptions, ScanToken, TransactionBuilder,
-    TransactionError, stale,
+    Client, Error, ErrorKind, Item, KeyRange, ReadAt, ScanOptions, ScanToken, TransactionBuilder,
 };
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
@@ -98,14 +97,17 @@ async fn check(client: &Client, model: &Model, case: &ScanCase) {
     let ScanCase { reverse, limit, snapshot, .. } = *case;
     let end = case.end.clone().map(Into::into);
     let range = KeyRange { start: case.start.clone().into(), end };
-    let options = ScanOptions { reverse, limit, snapshot, ..ScanOptions::default() };
+    let options = ScanOptions::default()
+        .reverse(reverse)
+        .limit((limit > 0).then_some(limit))
+        .at(if snapshot { ReadAt::Snapshot } else { ReadAt::Latest });
     let want = expected(model, &range, reverse, limit);
-    let found = client.scan(range.clone(), options).await.unwrap();
+    let found = client.scan_all(range.clone(), options).await.unwrap();
     assert_eq!(keys(&found), want, "{case:?}");
     assert!(found.iter().all(|item| model[item.key.as_bytes()] == item.record.value.as_bytes()));
     // Paginate with tokens that are round-tripped through strings.
     let (mut found, mut left) = (vec![], want.len());
-    let page = |left: usize| ScanOptions { limit: case.page.min(left.max(1)), ..options };
+    let page = |left: usize| options.limit(case.page.min(left.max(1)));
     let mut next = client.scan_page(range.clone(), page(left)).await.unwrap();
     loop {
         assert!(next.items.len() <= case.page);
@@ -113,7 +115,7 @@ async fn check(client: &Client, model: &Model, case: &ScanCase) {
         found.extend(keys(&next.items));
         let Some(token) = next.next.filter(|_| left > 0) else { break };
         let token: ScanToken = token.to_string().parse().unwrap();
-        next = client.scan_on(&token, page(left)).await.unwrap();
+        next = client.resume_scan_page(&token, page(left)).await.unwrap();
     }
     found.truncate(want.len());
     assert_eq!(found, want, "{case:?}");
@@ -162,12 +164,12 @@ async fn nothing_held(cluster: &Cluster, shards: u16) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_scan_holds_large_values_page_by_page_and_keys_alone() {
+async fn cluster_scan_pages_large_values_and_supports_keys_only() {
     let (cluster, client) = cluster(3).await;
     for n in 0..12 {
         client.put(format!("large{n:02}"), vec![n; 700_000]).await.unwrap();
     }
-    let scan = client.scan_stream(KeyRange::prefix("large"), ScanOptions::default());
+    let scan = client.scan(KeyRange::prefix("large"), ScanOptions::default());
     let mut scan = scan.await.unwrap();
     let mut found = 0;
     while let Some(items) = scan.next_page().await.unwrap() {
@@ -178,24 +180,21 @@ async fn cluster_scan_holds_large_values_page_by_page_and_keys_alone() {
         }
     }
     assert_eq!((found, scan.token()), (12, None));
-    let options = ScanOptions { keys_only: true, ..ScanOptions::default() };
-    let all = client.scan(.., options).await.unwrap();
+    let options = ScanOptions::default().keys_only(true);
+    let all = client.scan_all(.., options).await.unwrap();
     assert!(all.len() == 12 && all.iter().all(|item| item.record.value.as_bytes().is_empty()));
     // A token from another cluster, and mutually exclusive options.
     let foreign = ScanToken::new(7, KeyRange::all(), false);
     for error in [
-        client.scan_on(&foreign, ScanOptions::default()).await.unwrap_err(),
-        client.scan_stream_on(&foreign, ScanOptions::default()).await.err().unwrap(),
+        client.resume_scan_page(&foreign, ScanOptions::default()).await.unwrap_err(),
+        client.resume_scan(&foreign, ScanOptions::default()).await.err().unwrap(),
     ] {
         assert!(
-            matches!(error, RequestError::Invalid { source: Invalid::Token { .. } }),
+            error.kind() == ErrorKind::InvalidArgument && error.to_string().contains("token"),
             "{error}"
         );
     }
-    let consistency = stale(Duration::from_secs(1));
-    let options = ScanOptions { snapshot: true, consistency, ..ScanOptions::default() };
-    let error = client.scan(.., options).await.unwrap_err();
-    assert_eq!(error.to_string(), "a snapshot scan cannot be stale");
+
     client.close().await;
     cluster.stop().await;
 }
@@ -207,7 +206,7 @@ fn account(n: usize) -> String {
     format!("account/{n}")
 }
 
-async fn balance(t: &aspen_client::Transaction, n: usize) -> Result<u64, TransactionError> {
+async fn balance(t: &aspen_client::Transaction, n: usize) -> Result<u64, Error> {
     let value = t.get(account(n)).await?.expect("accounts are open");
     Ok(u64::from_le_bytes(value.as_bytes().try_into().unwrap()))
 }
@@ -228,8 +227,8 @@ fn transfers(client: &Client, stop: &Arc<AtomicBool>) -> JoinSet<u64> {
                 }
                 let done = client.transact(|t| async move {
                     let (has, had) = (balance(&t, from).await?, balance(&t, to).await?);
-                    t.set(account(from), has.saturating_sub(3).to_le_bytes());
-                    t.set(account(to), (had + has.min(3)).to_le_bytes());
+                    t.put(account(from), has.saturating_sub(3).to_le_bytes());
+                    t.put(account(to), (had + has.min(3)).to_le_bytes());
                     Ok(())
                 });
                 done.await.unwrap();
@@ -246,14 +245,14 @@ fn sum(items: &[Item]) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_scan_consistent_sees_every_transfer_whole_while_leaders_change() {
+async fn cluster_scan_consistent_sees_atomic_transfers_during_failover() {
     let (mut cluster, client) = cluster(3).await;
     let opened = (0..ACCOUNTS)
         .fold(TransactionBuilder::new(), |opened, n| opened.write(account(n), EACH.to_le_bytes()));
-    client.write(opened.build().unwrap()).await.unwrap();
+    client.commit(opened.build().unwrap()).await.unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let mut workers = transfers(&client, &stop);
-    let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
+    let options = ScanOptions::default().at(ReadAt::Snapshot);
     let mut last = None;
     for round in 0..30 {
         if round % 10 == 9 {
@@ -264,9 +263,9 @@ async fn cluster_scan_consistent_sees_every_transfer_whole_while_leaders_change(
         let mine = client.put("mine", [round]).await.unwrap();
         // A view may be lost with its node, in which case it is reopened.
         let found = loop {
-            match client.scan(.., options).await {
+            match client.scan_all(.., options).await {
                 Ok(found) => break found,
-                Err(RequestError::ViewLost { .. }) => {}
+                Err(error) if error.reply() == Some(&aspen_client::ErrorReply::ViewLost) => {}
                 Err(error) => panic!("{error}"),
             }
         };
@@ -291,28 +290,28 @@ async fn cluster_scan_consistent_sees_every_transfer_whole_while_leaders_change(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_scan_consistent_stays_at_its_moment_until_it_is_dropped() {
+async fn cluster_scan_consistent_keeps_its_snapshot_until_dropped() {
     let (cluster, client) = cluster(3).await;
     for n in 0..3000 {
         if n % 100 == 0 {
             let keys = n..n + 100;
             let some =
                 keys.fold(TransactionBuilder::new(), |t, n| t.write(format!("k{n:04}"), "1"));
-            client.write(some.build().unwrap()).await.unwrap();
+            client.commit(some.build().unwrap()).await.unwrap();
         }
     }
-    let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
-    let mut whole = client.scan_stream(.., options).await.unwrap();
+    let options = ScanOptions::default().at(ReadAt::Snapshot);
+    let mut whole = client.scan(.., options).await.unwrap();
     let tagged = KeyRange::prefix("{k}/");
     client.put("{k}/1", "1").await.unwrap();
-    let mut one = client.scan_stream(tagged.clone(), options).await.unwrap();
+    let mut one = client.scan(tagged.clone(), options).await.unwrap();
     // Overwrite everything so that it is flushed to the underlying files.
     for n in 0..3000 {
         if n % 100 == 0 {
             let keys = n..n + 100;
             let some =
                 keys.fold(TransactionBuilder::new(), |t, n| t.write(format!("k{n:04}"), "2"));
-            client.write(some.build().unwrap()).await.unwrap();
+            client.commit(some.build().unwrap()).await.unwrap();
         }
     }
     client.delete("{k}/1").await.unwrap();
@@ -326,7 +325,7 @@ async fn cluster_scan_consistent_stays_at_its_moment_until_it_is_dropped() {
     let items = one.next_page().await.unwrap().unwrap();
     assert_eq!(keys(&items), [b"{k}/1".to_vec()]);
     // An exhausted scan is already closed; the others close on drop.
-    let half = client.scan_stream(.., options).await.unwrap();
+    let half = client.scan(.., options).await.unwrap();
     drop((half, one));
     nothing_held(&cluster, 3).await;
     client.close().await;
@@ -339,10 +338,10 @@ async fn cluster_scan_consistent_is_lost_with_the_node_that_holds_its_view() {
     let keys = || (0..9000).map(|n| format!("k{n:04}")).collect::<Vec<_>>();
     for part in keys().chunks(500) {
         let some = part.iter().fold(TransactionBuilder::new(), |t, key| t.write(key, "1"));
-        client.write(some.build().unwrap()).await.unwrap();
+        client.commit(some.build().unwrap()).await.unwrap();
     }
-    let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
-    let mut scan = client.scan_stream(.., options).await.unwrap();
+    let options = ScanOptions::default().at(ReadAt::Snapshot);
+    let mut scan = client.scan(.., options).await.unwrap();
     let first = scan.next_page().await.unwrap().unwrap();
     let leader = cluster.leader().await;
     cluster.stop_node(leader).await;
@@ -354,12 +353,16 @@ async fn cluster_scan_consistent_is_lost_with_the_node_that_holds_its_view() {
             Err(error) => break error,
         }
     };
-    assert!(matches!(lost, RequestError::ViewLost { .. }), "{lost}");
+    assert!(lost.reply() == Some(&aspen_client::ErrorReply::ViewLost), "{lost}");
     assert!(lost.to_string().contains("start the scan again"), "{lost}");
     // The view remains lost after the node returns. Its token resumes at a different point in time.
     cluster.start_node(leader).await;
-    assert!(matches!(scan.next_page().await, Err(RequestError::ViewLost { .. })));
-    let rest = client.scan_stream_on(&scan.token().unwrap(), options).await;
+    assert!(
+        scan.next_page()
+            .await
+            .is_err_and(|error| error.reply() == Some(&aspen_client::ErrorReply::ViewLost))
+    );
+    let rest = client.resume_scan(&scan.token().unwrap(), options).await;
     let mut rest = rest.unwrap();
     while let Some(items) = rest.next_page().await.unwrap() {
         found += items.len();
@@ -372,22 +375,22 @@ async fn cluster_scan_consistent_is_lost_with_the_node_that_holds_its_view() {
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_scan_consistent_views_are_bounded() {
     let (cluster, client) = cluster(2).await;
-    let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
+    let options = ScanOptions::default().at(ReadAt::Snapshot);
     client.put("k", "v").await.unwrap();
     let mut open = vec![];
     for _ in 0..16 {
-        open.push(client.scan_stream(.., options).await.unwrap());
+        open.push(client.scan(.., options).await.unwrap());
     }
     let limit = Duration::from_millis(500);
-    let hasty = aspen_client::Options { limit, ..aspen_client::Options::default() };
+    let hasty = aspen_client::Options::default().timeout(limit);
     let hasty = cluster.client_with(hasty).await;
-    let error = hasty.scan(.., options).await.unwrap_err();
+    let error = hasty.scan_all(.., options).await.unwrap_err();
     assert!(error.to_string().contains("too many consistent scans"), "{error}");
     // Other reads and writes are unaffected.
-    assert_eq!(client.scan(.., ScanOptions::default()).await.unwrap().len(), 1);
+    assert_eq!(client.scan_all(.., ScanOptions::default()).await.unwrap().len(), 1);
     client.put("k", "w").await.unwrap();
     open.clear();
-    assert_eq!(client.scan(.., options).await.unwrap().len(), 1);
+    assert_eq!(client.scan_all(.., options).await.unwrap().len(), 1);
     let router = ShardRouter::new(2).unwrap();
     assert_eq!(router.range_shard(&KeyRange::all()), None);
     hasty.close().await;
@@ -405,8 +408,9 @@ async fn cluster_scan_of_an_embedded_store_spans_its_shards() {
     let store = aspen_node::open(dir.path()).await.unwrap();
     assert_eq!(store.node().router().shards(), 2);
     for snapshot in [false, true] {
-        let options = ScanOptions { snapshot, ..ScanOptions::default() };
-        let found = store.client().scan(.., options).await.unwrap();
+        let options =
+            ScanOptions::default().at(if snapshot { ReadAt::Snapshot } else { ReadAt::Latest });
+        let found = store.client().scan_all(.., options).await.unwrap();
         assert_eq!(keys(&found), expected(&model, &KeyRange::all(), false, 0));
     }
     assert!(aspen_node::open_sharded(dir.path().join("new"), 300).await.is_err());

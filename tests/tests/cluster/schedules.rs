@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use aspen_client::{
-    CallEndKind, Client, FirstRun, LogPosition, Schedule, ScheduledCall, Timestamp, Val, WriteError,
+    CallEndKind, Client, FirstRun, LogPosition, Schedule, ScheduledCall, Timestamp, Val,
 };
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
@@ -48,7 +48,7 @@ async fn balance(client: &Client, tag: &str, name: &str) -> u64 {
 }
 
 async fn find(client: &Client, name: &str) -> Option<Schedule> {
-    let all = client.schedules().await.unwrap();
+    let all = client.functions().schedules().await.unwrap();
     all.into_iter().find(|(known, _)| known.as_str() == name).map(|(_, schedule)| schedule)
 }
 
@@ -62,21 +62,25 @@ async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_schedules_run_each_time_once_also_when_the_lead_goes() {
+async fn cluster_schedules_run_exactly_once_despite_failover() {
     let mut cluster = Cluster::with_shards(3, SHARDS, Timing::default()).await;
     let client = cluster.client().await;
-    client.upload("bank", component("bank")).await.unwrap();
+    client.functions().upload("bank", component("bank")).await.unwrap();
     let tags = tags();
     for (number, tag) in tags.iter().enumerate() {
         open_bank(&client, tag).await;
         let again = format!("again-{number}");
-        client.schedule(&again, transfer(tag, "again"), FirstRun::After(0), SECOND).await.unwrap();
+        client
+            .functions()
+            .schedule(&again, transfer(tag, "again"), FirstRun::After(0), SECOND)
+            .await
+            .unwrap();
         let past = FirstRun::At(Timestamp::new(1));
         let once = format!("once-{number}");
-        client.schedule(&once, transfer(tag, "once"), past, None).await.unwrap();
+        client.functions().schedule(&once, transfer(tag, "once"), past, None).await.unwrap();
     }
     let ran = async |client: &Client, least: u64| {
-        let all = client.schedules().await.unwrap();
+        let all = client.functions().schedules().await.unwrap();
         let again = all.iter().filter(|(name, _)| name.as_str().starts_with("again"));
         all.len() == 2 && again.clone().count() == 2 && again.clone().all(|(_, s)| s.runs >= least)
     };
@@ -95,13 +99,13 @@ async fn cluster_schedules_run_each_time_once_also_when_the_lead_goes() {
         assert!(matches!(&after.last, Some(last) if last.ended == Ok(CallEndKind::Returned)));
         assert_eq!(after.caller, before.caller);
 
-        assert!(client.unschedule(&again, tag).await.unwrap());
-        assert!(!client.unschedule(&again, tag).await.unwrap());
+        assert!(client.functions().unschedule(&again, tag).await.unwrap());
+        assert!(!client.functions().unschedule(&again, tag).await.unwrap());
         let cents = balance(&client, tag, "again").await;
         // A schedule that was due before this has run, if it existed.
         let last = format!("last-{number}");
         let call = transfer(tag, "last");
-        client.schedule(&last, call, FirstRun::After(1_000), None).await.unwrap();
+        client.functions().schedule(&last, call, FirstRun::After(1_000), None).await.unwrap();
         until("the last run", async || find(&client, &last).await.is_none()).await;
         assert_eq!(balance(&client, tag, "again").await, cents, "it runs no more");
         assert_eq!(balance(&client, tag, "last").await, 1);
@@ -116,26 +120,32 @@ async fn cluster_schedules_run_each_time_once_also_when_the_lead_goes() {
 async fn cluster_schedule_survives_a_restart_and_reports_what_went_wrong() {
     let mut cluster = Cluster::with_shards(1, SHARDS, Timing::default()).await;
     let client = cluster.client().await;
-    client.upload("bank", component("bank")).await.unwrap();
+    client.functions().upload("bank", component("bank")).await.unwrap();
     let tag = &tags()[1];
     // Neither the account in one call nor the function in the other exists.
-    client.schedule("poor", transfer(tag, "once"), FirstRun::After(0), SECOND).await.unwrap();
+    client
+        .functions()
+        .schedule("poor", transfer(tag, "once"), FirstRun::After(0), SECOND)
+        .await
+        .unwrap();
     let wrong = ScheduledCall::new("bank", "no-such", tag, &[]).unwrap();
-    client.schedule("wrong", wrong, FirstRun::After(0), SECOND).await.unwrap();
+    client.functions().schedule("wrong", wrong, FirstRun::After(0), SECOND).await.unwrap();
     let unknown = ScheduledCall::new("nobody", "transfer", tag, &[]).unwrap();
-    let refused = client.schedule("unknown", unknown, FirstRun::After(0), SECOND).await;
+    let refused = client.functions().schedule("unknown", unknown, FirstRun::After(0), SECOND).await;
     assert!(
-        matches!(refused, Err(WriteError::Refusal { refusal: Refusal::ComponentUnknown })),
+        refused
+            .as_ref()
+            .is_err_and(|error| matches!(error.refusal(), Some(Refusal::ComponentUnknown))),
         "{refused:?}"
     );
     let ended = async |name: &str| find(&client, name).await?.last.map(|last| last.ended);
     until("both runs", async || ended("poor").await.and(ended("wrong").await).is_some()).await;
     assert_eq!(ended("poor").await, Some(Ok(CallEndKind::Aborted)));
     assert_eq!(ended("wrong").await, Some(Err(Refusal::FunctionUnknown)));
-    let statistics = client.statistics().await.unwrap();
+    let statistics = client.functions().statistics().await.unwrap();
     let transfer = statistics.iter().find(|one| one.function == "transfer").unwrap();
     assert!(transfer.aborted >= 1, "runs are counted like calls: {transfer:?}");
-    assert_eq!(client.logs(None, &mut LogPosition::default()).await.unwrap(), []);
+    assert_eq!(client.functions().logs(None, &mut LogPosition::default()).await.unwrap(), []);
 
     let before = find(&client, "poor").await.unwrap();
     client.close().await;

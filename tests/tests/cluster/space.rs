@@ -18,7 +18,7 @@ const LOG_BYTES: u64 = 8 * MIB;
 const LATE_BYTES: u64 = 48 * MIB;
 
 async fn look(client: &Client, written: u64) -> DiskUse {
-    let (_, disk) = client.disk_use().await.pop().unwrap();
+    let (_, disk) = client.admin().disk_usage().await.pop().unwrap();
     let disk = disk.unwrap();
     let DiskUse { log, log_max, log_file, states, state_files, snapshots } = disk;
     let numbers = [written, log, log_max, log_file, states, state_files, snapshots];
@@ -28,12 +28,12 @@ async fn look(client: &Client, written: u64) -> DiskUse {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn storage_space_of_values_that_are_gone_comes_back() {
+async fn storage_space_is_reclaimed_after_deletes() {
     let vacuum = Duration::from_millis(300);
     let timing = Timing { log_bytes: LOG_BYTES, vacuum, ..Timing::default() };
     let cluster = Cluster::with_shards(1, 2, timing).await;
     let client = cluster.client().await;
-    client.retain(Retention::NONE).await.unwrap();
+    client.admin().set_retention(Retention::NONE).await.unwrap();
     println!("written     log    most    file  states   files  snapshots, in MiB");
     let value = vec![7; MIB as usize];
     for n in 0..200 {
@@ -55,7 +55,7 @@ async fn storage_space_of_values_that_are_gone_comes_back() {
         if is_small && states < MIB && state_files.max(snapshots) < 12 * MIB {
             break;
         }
-        assert!(Instant::now() < end, "the room does not come back");
+        assert!(Instant::now() < end, "disk space was not reclaimed");
         pause().await;
     }
     client.put("k", "still here").await.unwrap();

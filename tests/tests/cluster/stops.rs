@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use aspen_client::{Client, Options, stale};
+use aspen_client::{Client, Options, ReadAt};
 use aspen_core::placement::ShardRouter;
 use aspen_node::Timing;
 use aspen_tests::cluster::Cluster;
@@ -112,14 +112,17 @@ async fn cluster_stale_reads_continue_without_a_majority() {
     cluster.stop_node(0).await;
     cluster.stop_node(1).await;
     let limit = Duration::from_secs(15);
-    let boosted = cluster.client_with(Options { limit, ..Options::default() }).await;
-    let read = boosted.read(["k"], stale(Duration::from_secs(60))).await.unwrap();
+    let boosted = cluster.client_with(Options::default().timeout(limit)).await;
+    let read = boosted.get_many(["k"], ReadAt::Stale(Duration::from_secs(60))).await.unwrap();
     assert_eq!(read.records[0].as_ref().unwrap().value.as_bytes(), b"v");
     let (old, unserved) =
-        tokio::join!(boosted.read(["k"], stale(Duration::ZERO)), boosted.put("k", "w"));
+        tokio::join!(boosted.get_many(["k"], ReadAt::Stale(Duration::ZERO)), boosted.put("k", "w"));
     let (old, unserved) = (old.unwrap_err().to_string(), unserved.unwrap_err().to_string());
-    assert!(old.contains("this replica is older than 0 ms"), "{old}");
-    assert!(unserved.contains("a majority of the shard's replicas must answer"), "{unserved}");
+    assert!(old.contains("this replica is more than 0 ms stale"), "{old}");
+    assert!(
+        unserved.contains("a majority of the shard's replicas must be reachable"),
+        "{unserved}"
+    );
     boosted.close().await;
     client.close().await;
     cluster.start_node(0).await;
@@ -138,14 +141,14 @@ async fn cluster_follower_knows_its_age_though_nobody_has_read() {
     cluster.equal_digests().await;
     // Give the replicas time to confirm their freshness and compare clocks.
     tokio::time::sleep(Duration::from_secs(3)).await;
-    for (_, metrics) in client.metrics().await {
+    for (_, metrics) in client.admin().metrics().await {
         assert_eq!(metrics.unwrap().clock_ahead_ms, 0, "all nodes have this machine's clock");
     }
     let leader = cluster.leader().await;
     for node in [1, 2, 3, 0].map(|after| (leader + after) % 5) {
         cluster.stop_node(node).await;
     }
-    let read = client.read(["k"], stale(Duration::from_secs(60))).await.unwrap();
+    let read = client.get_many(["k"], ReadAt::Stale(Duration::from_secs(60))).await.unwrap();
     assert_eq!(read.records[0].as_ref().unwrap().value.as_bytes(), b"v");
     client.close().await;
     cluster.stop().await;

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use aspen::dev::DevCluster;
 use aspen_client::{KeyRange, ScanOptions};
 use aspen_node::Timing;
+use aspen_server::dev::DevCluster;
 use aspen_tests::cluster::Cluster;
 
 fn chain(error: &dyn std::error::Error) -> String {
@@ -54,7 +54,7 @@ async fn storage_embedded_store_keeps_everything_over_a_restart() {
         let client = store.client();
         assert_eq!(client.put("k", "v").await.unwrap().version.get(), round);
         let second = aspen_node::open(dir.path()).await.err().unwrap();
-        assert!(second.to_string().contains("is in use: "), "{second}");
+        assert!(second.to_string().contains("is in use by"), "{second}");
         store.close().await;
     }
 }
@@ -66,7 +66,7 @@ async fn storage_corrupt_state_is_rebuilt_from_the_log() {
     corrupt(&state_file(&cluster));
     cluster.start_node(0).await;
     let client = cluster.client().await;
-    let all = client.scan(KeyRange::all(), ScanOptions::default()).await.unwrap();
+    let all = client.scan_all(KeyRange::all(), ScanOptions::default()).await.unwrap();
     assert_eq!(all.len(), 100);
     client.close().await;
     cluster.stop().await;
@@ -124,7 +124,7 @@ async fn storage_corrupt_log_stops_one_node_and_the_others_continue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn storage_log_that_is_gone_is_not_made_again() {
+async fn storage_missing_log_is_not_recreated() {
     let mut cluster = filled(1).await;
     cluster.stop_node(0).await;
     std::fs::remove_file(cluster.directory(0).join("log.redb")).unwrap();
@@ -161,14 +161,14 @@ async fn storage_development_cluster_keeps_its_shape() {
     let nodes = start(Some(3), None).await.err().unwrap().to_string();
     assert!(nodes.ends_with("has 2 nodes, not 3"), "{nodes}");
     let shards = start(None, Some(8)).await.err().unwrap().to_string();
-    assert!(shards.ends_with("was made with 1 shards, not 8"), "{shards}");
+    assert!(shards.ends_with("was created with 1 shards, not 8"), "{shards}");
     start(None, None).await.unwrap().stop().await;
     let dir = tempfile::tempdir().unwrap();
     for shards in [0, 257] {
         let refused =
             DevCluster::start(dir.path(), Some(1), Some(shards), None, Timing::default()).await;
         let refused = refused.err().unwrap().to_string();
-        assert_eq!(refused, format!("a cluster has 1 to 256 shards, not {shards}"));
+        assert_eq!(refused, format!("a cluster must have 1 to 256 shards, not {shards}"));
     }
 }
 

@@ -1,10 +1,10 @@
 //! Leases and TTLs under clock skew and downtime, on a node with a test-controlled clock.
 //!
-//! Out of scope: clock skew between nodes (see the simulation and `host/node/src/clock.rs`).
+//! Out of scope: clock skew between nodes (see the simulation and `node/replica/clock`).
 
 use std::time::Duration;
 
-use aspen_client::{Lease, Timestamp, after};
+use aspen_client::{Lease, Timestamp, ttl};
 use aspen_tests::lone_node::{NO_SNAPSHOTS, Store, until};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -26,7 +26,7 @@ async fn is_there(store: &Store, key: &str) -> bool {
 
 /// A lease of a minute with the key `lock`.
 async fn lock(store: &Store) -> Lease {
-    let lease = store.client.grant_lease("lock", MINUTE).await.unwrap();
+    let lease = store.client.leases().grant("lock", MINUTE).await.unwrap();
     store.client.put_expiring("lock", "me", lease.into()).await.unwrap();
     lease
 }
@@ -41,9 +41,9 @@ async fn cluster_lease_can_be_kept_alive_after_an_outage() {
     // No keep-alive was possible for an hour. The first entry afterward must not expire the lease.
     let store = Store::open(dir.path(), now + HOUR_MS, NO_SNAPSHOTS).await;
     store.client.put("other", "").await.unwrap();
-    let info = store.client.lease(lease).await.unwrap().expect("the lease is there");
+    let info = store.client.leases().get(lease).await.unwrap().expect("the lease is there");
     assert!((1..=10_000).contains(&info.left_ms), "{info:?}");
-    let due = store.client.keep_alive(lease).await.unwrap();
+    let due = store.client.leases().keep_alive(lease).await.unwrap();
     assert!(due >= Timestamp::new(now + HOUR_MS + 60_000), "{due}");
 
     // While the shard is available, time counts even if the clock jumps.
@@ -61,10 +61,10 @@ async fn cluster_time_continues_though_the_clock_was_ahead() {
 
     let store = Store::open(dir.path(), now, NO_SNAPSHOTS).await;
     store.clock.stand(false);
-    store.client.put_expiring("short", "", after(Duration::from_millis(100))).await.unwrap();
+    store.client.put_expiring("short", "", ttl(Duration::from_millis(100))).await.unwrap();
     until("the key ends", async || !is_there(&store, "short").await).await;
     let lease = lock(&store).await;
-    let left = async || store.client.lease(lease).await.unwrap().unwrap().left_ms;
+    let left = async || store.client.leases().get(lease).await.unwrap().unwrap().left_ms;
     let first = left().await;
     until("the lease has less time left", async || left().await < first).await;
     assert!(is_there(&store, "lock").await);

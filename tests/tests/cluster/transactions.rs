@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aspen_client::{
-    Client, Consistency, Expectation, Expiry, KeyRange, OperationResult, Options, Refusal,
-    RequestError, Revision, ScanOptions, ScanToken, Ticket, TokenError, TransactionBuilder,
-    TransactionError, TransactionOutcome, WriteError, after, stale,
+    Client, ErrorKind, Expectation, Expiry, KeyRange, OperationResult, Options, ReadAt, Refusal,
+    Revision, ScanOptions, ScanToken, Ticket, TokenError, TransactionBuilder, ttl,
 };
 use aspen_core::limits::TXN_OPS_MAX;
 use aspen_tests::cluster::{Cluster, pause};
@@ -28,35 +27,33 @@ async fn cluster_transaction_in_a_chain_commits_or_names_what_changed() {
     let client = store.client();
     client.put("a", "1").await.unwrap();
     let seen = client.get("a").await.unwrap();
-    let transfer = || client.transaction().read("a", &seen).absent("b").write("b", "1").delete("a");
-    let TransactionOutcome::Committed(committed) = transfer().commit().await.unwrap() else {
-        panic!("nothing changed in between")
-    };
+    let transfer =
+        || client.transaction().expect("a", &seen).expect_absent("b").put("b", "1").delete("a");
+    let committed = transfer().commit().await.unwrap();
     assert_eq!((committed.revision.get(), committed.results.len()), (2, 2));
-    let TransactionOutcome::Conflict { keys, revision } = transfer().commit().await.unwrap() else {
-        panic!("both keys changed")
-    };
+    let conflict = transfer().commit().await.unwrap_err();
+    let (keys, revision) = (conflict.conflicts(), conflict.revision().unwrap());
     assert_eq!(revision, committed.revision);
     let names: Vec<_> = keys.iter().map(|key| key.to_string()).collect();
     assert_eq!(
         names,
         [
-            "key a: expected mod revision 1, is absent",
-            "key b: expected absent, is version 1 of mod revision 2"
+            "key a: expected mod revision 1, found no key",
+            "key b: expected absent, found version 1 at mod revision 2"
         ]
     );
     let present = keys[1].record.as_ref().unwrap();
     assert_eq!(present.value.as_bytes(), b"1");
     // The records that came with the conflict are enough for the next attempt.
-    let again = client.transaction().read("b", present).write("b", "2").commit().await.unwrap();
-    assert!(matches!(again, TransactionOutcome::Committed(_)));
+    let again = client.transaction().expect("b", present).put("b", "2").commit().await.unwrap();
+    assert!(again.succeeded);
     // The builder's command goes through `write` as well.
     let command = TransactionBuilder::new().read("b", 2).write("b", "3").build().unwrap();
-    assert!(client.write(command).await.unwrap().succeeded);
-    let long = client.transaction().write("k".repeat(1025), "").commit().await.unwrap_err();
-    assert_eq!(long.to_string(), "key is 1025 bytes, allowed are 1 to 1024");
-    let range = client.transaction().unchanged(.., committed.revision).write("c", "");
-    assert!(matches!(range.commit().await.unwrap(), TransactionOutcome::Conflict { .. }));
+    assert!(client.commit(command).await.unwrap().succeeded);
+    let long = client.transaction().put("k".repeat(1025), "").commit().await.unwrap_err();
+    assert_eq!(long.to_string(), "key is 1025 bytes; the valid range is 1 to 1024");
+    let range = client.transaction().expect_unchanged(.., committed.revision).put("c", "");
+    assert_eq!(range.commit().await.unwrap_err().kind(), ErrorKind::Conflict);
     store.close().await;
 }
 
@@ -74,8 +71,8 @@ async fn cluster_closures_that_conflict_lose_nothing() {
                         value.map_or(0, |value| number(value.as_bytes()))
                     };
                     let (all, own) = (read(t.get("all").await?), read(t.get(n.to_string()).await?));
-                    t.set("all", (all + 1).to_le_bytes());
-                    t.set(n.to_string(), (own + 1).to_le_bytes());
+                    t.put("all", (all + 1).to_le_bytes());
+                    t.put(n.to_string(), (own + 1).to_le_bytes());
                     assert_eq!(read(t.get("all").await?), all + 1, "it sees its own writes");
                     Ok(all + 1)
                 });
@@ -122,11 +119,11 @@ async fn a_change_is_noticed_at_the_next_read(client: &Client) {
             if first.as_deref() == Some(b"p/1") {
                 meanwhile.put("p/1", "changed").await.unwrap();
                 let error = t.get("p/2").await.unwrap_err();
-                assert!(matches!(error, TransactionError::Changed));
+                assert!(error.kind() == ErrorKind::Conflict);
                 return Err(error);
             }
             t.get("p/2").await?;
-            t.set("seen", first.unwrap());
+            t.put("seen", first.unwrap());
             Ok(())
         }
     });
@@ -144,7 +141,7 @@ async fn a_conflict_is_not_mixed_with_later_reads(client: &Client) {
                 t.get("p/1").await?;
                 meanwhile.put("turn", "1").await.unwrap();
                 meanwhile.put("p/1", "first").await.unwrap();
-                t.set("x", "");
+                t.put("x", "");
                 return Ok(vec![]);
             }
             t.get("p/2").await?;
@@ -163,15 +160,15 @@ async fn a_scan_sees_own_writes_and_phantoms(client: &Client) {
         let meanwhile = meanwhile.clone();
         async move {
             t.delete("p/2");
-            t.set("p/9", "own");
-            let found = t.scan(KeyRange::prefix("p/"), 0).await?;
+            t.put("p/9", "own");
+            let found = t.scan(KeyRange::prefix("p/"), None).await?;
             let keys: Vec<String> = found.iter().map(|(key, _)| key.to_string()).collect();
             if keys.len() == 3 {
                 assert_eq!(keys, ["p/1", "p/3", "p/9"]);
                 meanwhile.put("p/4", "phantom").await.unwrap();
             }
-            t.set("sum", keys.len().to_string());
-            assert_eq!(t.scan("p/3".."p/9", 1).await?.len(), 1);
+            t.put("sum", keys.len().to_string());
+            assert_eq!(t.scan("p/3".."p/9", Some(1)).await?.len(), 1);
             Ok(())
         }
     });
@@ -182,54 +179,52 @@ async fn a_scan_sees_own_writes_and_phantoms(client: &Client) {
 async fn giving_up_writes_nothing(client: &Client) {
     // Giving up writes nothing; bad keys and values are reported at the end.
     let gave_up = client.transact(|t| async move {
-        t.set("never", "x");
-        Err::<(), _>(t.give_up("no money"))
+        t.put("never", "x");
+        Err::<(), _>(t.abort("no money"))
     });
     assert_eq!(gave_up.await.unwrap_err().to_string(), "no money");
     let bad = client.transact(|t| async move {
-        t.set("", "x");
+        t.put("", "x");
         Ok(())
     });
-    assert_eq!(bad.await.unwrap_err().to_string(), "key is 0 bytes, allowed are 1 to 1024");
+    assert_eq!(bad.await.unwrap_err().to_string(), "key is 0 bytes; the valid range is 1 to 1024");
     assert!(client.get("never").await.unwrap().is_none());
     let nothing = client.transact(|_| async { Ok(7) }).await.unwrap();
     assert_eq!(nothing.value, 7);
     let many = client.transact(|t| async move {
-        (0..=TXN_OPS_MAX).for_each(|n| t.set(n.to_string(), ""));
+        (0..=TXN_OPS_MAX).for_each(|n| t.put(n.to_string(), ""));
         Ok(())
     });
     let many = many.await.unwrap_err().to_string();
-    let want =
-        "transaction has 0 reads and 1025 writes, limit is 1024 together: split the transaction";
+    let want = "transaction has 0 reads and 1025 writes; the limit is 1024 in total: split the \
+         transaction";
     assert_eq!(many, want);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_leases_end_by_the_leaders_entries() {
+async fn cluster_leases_expire_through_log_entries() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let hour = Duration::from_secs(3600);
-    let lease = client.grant_lease("a", hour).await.unwrap();
+    let lease = client.leases().grant("a", hour).await.unwrap();
     client.put_expiring("a", "x", lease.into()).await.unwrap();
-    let info = client.lease(lease).await.unwrap().unwrap();
+    let info = client.leases().get(lease).await.unwrap().unwrap();
     assert_eq!((info.ttl_ms, info.keys.len()), (3_600_000, 1));
     assert!((1..=3_600_000).contains(&info.left_ms));
     assert_eq!(client.get("a").await.unwrap().unwrap().lease, lease.id);
-    client.keep_alive(lease).await.unwrap();
-    assert_eq!(client.revoke_lease(lease).await.unwrap(), 1);
+    client.leases().keep_alive(lease).await.unwrap();
+    assert_eq!(client.leases().revoke(lease).await.unwrap(), 1);
     assert!(client.get("a").await.unwrap().is_none());
-    let gone = client.keep_alive(lease).await.unwrap_err();
-    assert!(
-        matches!(gone, WriteError::Refusal { refusal: Refusal::LeaseUnknown { lease: l } } if l == lease.id)
-    );
-    assert!(client.lease(lease).await.unwrap().is_none());
+    let gone = client.leases().keep_alive(lease).await.unwrap_err();
+    assert_eq!(gone.refusal(), Some(&Refusal::LeaseUnknown { lease: lease.id }));
+    assert!(client.leases().get(lease).await.unwrap().is_none());
     // With no writes, the leader proposes the expiry itself.
-    client.put_expiring("b", "x", after(Duration::from_millis(1))).await.unwrap();
+    client.put_expiring("b", "x", ttl(Duration::from_millis(1))).await.unwrap();
     while client.get("b").await.unwrap().is_some() {
         pause().await;
     }
     let zero = client.put_expiring("c", "x", Expiry::After(0)).await.unwrap_err();
-    assert!(zero.to_string().starts_with("time to live is 0 ms"), "{zero}");
+    assert!(zero.to_string().starts_with("TTL is 0 ms"), "{zero}");
     cluster.equal_digests().await;
     client.close().await;
     cluster.stop().await;
@@ -245,12 +240,12 @@ async fn cluster_stale_read_is_bounded_and_needs_no_leader() {
     let node = ticket.nodes()[follower];
     let one = Ticket::new(ticket.cluster(), vec![node], ticket.secret().cloned()).unwrap();
     let limit = Duration::from_secs(5);
-    let options = Options { limit, attempt: limit };
+    let options = Options::default().timeout(limit).attempt_timeout(limit);
     let near = Client::connect_with(&one, options).await.unwrap();
     // A maximum age of 0 always consults the leader, so it sees all acknowledged writes.
     for n in 0..20 {
         client.put("a", n.to_string()).await.unwrap();
-        let read = near.read(["a", "b"], stale(Duration::ZERO)).await.unwrap();
+        let read = near.get_many(["a", "b"], ReadAt::Stale(Duration::ZERO)).await.unwrap();
         let value = read.records[0].as_ref().unwrap().value.clone();
         assert_eq!(value.as_bytes(), n.to_string().as_bytes());
         assert_eq!(read.records[1], None);
@@ -259,14 +254,14 @@ async fn cluster_stale_read_is_bounded_and_needs_no_leader() {
         cluster.stop_node(other).await;
     }
     // An isolated follower still serves local reads within the staleness bound.
-    let hour = stale(Duration::from_secs(3600));
-    let read = near.read(["a"], hour).await.unwrap();
+    let hour = ReadAt::Stale(Duration::from_secs(3600));
+    let read = near.get_many(["a"], hour).await.unwrap();
     assert_eq!(read.records[0].as_ref().unwrap().value.as_bytes(), b"19");
-    let options = ScanOptions { consistency: hour, ..ScanOptions::default() };
-    assert_eq!(near.scan(.., options).await.unwrap().len(), 1);
-    for consistency in [Consistency::Linearizable, stale(Duration::ZERO)] {
-        let error = near.read(["a"], consistency).await.unwrap_err();
-        assert!(matches!(error, RequestError::Unreachable { .. }), "{error}");
+    let options = ScanOptions::default().at(hour);
+    assert_eq!(near.scan_all(.., options).await.unwrap().len(), 1);
+    for consistency in [ReadAt::Latest, ReadAt::Stale(Duration::ZERO)] {
+        let error = near.get_many(["a"], consistency).await.unwrap_err();
+        assert!(error.kind() == ErrorKind::Unavailable, "{error}");
     }
     near.close().await;
     client.close().await;
@@ -281,11 +276,11 @@ async fn cluster_scan_continues_by_token() {
     let pairs: Vec<String> = (0..1_500).map(|n| format!("k{n:04}")).collect();
     for part in pairs.chunks(500) {
         let built = part.iter().fold(TransactionBuilder::new(), |t, key| t.write(key, "v"));
-        let results = client.write(built.build().unwrap()).await.unwrap().results;
+        let results = client.commit(built.build().unwrap()).await.unwrap().results;
         assert!(matches!(results[0], OperationResult::Written { .. }));
     }
     for reverse in [false, true] {
-        let options = ScanOptions { limit: 7, reverse, ..ScanOptions::default() };
+        let options = ScanOptions::default().limit(7).reverse(reverse);
         let mut page = client.scan_page("k1".."k14", options).await.unwrap();
         let mut found = vec![];
         loop {
@@ -293,7 +288,7 @@ async fn cluster_scan_continues_by_token() {
             let Some(next) = page.next else { break };
             // A token can be stored as a string.
             let token: ScanToken = next.to_string().parse().unwrap();
-            page = client.scan_on(&token, options).await.unwrap();
+            page = client.resume_scan_page(&token, options).await.unwrap();
         }
         let mut want = pairs[1_000..1_400].to_vec();
         if reverse {
@@ -304,7 +299,7 @@ async fn cluster_scan_continues_by_token() {
         assert_eq!(keys.len(), 400);
     }
     let foreign = ScanToken::new(7, KeyRange::all(), false);
-    let error = client.scan_on(&foreign, ScanOptions::default()).await.unwrap_err();
+    let error = client.resume_scan_page(&foreign, ScanOptions::default()).await.unwrap_err();
     assert!(error.to_string().contains("of cluster"), "{error}");
     assert_eq!("scan1-00".parse::<ScanToken>(), Err(TokenError::Corrupt));
     // Values that do not fit in one response are rejected, but can be read individually.
@@ -312,21 +307,21 @@ async fn cluster_scan_continues_by_token() {
     for key in &large {
         client.put(key, vec![7; 1 << 20]).await.unwrap();
     }
-    let all = client.read(&large, Consistency::Linearizable).await.unwrap_err().to_string();
-    assert_eq!(all, "the keys hold more than 4194304 bytes, read fewer");
-    assert_eq!(client.read(&large[..3], Consistency::Linearizable).await.unwrap().records.len(), 3);
+    let all = client.get_many(&large, ReadAt::Latest).await.unwrap_err().to_string();
+    assert_eq!(all, "response exceeds 4194304 bytes; read fewer keys");
+    assert_eq!(client.get_many(&large[..3], ReadAt::Latest).await.unwrap().records.len(), 3);
     // An invalid range in a transaction's read set is rejected as early as possible.
     let inverted = client.transact(|t| async move {
-        t.scan("b".."a", 0).await?;
+        t.scan("b".."a", None).await?;
         t.get("k0001").await
     });
     let inverted = inverted.await.unwrap();
     assert!(inverted.value.is_some(), "a range without keys reads nothing");
-    let none = client.read(Vec::<&str>::new(), Consistency::Linearizable).await.unwrap_err();
-    assert_eq!(none.to_string(), "the request is empty");
+    let none = client.get_many(Vec::<&str>::new(), ReadAt::Latest).await.unwrap_err();
+    assert_eq!(none.to_string(), "key list is empty");
     let future = Expectation::ModRevision(Revision::new(99));
-    let future = client.transaction().read("k0000", future);
-    let future = future.delete("k0000").commit().await.unwrap();
-    assert!(matches!(future, TransactionOutcome::Conflict { .. }), "never so: a conflict");
+    let future = client.transaction().expect("k0000", future);
+    let future = future.delete("k0000").commit().await.unwrap_err();
+    assert_eq!(future.kind(), ErrorKind::Conflict);
     store.close().await;
 }

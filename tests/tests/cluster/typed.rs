@@ -3,10 +3,10 @@
 use std::convert::Infallible;
 use std::fmt::Debug;
 
-use aspen_client::typed::{Change, CheckError, Component, FromPayload, KeyedCall, TypedCallError};
-use aspen_client::{Consistency, Expectation, GuestFault, Key, Read, Refusal, RequestError};
-use aspen_core::protocol::ErrorReply;
+use aspen_client::typed::{Component, FromPayload, KeyedCall, TypedCallError};
+use aspen_client::{Error, ErrorKind, Expectation, GuestFault, Key, Read, ReadAt, Refusal};
 use aspen_node::Timing;
+use aspen_protocol::ErrorReply;
 use aspen_tests::cluster::Cluster;
 use aspen_tests::guests::component;
 use aspen_tests::typed::bank::{Bank, Receipt};
@@ -16,7 +16,7 @@ use aspen_tests::typed::echo::*;
 async fn cluster_typed_calls_of_a_bank() {
     let cluster = Cluster::with_shards(3, 2, Timing::default()).await;
     let client = cluster.client().await;
-    client.upload("bank", component("bank")).await.unwrap();
+    client.functions().upload("bank", component("bank")).await.unwrap();
     let bank = Bank::new(client.clone());
     bank.check().await.unwrap();
     for name in ["{t}ada", "{t}ben"] {
@@ -26,13 +26,13 @@ async fn cluster_typed_calls_of_a_bank() {
     let transfer = || bank.transfer("{t}ada", "{t}ben", 30).key("{t}");
     let tried = transfer().dry_run().await.unwrap();
     let want = Receipt { from_balance: 70, to_balance: 130 };
-    assert_eq!((tried.did.reads.len(), &tried.reply.as_ref().unwrap().value), (2, &want));
+    assert_eq!((tried.effects.reads.len(), &tried.reply.as_ref().unwrap().value), (2, &want));
     let reply = transfer().reply().await.unwrap();
     assert_eq!(reply, tried.reply.unwrap(), "it did what it would have done");
     assert_eq!((reply.value, reply.writes), (want, 2));
-    let across = transfer().across().await.unwrap();
+    let across = transfer().cross_shard().await.unwrap();
     assert_eq!(across.value, Receipt { from_balance: 40, to_balance: 160 });
-    let balance = bank.balance("{t}ada").key("{t}").query(Consistency::Linearizable).await.unwrap();
+    let balance = bank.balance("{t}ada").key("{t}").query(ReadAt::Latest).await.unwrap();
     assert_eq!((balance.value, balance.writes), (40, 0));
     bank.touch().key("{t}").await.unwrap();
 
@@ -47,13 +47,13 @@ async fn cluster_typed_calls_of_a_bank() {
     let reply = small().call_if(unchanged()).await.unwrap();
     assert_eq!((reply.value.from_balance, reply.writes), (39, 2));
     let conflict = small().call_if(unchanged()).await.unwrap_err();
-    let TypedCallError::Conflict { conflicts } = conflict else { panic!("{conflict}") };
+    let conflicts = Error::from(conflict).conflicts().to_vec();
     let found: Vec<_> = conflicts.iter().map(|it| (&it.key, it.actual.version.get())).collect();
     assert_eq!(found, [(&account, version.get() + 1)]);
     assert_eq!(bank.transfer("{t}ben", "{t}ada", 1).key("{t}").await.unwrap().to_balance, 40);
     let nameless = Bank::named(client.clone(), "no name").touch().key("{t}");
     let nameless = nameless.call_if(unchanged()).await.unwrap_err();
-    assert!(matches!(nameless, TypedCallError::Request { source: RequestError::Invalid { .. } }));
+    assert_eq!(nameless.kind(), ErrorKind::InvalidArgument);
 
     // The function's own error, and those of the system.
     let lean = bank.transfer("{t}ada", "{t}ben", 41).key("{t}").await.unwrap_err();
@@ -61,87 +61,76 @@ async fn cluster_typed_calls_of_a_bank() {
     let TypedCallError::Returned { error, .. } = lean else { panic!("{lean}") };
     assert_eq!(error, "account {t}ada has only 40");
     let trial = bank.transfer("{t}ada", "{t}eve", 1).key("{t}").dry_run().await.unwrap();
-    assert!(
-        matches!(trial.reply, Err(TypedCallError::Returned { error, .. }) if error == "no account {t}eve")
-    );
-    let writes = transfer().query(Consistency::Linearizable).await.unwrap_err();
-    let TypedCallError::Request { source: RequestError::Refused { refused } } = writes else {
-        panic!("{writes}")
-    };
+    let Err(TypedCallError::Returned { error, .. }) = trial.reply else { panic!() };
+    assert_eq!(error, "no account {t}eve");
+    let writes = transfer().query(ReadAt::Latest).await.unwrap_err();
+    let refused = Error::from(writes).reply().unwrap().clone();
     assert!(matches!(refused, ErrorReply::QueryWrites { .. }), "{refused}");
     let long = bank.balance("a").key("k".repeat(2000)).await.unwrap_err();
-    assert!(matches!(long, TypedCallError::Request { source: RequestError::Invalid { .. } }));
+    assert_eq!(long.kind(), ErrorKind::InvalidArgument);
     let nobody = Bank::named(client.clone(), "nobody").balance("a").key("a").await.unwrap_err();
-    assert!(
-        matches!(nobody, TypedCallError::Refused { refusal: Refusal::ComponentUnknown }),
-        "{nobody}"
-    );
+    assert_eq!(Error::from(nobody).refusal(), Some(&Refusal::ComponentUnknown));
     client.close().await;
     cluster.stop().await;
 }
 
-/// Returns the difference, and the whole message.
-async fn change<T, E>(call: KeyedCall<T, E>) -> (Change, String)
+/// Returns the error kind and message.
+async fn change<T, E>(call: KeyedCall<T, E>) -> (ErrorKind, String)
 where
     T: FromPayload + Debug + 'static,
     E: FromPayload + Debug + 'static,
 {
     let error = call.await.unwrap_err();
     let message = error.to_string();
-    let TypedCallError::Changed { change, .. } = error else { panic!("{message}") };
-    (change, message)
+    assert!(message.contains("does not match the generated client"), "{message}");
+    (error.kind(), message)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_typed_call_of_a_changed_function_says_so() {
+async fn cluster_typed_call_reports_a_changed_signature() {
     let dir = tempfile::tempdir().unwrap();
     let store = aspen_node::open(dir.path()).await.unwrap();
     let client = store.client();
     let bank = Bank::new(client.clone());
-    client.upload("bank", component("echo")).await.unwrap();
+    client.functions().upload("bank", component("echo")).await.unwrap();
     let (gone, message) = change(bank.touch().key("k")).await;
-    assert_eq!(gone, Change::NoFunction);
+    assert_eq!(gone, ErrorKind::FailedPrecondition);
     assert_eq!(
         message,
-        "touch of bank is not what this client was made for: there is no such function; make the \
-         client again with `aspen client-gen`"
+        "bank.touch does not match the generated client: function does not exist; regenerate the \
+         client with `aspen function client-gen`"
     );
-    let CheckError::Different { missing, .. } = bank.check().await.unwrap_err() else { panic!() };
-    assert_eq!(missing.len(), 4);
-    assert_eq!(missing[3], "touch: func()");
+    let missing = bank.check().await.unwrap_err().to_string();
+    assert_eq!(missing.matches(": func(").count(), 4);
+    assert!(missing.contains("and touch: func();"), "{missing}");
 
     // The same functions as an older client might know them.
-    client.upload("bank", component("bank")).await.unwrap();
+    client.functions().upload("bank", component("bank")).await.unwrap();
     let old = Component::new(client.clone(), "bank");
     let mut open = old.call::<(), String>("open");
     open.arg("ada");
-    assert_eq!(change(open.key("ada")).await.0, Change::Arguments);
+    assert!(change(open.key("ada")).await.1.contains("argument types differ"));
     let mut open = old.call::<u64, String>("open");
     open.arg("ada");
     open.arg(100u64);
     let (result, message) = change(open.key("ada")).await;
-    assert!(matches!(result, Change::Result { applied: Some(_), .. }), "{message}");
-    assert!(message.contains("but it returned something else: expected a value, found none"));
+    assert_eq!(result, ErrorKind::OutcomeUnknown, "{message}");
+    assert!(message.contains("unexpected result type: expected a value, found none"));
     let balance = bank.balance("ada").key("ada");
     assert_eq!(balance.await.unwrap(), 100, "it was applied");
     let mut balance = old.call::<u64, u32>("balance");
     balance.arg("eve");
     let (error, message) = change(balance.key("eve")).await;
-    assert!(matches!(error, Change::Error { .. }), "{message}");
+    assert_eq!(error, ErrorKind::FailedPrecondition);
+    assert!(message.contains("unexpected error type"), "{message}");
     let mut balance = old.call::<u64, Infallible>("balance");
     balance.arg("eve");
     let (_, message) = change(balance.key("eve")).await;
     assert!(message.contains("expected no error, found string"), "{message}");
     let mut balance = old.call::<u32, String>("balance");
     balance.arg("ada");
-    let query = balance.key("ada").query(Consistency::Linearizable).await.unwrap_err();
-    assert!(
-        matches!(
-            query,
-            TypedCallError::Changed { change: Change::Result { applied: None, .. }, .. }
-        ),
-        "a query applies nothing"
-    );
+    let query = balance.key("ada").query(ReadAt::Latest).await.unwrap_err();
+    assert_eq!(query.kind(), ErrorKind::FailedPrecondition, "a query applies nothing");
 }
 
 fn others(text: &str) -> Others {
@@ -152,11 +141,11 @@ fn others(text: &str) -> Others {
 const KEY: &str = "k";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_typed_values_of_every_kind_come_back() {
+async fn cluster_typed_values_round_trip() {
     let dir = tempfile::tempdir().unwrap();
     let store = aspen_node::open(dir.path()).await.unwrap();
     let client = store.client();
-    client.upload("echo", component("echo")).await.unwrap();
+    client.functions().upload("echo", component("echo")).await.unwrap();
     let echo = Echo::new(client);
     echo.check().await.unwrap();
 
@@ -215,13 +204,10 @@ async fn errors_come_back(echo: &Echo) {
     let bare = echo.bare(false).key(KEY).await.unwrap_err();
     assert!(matches!(bare, TypedCallError::Returned { error: (), .. }), "{bare}");
     let fault = echo.panic().key(KEY).await.unwrap_err();
-    assert!(
-        matches!(fault, TypedCallError::Faulted { fault: GuestFault::Unreachable, .. }),
-        "{fault}"
-    );
+    assert_eq!(Error::from(fault.clone()).fault(), Some(&GuestFault::Unreachable));
     let text = fault.to_string();
     assert!(text.starts_with("the function failed: panicked at "), "{text}");
     assert!(text.contains("lib.rs:") && text.ends_with(": as asked"), "{text}");
-    let queried = echo.panic().key(KEY).query(Consistency::Linearizable).await.unwrap_err();
+    let queried = echo.panic().key(KEY).query(ReadAt::Latest).await.unwrap_err();
     assert_eq!(queried.to_string(), text);
 }

@@ -3,12 +3,12 @@
 
 use std::cell::RefCell;
 
-use aspen::server::BoundServer;
-use aspen_client::{CallError, Client, Options, UploadProgress, WriteError};
+use aspen_client::{Client, Error, Options, UploadProgress};
 use aspen_core::limits::{COMPONENT_BYTES_MAX, LARGE_COMPONENT_BYTES_MAX};
-use aspen_core::protocol::ErrorReply;
 use aspen_functions::CompileCheck;
 use aspen_node::Timing;
+use aspen_protocol::ErrorReply;
+use aspen_server::server::BoundServer;
 use aspen_tests::cluster::Cluster;
 use aspen_tests::guests::{component, padded};
 use bytes::Bytes;
@@ -18,7 +18,7 @@ fn large_bank(size: usize) -> Bytes {
     padded(&component("bank"), size)
 }
 
-async fn touch(client: &Client, key: &str) -> Result<(), CallError> {
+async fn touch(client: &Client, key: &str) -> Result<(), Error> {
     client.call("bank", "touch", key, &[]).await.map(|_| ())
 }
 
@@ -29,19 +29,19 @@ async fn cluster_large_component_arrives_in_parts_and_is_called_everywhere() {
     let bank = large_bank(5 << 20);
     let seen = RefCell::new(vec![]);
     let note = |progress: UploadProgress| seen.borrow_mut().push(progress.sent);
-    let hash = client.upload_with("bank", bank.clone(), note).await.unwrap();
+    let hash = client.functions().upload_with("bank", bank.clone(), note).await.unwrap();
     let seen = seen.into_inner();
     assert!(seen.is_sorted() && seen.len() >= 12, "a part at a time: {seen:?}");
     assert_eq!(*seen.last().unwrap(), 2 * bank.len() as u64);
     for key in ["a", "b", "c", "d", "e"] {
         touch(&client, key).await.unwrap();
     }
-    let described = client.describe("bank").await.unwrap();
+    let described = client.functions().describe("bank").await.unwrap();
     assert_eq!((described.component, described.bytes), (hash, bank.len() as u64));
     // Uploading it again, even under another alias, sends no parts.
     let seen = RefCell::new(vec![]);
     let note = |progress: UploadProgress| seen.borrow_mut().push(progress.sent);
-    client.upload_with("other", bank.clone(), note).await.unwrap();
+    client.functions().upload_with("other", bank.clone(), note).await.unwrap();
     assert_eq!(seen.into_inner(), [bank.len() as u64, 2 * bank.len() as u64]);
     for node in 0..3 {
         cluster.stop_node(node).await;
@@ -71,11 +71,12 @@ async fn cluster_upload_continues_where_it_was_interrupted() {
     let sent = tokio::select! {
         biased;
         sent = arrived => sent.unwrap(),
-        _ = client.upload_with("bank", bank.clone(), stop) => panic!("it is interrupted before"),
+        _ = client.functions().upload_with("bank", bank.clone(), stop) => panic!("not interrupted"),
     };
-    assert!(matches!(touch(&client, "a").await, Err(CallError::CallRefusal { .. })));
+    assert!(touch(&client, "a").await.is_err_and(|error| error.refusal().is_some()));
     let seen = RefCell::new(vec![]);
     client
+        .functions()
         .upload_with("bank", bank, |progress| seen.borrow_mut().push(progress.sent))
         .await
         .unwrap();
@@ -92,15 +93,11 @@ async fn cluster_bad_large_component_is_refused_by_the_leader() {
     let client = cluster.client_with(Options::default()).await;
     let bad =
         Bytes::from([b"\0asm\x0d\0\x01\0".to_vec(), vec![0xff; COMPONENT_BYTES_MAX]].concat());
-    let error = client.upload("bank", bad).await.unwrap_err();
-    let WriteError::Request { source } = error else { panic!("{error}") };
-    assert!(matches!(
-        source,
-        aspen_client::RequestError::Refused { refused: ErrorReply::BadComponent { .. } }
-    ));
+    let error = client.functions().upload("bank", bad).await.unwrap_err();
+    assert!(matches!(error.reply(), Some(ErrorReply::BadComponent { .. })));
     let huge = vec![0; LARGE_COMPONENT_BYTES_MAX + 1];
-    let error = client.upload("bank", huge).await.unwrap_err().to_string();
-    assert_eq!(error, "component is 25165825 bytes, limit is 25165824");
+    let error = client.functions().upload("bank", huge).await.unwrap_err().to_string();
+    assert_eq!(error, "component is 25165825 bytes; the limit is 25165824");
     client.close().await;
     cluster.stop().await;
 }
@@ -110,7 +107,7 @@ async fn cluster_bad_large_component_is_refused_by_the_leader() {
 async fn cluster_upload_is_compiled_on_every_replica_before_it_is_proposed() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client_with(Options::default()).await;
-    client.upload("before", component("bank")).await.unwrap();
+    client.functions().upload("before", component("bank")).await.unwrap();
     let other = (cluster.leader().await + 1) % 3;
     cluster.stop_node(other).await;
     let bound =
@@ -120,20 +117,19 @@ async fn cluster_upload_is_compiled_on_every_replica_before_it_is_proposed() {
     cluster.equal_digests().await;
 
     for (name, bank) in [("small", component("purchases").into()), ("large", large_bank(3 << 20))] {
-        let error = client.upload(name, bank.clone()).await.unwrap_err();
-        let WriteError::Request { source } = &error else { panic!("{error}") };
-        let aspen_client::RequestError::Refused { refused } = source else { panic!("{error}") };
+        let error = client.functions().upload(name, bank.clone()).await.unwrap_err();
+        let Some(refused) = error.reply().cloned() else { panic!("{error}") };
         let ErrorReply::BadComponent { reason } = refused else { panic!("{error}") };
         let expected = format!("on n{}: the compiler failed on the component", other + 1);
         assert!(reason.starts_with(&expected), "{reason}");
-        assert!(client.history(name).await.is_err(), "nothing was proposed");
+        assert!(client.functions().history(name).await.is_err(), "nothing was proposed");
     }
     // A previously compiled component need not be recompiled.
-    client.upload("after", component("bank")).await.unwrap();
+    client.functions().upload("after", component("bank")).await.unwrap();
     // A node that is down does not block the upload.
     cluster.stop_node(other).await;
-    client.upload("small", component("purchases")).await.unwrap();
-    client.upload("bank", large_bank(3 << 20)).await.unwrap();
+    client.functions().upload("small", component("purchases")).await.unwrap();
+    client.functions().upload("bank", large_bank(3 << 20)).await.unwrap();
     cluster.start_node(other).await;
     cluster.equal_digests().await;
     touch(&client, "a").await.unwrap();

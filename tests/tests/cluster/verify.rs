@@ -26,7 +26,7 @@ async fn filled(nodes: u16) -> Cluster {
 }
 
 async fn verify(client: &Client) -> ShardVerification {
-    client.verify_shard(ShardId::new(0), |_| {}).await.unwrap()
+    client.admin().verify_shard(ShardId::new(0), |_| {}).await.unwrap()
 }
 
 /// Changes the state of a stopped node in its file.
@@ -128,7 +128,7 @@ async fn cluster_verify_continues_without_a_node_that_is_down() {
     let mut cluster = filled(3).await;
     let leader = cluster.leader().await;
     cluster.stop_node(leader).await;
-    let limits = Options { attempt: Duration::from_secs(1), ..Options::default() };
+    let limits = Options::default().attempt_timeout(Duration::from_secs(1));
     let client = cluster.client_with(limits).await;
     let found = verify(&client).await;
     assert_eq!(nodes(&found), BTreeSet::from([1, 2, 3]));
@@ -152,7 +152,7 @@ async fn cluster_verify_reads_shards_that_nobody_uses_and_clusters_of_one() {
     let cluster = Cluster::with_shards(1, 4, Timing::default()).await;
     let client = cluster.client().await;
     client.put("only", "one").await.unwrap();
-    let all = client.verify().await.unwrap();
+    let all = client.admin().verify().await.unwrap();
     assert_eq!(all.iter().map(|one| one.shard.get()).collect::<Vec<_>>(), [0, 1, 2, 3]);
     assert!(all.iter().all(ShardVerification::is_equal), "{all:?}");
     let keys: u64 = all.iter().filter_map(|one| Some(one.majority()?.keys)).sum();
@@ -160,9 +160,14 @@ async fn cluster_verify_reads_shards_that_nobody_uses_and_clusters_of_one() {
     let reported = std::sync::Mutex::new(vec![]);
     let shard =
         all.iter().find(|one| one.majority().is_some_and(|hash| hash.keys == 1)).unwrap().shard;
-    client.verify_shard(shard, |progress| reported.lock().unwrap().push(progress)).await.unwrap();
+    client
+        .admin()
+        .verify_shard(shard, |progress| reported.lock().unwrap().push(progress))
+        .await
+        .unwrap();
     assert_eq!(reported.lock().unwrap().last(), Some(&VerifyProgress { shard, keys: 1, of: 1 }));
-    let refused = client.verify_shard(ShardId::new(4), |_| {}).await.unwrap_err().to_string();
+    let refused =
+        client.admin().verify_shard(ShardId::new(4), |_| {}).await.unwrap_err().to_string();
     assert_eq!(refused, "not found: shard s4");
     client.close().await;
     cluster.stop().await;

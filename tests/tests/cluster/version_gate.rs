@@ -1,8 +1,8 @@
 //! The version gate, with a protocol version that exists only in this test.
 
 use aspen_core::ids::{ProfileId, ShardId};
-use aspen_core::protocol::PROTOCOL_VERSION;
 use aspen_net::PeerAddr;
+use aspen_protocol::PROTOCOL_VERSION;
 use aspen_tests::cluster::Cluster;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -11,19 +11,19 @@ async fn cluster_takes_a_new_protocol_version_only_when_all_nodes_know_it() {
     let client = cluster.client().await;
     client.put("k", "v").await.unwrap();
     let nodes: Vec<_> = cluster.servers.iter().flatten().map(|server| server.node()).collect();
-    client.switch_profile(ProfileId::FIRST).await.unwrap();
+    client.admin().switch_profile(ProfileId::FIRST).await.unwrap();
 
     // Only a follower is upgraded: the leader alone would find nothing to do.
     let follower = nodes.iter().find(|node| !node.leads(ShardId::new(0))).unwrap();
     follower.pretend_protocol(PROTOCOL_VERSION + 1);
-    let refused = client.switch_profile(ProfileId::FIRST).await.unwrap_err().to_string();
-    assert!(refused.contains("needs a newer version of Aspen on all nodes"), "{refused}");
+    let refused = client.admin().switch_profile(ProfileId::FIRST).await.unwrap_err().to_string();
+    assert!(refused.contains("requires a newer version of Aspen on all nodes"), "{refused}");
 
     nodes.iter().for_each(|node| node.pretend_protocol(PROTOCOL_VERSION + 1));
-    client.switch_profile(ProfileId::FIRST).await.unwrap();
+    client.admin().switch_profile(ProfileId::FIRST).await.unwrap();
     let older: PeerAddr = format!("{}@127.0.0.1:1", "07".repeat(32)).parse().unwrap();
-    let refused = client.add_node(&older).await.unwrap_err().to_string();
-    let version = format!("the cluster has protocol version {}", PROTOCOL_VERSION + 1);
+    let refused = client.admin().add_node(&older).await.unwrap_err().to_string();
+    let version = format!("the cluster uses protocol version {}", PROTOCOL_VERSION + 1);
     assert!(refused.contains(&version), "{refused}");
     client.close().await;
     cluster.stop().await;

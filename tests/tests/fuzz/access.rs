@@ -2,9 +2,9 @@
 
 use aspen_core::access::{AccessChange, AccessList, AuditKind, Signature};
 use aspen_core::ids::{Caller, ComponentHash, Name, NodeId, Owner, Timestamp};
-use aspen_core::protocol::{ClientUsage, ErrorReply, Request, Response};
 use aspen_core::state::{CatalogChange, CatalogItem};
 use aspen_core::view::AliasTarget;
+use aspen_protocol::{ClientUsage, ErrorReply, Request, Response};
 
 pub fn requests() -> Vec<Request> {
     let role = Name::new("r").unwrap();

@@ -1,7 +1,7 @@
 //! Fuzzes batches: each decodes to the announced number of entries or a typed error.
 
 use aspen_core::codec::encode;
-use aspen_core::protocol::{Entry, entry_count, pack, unpack};
+use aspen_core::entry::{Entry, decode_batch, encode_batch, entry_count};
 use aspen_tests::fuzz::{allocated, mutated};
 use proptest::prelude::*;
 
@@ -9,7 +9,7 @@ use crate::codec::{ASKED_BYTES_MAX, entries};
 
 fn valid() -> Vec<Vec<u8>> {
     let batched =
-        |entries: &[Entry]| pack(&entries.iter().map(encode).collect::<Vec<_>>()).to_vec();
+        |entries: &[Entry]| encode_batch(&entries.iter().map(encode).collect::<Vec<_>>()).to_vec();
     entries().windows(3).map(batched).collect()
 }
 
@@ -18,7 +18,7 @@ proptest! {
 
     #[test]
     fn fuzz_mutated_batches(bytes in mutated(valid())) {
-        let (asked, unpacked) = allocated(|| unpack(&bytes));
+        let (asked, unpacked) = allocated(|| decode_batch(&bytes));
         prop_assert!(asked <= ASKED_BYTES_MAX, "{asked} bytes asked for, {} there", bytes.len());
         prop_assert!(unpacked.ok().is_none_or(|entries| entries.len() == entry_count(&bytes)));
     }

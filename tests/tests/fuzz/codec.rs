@@ -9,6 +9,7 @@ use std::fmt::Debug;
 use aspen_core::change::{Cause, Change, ChangeSet};
 use aspen_core::codec::{decode, encode};
 use aspen_core::digest::Digest;
+use aspen_core::entry::{Command, DryRun, Entry, Outcome, QueryReply, Upload, UploadPart};
 use aspen_core::function::{Call, CallEnd, CallEndKind, CallNote, FunctionStatistics, GuestFault};
 use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, Fuel, LeaseId, LogIndex, Name, NodeId, ProfileId,
@@ -16,11 +17,6 @@ use aspen_core::ids::{
 };
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::{Placement, PlacementChange};
-use aspen_core::protocol::{
-    ChangesFrom, ChangesPage, ChangesRequest, ClusterInfo, Command, ComponentInfo, Consistency,
-    DiskUse, DryRun, Entry, ErrorReply, Item, LeaseInfo, NodeStatus, Outcome, Page, Query,
-    QueryReply, ReplicaStatus, Request, Response, ScanRequest, Upload, UploadPart, ViewInfo,
-};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{
     FirstRun, LastRun, NewSchedule, Retention, Schedule, StateHash, Verification,
@@ -34,6 +30,12 @@ use aspen_core::two_phase::{
 };
 use aspen_core::val::{Val, decode_vals, encode_vals};
 use aspen_core::view::{Alias, Canary, Record};
+use aspen_core::view::{Item, Page};
+use aspen_protocol::{
+    ChangesFrom, ChangesPage, ChangesRequest, ClusterInfo, ComponentInfo, Consistency, DiskUse,
+    ErrorReply, LeaseInfo, NodeStatus, Query, ReplicaStatus, Request, Response, ScanRequest,
+    ViewInfo,
+};
 use aspen_tests::fuzz::{allocated, mutated};
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -237,8 +239,12 @@ fn requests() -> Vec<Request> {
         Request::Lease { shard: SHARD, lease: LeaseId::new(3) },
         Request::Describe { component: "n".parse().unwrap() },
         Request::History { name: Name::new("n").unwrap() },
-        Request::Note { shard: SHARD, request: request_id() },
-        Request::Notes { shard: SHARD, after: LogIndex::new(300), of: Some("n".parse().unwrap()) },
+        Request::CallLog { shard: SHARD, request: request_id() },
+        Request::CallLogs {
+            shard: SHARD,
+            after: LogIndex::new(300),
+            of: Some("n".parse().unwrap()),
+        },
         Request::Statistics { shard: SHARD },
         Request::Schedules { shard: SHARD },
         Request::SwitchProfile { shard: SHARD, profile: ProfileId::new(300) },
@@ -265,12 +271,7 @@ fn requests() -> Vec<Request> {
         }),
         Request::OpenView { shard: SHARD, range: KeyRange::prefix("k") },
         Request::CloseView { view: ViewId::new(300) },
-        Request::Query(Query {
-            shard: SHARD,
-            call,
-            consistency: Consistency::Stale { max_age_ms: 300 },
-            dry_run: true,
-        }),
+        Request::Query(Query { shard: SHARD, call, consistency, dry_run: true }),
     ]);
     requests
 }
@@ -346,7 +347,7 @@ fn responses_about_functions() -> Vec<Response> {
             history: vec![access::pointed()],
             canary: Some(Canary { pointed: access::pointed(), percent: 5 }),
         }),
-        Response::Notes(vec![CallNote {
+        Response::CallLogs(vec![CallNote {
             shard: SHARD,
             index: LogIndex::new(300),
             time: Timestamp::new(300),

@@ -89,7 +89,7 @@ fn fuzz_components_import_that_is_exported_again_is_refused() {
         (alias export $context "seed" (func $seed))
         (export "run" (func $seed)))"#;
     let error = check(&wat::parse_str(text).unwrap()).unwrap_err();
-    let want = "function \"run\" cannot be called: it is an import, exported again";
+    let want = "function \"run\" cannot be called: it is a re-exported import";
     assert_eq!(error.to_string(), want);
 }
 

@@ -9,8 +9,8 @@ use std::str::FromStr;
 use aspen_core::codec::encode;
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::KeyRange;
-use aspen_core::protocol::{ScanToken, TokenError, WatchToken};
 use aspen_net::{PeerAddr, PeerId, Secret, Ticket};
+use aspen_protocol::{ScanToken, TokenError, WatchToken};
 use aspen_tests::fuzz::{allocated, mutated};
 use proptest::prelude::*;
 

@@ -350,7 +350,7 @@ fn history_one_state_has_one_writer() {
 }
 
 #[test]
-fn history_transaction_is_whole_on_a_shard() {
+fn history_transaction_is_atomic_on_a_shard() {
     let common = [t(1, 9).set("x", "a", 1).set("y", "a", 1).unknown()];
     let reads = |y| [t(2, 3).get("x", ("a", 1, 1, 1)), t(4, 5).get("y", y)];
     let (bad, good) = (reads(("a", 1, 2, 2)), reads(("a", 1, 1, 1)));

@@ -83,7 +83,7 @@ fn doc_comments_begin_with_a_verb_or_a_noun() {
 }
 
 #[test]
-fn a_refused_first_word_is_found_wherever_it_stands() {
+fn banned_first_word_is_found_anywhere() {
     let check = |text: &str| check(&Source { path: "a.rs".into(), text: text.into() });
     let found =
         |line: usize, word: &str| [format!("a.rs:{line}: a doc comment begins with {word:?}")];

@@ -9,7 +9,7 @@ fn check(source: &Source) -> Option<String> {
 }
 
 #[test]
-fn every_file_says_what_it_is() {
+fn every_file_has_a_header() {
     assert_none(sources().iter().filter_map(check).collect());
 }
 

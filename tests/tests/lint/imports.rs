@@ -179,7 +179,7 @@ fn use_trees_are_taken_apart() {
 }
 
 #[test]
-fn paths_of_code_are_found_wherever_they_stand() {
+fn code_paths_are_found_anywhere() {
     for text in [
         "fn a() { crate::x::y(); }",
         "fn a(b: crate::x::y) {}",

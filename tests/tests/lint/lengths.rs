@@ -105,7 +105,7 @@ fn a_long_file_is_found() {
 }
 
 #[test]
-fn a_long_function_is_found_wherever_it_stands() {
+fn long_function_is_found_anywhere() {
     let found = |lines: usize, before: &str, after: &str| {
         let body = "    work();\n".repeat(lines - 2);
         let text = format!("//! A file.\n{before}fn long() {{\n{body}}}\n{after}");
@@ -131,7 +131,7 @@ fn comments_fit_the_line_width() {
     let found =
         |columns| check_comments(&Source { path: "a.rs".into(), text: "/".repeat(columns) });
     assert_eq!([found(100).len(), found(101).len()], [0, 1]);
-    // `aspen client-gen` writes these files.
+    // `aspen function client-gen` writes these files.
     let handwritten = sources().into_iter().filter(|it| !it.path.starts_with("tests/src/typed/"));
     assert_none(handwritten.flat_map(|source| check_comments(&source)).collect());
 }

@@ -15,7 +15,7 @@ mod edges;
 mod headers;
 mod lengths;
 mod links;
-mod pictures;
+mod sdk_reference;
 mod weight;
 mod vocabulary;
 mod words;

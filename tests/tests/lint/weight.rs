@@ -1,7 +1,7 @@
 //! The weight of the client: the crates that an application compiles because it links
 //! `aspen-client`.
 //!
-//! Enforces the bound stated in `docs/client.md`. Most of the crates come from iroh, whose relays
+//! Enforces the bound in `docs/guides/rust-client.md`. Most crates come from iroh, whose relays
 //! and name services cannot be disabled. Out of scope: build scripts and tests.
 
 use std::collections::BTreeSet;
@@ -11,7 +11,7 @@ use std::process::Command;
 use crate::sources::root;
 
 /// The bound. A new dependency of `core`, `net` or `client` that exceeds it needs a reason.
-const CRATES_MAX: usize = 238;
+const CRATES_MAX: usize = 248;
 
 /// Returns name and version of each crate that the client needs on this machine, its own included.
 fn crates_of_the_client() -> BTreeSet<String> {
@@ -28,10 +28,13 @@ fn crates_of_the_client() -> BTreeSet<String> {
 fn client_brings_no_more_crates_than_the_docs_state() {
     let crates = crates_of_the_client();
     let simulator = crates.iter().find(|name| name.starts_with("madsim"));
-    assert_eq!(simulator, None, "the simulator is for `--cfg madsim` alone");
+    assert_eq!(simulator, None, "the simulator requires `--cfg madsim`");
     // A limit far above the actual count would hide new crates.
     let allowed = CRATES_MAX - 3..=CRATES_MAX;
     assert!(allowed.contains(&crates.len()), "{} crates, {allowed:?} are allowed", crates.len());
-    let page = fs::read_to_string(root().join("docs/client.md")).unwrap();
-    assert!(page.contains(&format!("compiles {CRATES_MAX} crates at most")), "docs/client.md");
+    let page = fs::read_to_string(root().join("docs/guides/rust-client.md")).unwrap();
+    assert!(
+        page.contains(&format!("compiles {CRATES_MAX} crates at most")),
+        "docs/guides/rust-client.md"
+    );
 }

@@ -16,11 +16,11 @@
 
 use std::time::Duration;
 
-use aspen_client::{FirstRun, ScheduledCall, Timestamp, Transact, Val, WriteOp, after};
+use aspen_client::{FirstRun, ScheduledCall, Timestamp, Transact, Val, WriteOp, ttl};
+use aspen_core::entry::{Command, Outcome, UploadPart};
 use aspen_core::ids::{ComponentHash, ShardId};
 use aspen_core::key::{Key, Value};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Command, Outcome, UploadPart};
 use aspen_tests::lone_node::{SESSION, Store, until};
 use bytes::Bytes;
 
@@ -136,19 +136,19 @@ async fn records(store: &Store, tag: &str) {
     }
     client.put(format!("{tag}gone/7"), "again").await.unwrap();
     client.put(format!("{tag}empty"), "").await.unwrap();
-    let lease = client.grant_lease(tag, Duration::from_millis(DAY)).await.unwrap();
+    let lease = client.leases().grant(tag, Duration::from_millis(DAY)).await.unwrap();
     for n in 0..2 {
         client.put_expiring(format!("{tag}leased/{n}"), "alive", lease.into()).await.unwrap();
     }
-    let years = after(Duration::from_millis(9 * 365 * DAY));
+    let years = ttl(Duration::from_millis(9 * 365 * DAY));
     client.put_expiring(format!("{tag}fading"), "slowly", years).await.unwrap();
 }
 
 async fn components(store: &Store) {
     let client = &store.client;
-    let first = client.upload("bank", bank(1)).await.unwrap();
-    client.upload("bank", bank(2)).await.unwrap();
-    client.canary("bank", Some((first, 30))).await.unwrap();
+    let first = client.functions().upload("bank", bank(1)).await.unwrap();
+    client.functions().upload("bank", bank(2)).await.unwrap();
+    client.functions().canary("bank", Some((first, 30))).await.unwrap();
     let every = Some(Duration::from_millis(7 * DAY));
     let at = FirstRun::At(Timestamp::new(BASE + SCHEDULE_AFTER));
     for tag in tags() {
@@ -158,7 +158,7 @@ async fn components(store: &Store) {
         transfer(store, &tag, 30).await;
         let args = [account(&tag, "ada"), account(&tag, "ben"), 1u64.into()];
         let call = ScheduledCall::new("bank", "transfer", &tag, &args).unwrap();
-        client.schedule("daily", call, at, every).await.unwrap();
+        client.functions().schedule("daily", call, at, every).await.unwrap();
     }
 }
 
@@ -181,7 +181,7 @@ pub async fn write_tail(store: &Store) {
         transfer(store, &tag, 5).await;
     }
     for n in 0..PAIRS {
-        client.write(pair(n, 1)).await.unwrap();
+        client.commit(pair(n, 1)).await.unwrap();
     }
 }
 

@@ -96,9 +96,12 @@ pub async fn make(set: &Path) {
     let killed = files_at_rest(path).await;
     store.close().await;
     assert!(killed.contains_key("shard-0/state.open"), "it was not stopped");
-    assert!(killed["log.journal"].windows(8).any(|bytes| bytes == b"together"), "it has the pack");
+    assert!(
+        killed["log.journal"].windows(8).any(|bytes| bytes == b"together"),
+        "it contains the batch"
+    );
     let tail = format!("SELECT count(*) FROM kv WHERE key = CAST('{}tail/0' AS BLOB)", tags()[0]);
-    assert_eq!(count(&killed, 0, &tail), 0, "the last writes are in the log alone");
+    assert_eq!(count(&killed, 0, &tail), 0, "the last writes are only in the log");
     write(set, Kind::Killed, &killed, &said).await;
 
     let interrupted = interrupted(&stopped).await;
@@ -143,7 +146,7 @@ async fn interrupted(stopped: &Files) -> Files {
             let client = store.client.clone();
             clients.spawn(async move {
                 for value in 1.. {
-                    if client.write(pair(n, value)).await.is_err() {
+                    if client.commit(pair(n, value)).await.is_err() {
                         return;
                     }
                 }

@@ -8,6 +8,9 @@ use aspen_core::access::{
     PrincipalPolicy, Signature, Tenant,
 };
 use aspen_core::change::{Cause, Change, ChangeSet, Image};
+use aspen_core::entry::{
+    Command, DryRun, Entry, Outcome, QueryReply, RestoredPart, Upload, UploadPart,
+};
 use aspen_core::function::{
     Call, CallEnd, CallEndKind, CallNote, CallScope, Field, FunctionSignature, FunctionStatistics,
     GuestFault, Histogram, Manifest, Type,
@@ -15,13 +18,6 @@ use aspen_core::function::{
 use aspen_core::ids::{CallerPrincipal, ComponentRef, RequestId, TxnId};
 use aspen_core::key::KeyRange;
 use aspen_core::placement::{PlacedNode, Placement, PlacementChange, Replicas};
-use aspen_core::protocol::{
-    At, BudgetUsage, ChangesFrom, ChangesPage, ChangesRequest, ClientUsage, ClusterInfo, Command,
-    ComponentInfo, ComponentPart, Consistency, DiskUse, DryRun, Entry, ErrorReply, Item, LeaseInfo,
-    LeasePage, NodeActivity, NodeMetrics, NodeStatus, Outcome, Page, Query, QueryReply,
-    ReplayedCall, ReplicaStatus, Request, Response, RestoredPart, ScanRequest, ScanToken, Upload,
-    UploadPart, ViewInfo, WatchToken,
-};
 use aspen_core::refusal::{QuotaUnit, Refusal, Resource};
 use aspen_core::state::{
     Amount, CatalogChange, CatalogItem, ChangeLog, ChangeLogStatus, FirstRun, Header, LastRun,
@@ -36,6 +32,13 @@ use aspen_core::two_phase::{
     Branch, CommitReply, Decide, Decision, Finish, FunctionRun, PendingPrepare, Prepare, Vote,
 };
 use aspen_core::view::{Alias, AliasTarget, Canary, Record};
+use aspen_core::view::{At, Item, Page};
+use aspen_protocol::{
+    BudgetUsage, ChangesFrom, ChangesPage, ChangesRequest, ClientUsage, ClusterInfo, ComponentInfo,
+    ComponentPart, Consistency, DiskUse, ErrorReply, LeaseInfo, LeasePage, NodeActivity,
+    NodeMetrics, NodeStatus, Query, ReplayedCall, ReplicaStatus, Request, Response, ScanRequest,
+    ScanToken, ViewInfo, WatchToken,
+};
 use aspen_tests::serialized::names;
 
 /// A line for each type: its name, and the names in it.

@@ -5,9 +5,9 @@
 
 use std::path::Path;
 
-use aspen_client::{Cause, ChangeSet, Lease, RequestError, Val};
+use aspen_client::{Cause, ChangeSet, Error, Lease, Val};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{ComponentHash, Name, ShardId};
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::refusal::Refusal;
 use aspen_tests::lone_node::{NO_SNAPSHOTS, Store, until};
 
@@ -30,7 +30,7 @@ pub async fn continues(store: Store, path: &Path, kind: Kind) {
     keeps_alive(&store).await;
     finishes_upload(&store).await;
     runs_schedule(&store).await;
-    for verified in client.verify().await.unwrap() {
+    for verified in client.admin().verify().await.unwrap() {
         assert!(verified.is_equal(), "{verified:?}");
     }
     expires(&store).await;
@@ -75,7 +75,7 @@ pub async fn reports_changes(store: &Store, what: &str) {
     }
 }
 
-async fn versions(store: &Store, key: &str) -> Result<Vec<ChangeSet>, RequestError> {
+async fn versions(store: &Store, key: &str) -> Result<Vec<ChangeSet>, Error> {
     let (mut versions, mut all) = (store.client.versions(key)?, vec![]);
     while let Some(sets) = versions.next_page().await? {
         all.extend(sets);
@@ -97,7 +97,7 @@ async fn keeps_alive(store: &Store) {
     for tag in tags() {
         let record = store.client.get(format!("{tag}leased/0")).await.unwrap().unwrap();
         let lease = Lease { shard: store.node.router().shard(tag.as_bytes()), id: record.lease };
-        let due = store.client.keep_alive(lease).await.unwrap();
+        let due = store.client.leases().keep_alive(lease).await.unwrap();
         assert!((BASE + DAY..BASE + 2 * DAY).contains(&due.get()), "{due}");
     }
 }
@@ -131,7 +131,7 @@ async fn runs_schedule(store: &Store) {
     }
     store.set_clock(BASE + SCHEDULE_AFTER + 1);
     until("the schedules run", async || {
-        let all = store.client.schedules().await.unwrap();
+        let all = store.client.functions().schedules().await.unwrap();
         all.len() == tags().len() && all.iter().all(|(_, schedule)| schedule.runs == 1)
     })
     .await;

@@ -9,9 +9,10 @@ use std::fmt::Write;
 
 use aspen_client::{KeyRange, LeaseId, ScanOptions};
 use aspen_core::codec::decode;
+use aspen_core::entry::Outcome;
 use aspen_core::ids::{Revision, ShardId};
-use aspen_core::protocol::{Consistency, Outcome, Request, Response};
 use aspen_core::transaction::Read;
+use aspen_protocol::{Consistency, Request, Response};
 use aspen_tests::lone_node::Store;
 
 use crate::content::{DELIVERED, reported, tags};
@@ -45,7 +46,7 @@ pub fn digests(store: &Store) -> String {
 
 /// Everything that a client can see.
 pub async fn content(store: &Store, with_revisions: bool) -> String {
-    let cluster = store.client.cluster().await.unwrap();
+    let cluster = store.client.admin().cluster().await.unwrap();
     let (shards, nodes, epoch) = (cluster.shards, cluster.placement.nodes.len(), cluster.epoch);
     let mut text = format!("cluster: {shards} shards, {nodes} nodes, epoch {epoch}\n");
     text += &records(store, with_revisions).await;
@@ -66,7 +67,7 @@ pub async fn content(store: &Store, with_revisions: bool) -> String {
 /// All records, with the leases of those that have one.
 async fn records(store: &Store, with_revisions: bool) -> String {
     let (client, mut text) = (&store.client, String::new());
-    for item in client.scan(KeyRange::all(), ScanOptions::default()).await.unwrap() {
+    for item in client.scan_all(KeyRange::all(), ScanOptions::default()).await.unwrap() {
         let (key, record) = (item.key.as_bytes().escape_ascii(), item.record);
         write!(text, "{key} = {}, {}", shown(record.value.as_bytes()), record.version).unwrap();
         if with_revisions {
@@ -76,7 +77,7 @@ async fn records(store: &Store, with_revisions: bool) -> String {
         if record.lease != LeaseId::NONE {
             let shard = store.node.router().shard(item.key.as_bytes());
             let lease = aspen_client::Lease { shard, id: record.lease };
-            let info = client.lease(lease).await.unwrap().expect("a key's lease exists");
+            let info = client.leases().get(lease).await.unwrap().expect("a key's lease exists");
             let (ttl, left, keys) = (info.ttl_ms, info.left_ms, info.keys.len());
             write!(text, ", lease {} of {ttl} ms, {left} left, {keys} keys", record.lease).unwrap();
         }
@@ -112,20 +113,20 @@ async fn removed(store: &Store, shard: ShardId, tag: &str) -> String {
 /// The aliases with their components, and the schedules.
 async fn names(store: &Store) -> String {
     let (client, mut text) = (&store.client, String::new());
-    for component in client.components().await.unwrap() {
+    for component in client.functions().list().await.unwrap() {
         let name = component.name.as_str();
-        let history = client.history(name).await.unwrap().history;
+        let history = client.functions().history(name).await.unwrap().history;
         for pointed in history {
             writeln!(text, "{name} -> {} at {}", pointed.component, pointed.time).unwrap();
         }
         if let Some((canary, percent)) = component.canary {
             writeln!(text, "{name} -> {canary} for {percent} %").unwrap();
         }
-        for function in client.describe(name).await.unwrap().functions {
+        for function in client.functions().describe(name).await.unwrap().functions {
             writeln!(text, "{name} has {function}").unwrap();
         }
     }
-    for (name, schedule) in client.schedules().await.unwrap() {
+    for (name, schedule) in client.functions().schedules().await.unwrap() {
         let (key, call) = (schedule.call.key.as_bytes().escape_ascii(), &schedule.call);
         let (due, every, runs) =
             (schedule.due, schedule.every_ms.unwrap_or_default(), schedule.runs);

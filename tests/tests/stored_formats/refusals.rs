@@ -24,7 +24,7 @@ async fn refused(path: &Path, file: &Path) -> String {
         text = format!("{text}: {error}");
         cause = error.source();
     }
-    assert!(before == std::fs::read(file).unwrap(), "it stays as it is: {text}");
+    assert!(before == std::fs::read(file).unwrap(), "it is unchanged: {text}");
     text
 }
 
@@ -62,7 +62,7 @@ async fn directory_of_a_development_build_is_refused_with_the_remedy() {
     std::fs::write(&path, text.replacen("\"format\"", "\"form\"", 1)).unwrap();
     let refused = refused(dir.path(), &path).await;
     assert!(refused.contains("was written by an older development build"), "{refused}");
-    assert!(refused.contains("`aspen export`"), "{refused}");
+    assert!(refused.contains("`aspen data import`"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -74,7 +74,7 @@ async fn stored_formats_directory_of_another_development_build_is_refused() {
         let text = std::fs::read_to_string(&path).unwrap();
         std::fs::write(&path, text.replacen("\"schema\"", replacement, 1)).unwrap();
         let refused = refused(dir.path(), &path).await;
-        assert!(refused.contains("development build") && refused.contains("`aspen export`"));
+        assert!(refused.contains("development build") && refused.contains("`aspen data import`"));
     }
 }
 
@@ -91,7 +91,7 @@ async fn stored_formats_state_of_another_format_is_refused() {
         db.close().unwrap();
         let refused = refused(dir.path(), &path).await;
         assert!(refused.contains(&path.display().to_string()), "{refused}");
-        assert!(refused.contains("it has format 77, this binary reads format "), "{refused}");
+        assert!(refused.contains("file has format 77, but this binary reads format "), "{refused}");
         assert!(refused.contains(REMEDY), "{refused}");
     }
 }

@@ -7,9 +7,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use aspen_client::{
-    Client, Consumer, ConsumerOptions, KeyRange, TransactionOutcome, WatchFrom, text_of,
-};
+use aspen_client::{Client, Consumer, ConsumerOptions, KeyRange, WatchFrom};
 use outbox::Keys;
 
 #[tokio::main(flavor = "current_thread")]
@@ -24,11 +22,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let orders = KeyRange { start: start.into(), end: Some(end.into()) };
     // Orders placed before the first worker started are also delivered.
     let takeover = Duration::from_secs(1);
-    let options = ConsumerOptions { from: WatchFrom::Start, takeover, ..Default::default() };
+    let options = ConsumerOptions::default().from(WatchFrom::Start).takeover_timeout(takeover);
     let mut consumer = client.consumer(shop, orders, options)?;
     loop {
         if let Err(error) = deliver(&client, &mut consumer, &keys).await {
-            eprintln!("outbox-worker: {}", text_of(&*error));
+            eprintln!("outbox-worker: {error}");
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     }
@@ -40,7 +38,7 @@ async fn deliver(
     consumer: &mut Consumer,
     keys: &Keys,
 ) -> Result<(), Box<dyn Error>> {
-    let set = consumer.next().await?;
+    let set = consumer.recv().await?;
     for order in &set.changes {
         let item = order.after.as_ref().and_then(|after| after.value.as_ref());
         let item =
@@ -50,10 +48,8 @@ async fn deliver(
     let seen = client.get(keys.delivered()).await?;
     let before = seen.as_ref().and_then(|seen| seen.value.as_ref().try_into().ok());
     let delivered = before.map_or(0, u64::from_le_bytes) + set.changes.len() as u64;
-    let count = client.transaction().read(keys.delivered(), &seen);
-    let count = count.write(keys.delivered(), delivered.to_le_bytes());
-    match consumer.commit(count).await? {
-        TransactionOutcome::Committed(_) => Ok(()),
-        TransactionOutcome::Conflict { .. } => Err("somebody else counts deliveries".into()),
-    }
+    let count = client.transaction().expect(keys.delivered(), &seen);
+    let count = count.put(keys.delivered(), delivered.to_le_bytes());
+    consumer.commit(count).await?;
+    Ok(())
 }

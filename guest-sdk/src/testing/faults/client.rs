@@ -12,7 +12,7 @@ use super::world::{Fault, World};
 /// Maximum attempts per request. The last attempt is fault-free.
 const ATTEMPTS_MAX: u32 = 6;
 
-/// The reason why a client has no result.
+/// An error from a simulated call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallError<E> {
     /// The function returned its error; it wrote nothing.
@@ -22,7 +22,7 @@ pub enum CallError<E> {
     Unknown,
 }
 
-/// A client of the shard, which makes calls.
+/// A simulated client.
 #[derive(Clone)]
 pub struct Client {
     world: Rc<RefCell<World>>,
@@ -72,7 +72,7 @@ impl Client {
             Fault::Crash if applied.is_none() => world.crash_in(self.id, &**function),
             Fault::Crash => world.say(self.id, "crash and restart"),
             Fault::Unknown => {
-                world.say(self.id, "gives up and does not know");
+                world.say(self.id, "gave up; outcome unknown");
                 // The request is already applied, still in flight, or lost.
                 if applied.is_none() && world.random.below(2) == 0 {
                     world.late.push(Box::pin(self.clone().apply_late(function.clone())));
@@ -107,9 +107,6 @@ impl Client {
 /// Yields to the other clients.
 async fn turn() {
     let mut has_waited = false;
-    poll_fn(|_| match mem::replace(&mut has_waited, true) {
-        true => Poll::Ready(()),
-        false => Poll::Pending,
-    })
-    .await;
+    poll_fn(|_| if mem::replace(&mut has_waited, true) { Poll::Ready(()) } else { Poll::Pending })
+        .await;
 }

@@ -17,7 +17,7 @@ impl Random {
 
     /// Returns a number below `bound`; the bias is below one in 2^32 for the bounds used here.
     pub(super) fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "there is no number below zero");
+        assert!(bound > 0, "bound must be positive");
         self.next() % bound
     }
 }

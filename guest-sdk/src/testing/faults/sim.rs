@@ -26,8 +26,8 @@ impl Sim {
     }
 
     /// Allows client calls to use keys with any tag; see
-    /// [`Harness::across`](crate::testing::Harness::across).
-    pub fn across(&mut self) {
+    /// [`Harness::cross_shard`](crate::testing::Harness::cross_shard).
+    pub fn cross_shard(&mut self) {
         self.world.borrow_mut().shard.set_cross_shard();
     }
 
@@ -50,11 +50,11 @@ impl Sim {
         self.tasks.push(Box::pin(work(client)));
     }
 
-    /// Runs until all clients are done and no late request is left.
+    /// Runs until all clients are done and no delayed requests remain.
     pub fn run(&mut self) {
         let mut context = Context::from_waker(Waker::noop());
         for step in 0.. {
-            assert!(step < STEPS_MAX, "clients wait for something that is not a call");
+            assert!(step < STEPS_MAX, "clients may only await calls");
             let mut world = self.world.borrow_mut();
             self.tasks.append(&mut world.late);
             if self.tasks.is_empty() {

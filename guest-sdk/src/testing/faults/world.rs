@@ -80,7 +80,7 @@ impl World {
         for holds in self.invariants.clone() {
             let (result, writes) = self.shard.look(|shard| shard.attempt(|| holds()));
             result.unwrap_or_else(|panic| resume_unwind(panic));
-            assert!(writes.is_empty(), "an invariant only reads");
+            assert!(writes.is_empty(), "an invariant must not write");
         }
     }
 

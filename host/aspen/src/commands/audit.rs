@@ -1,4 +1,4 @@
-//! `aspen audit`: cluster changes and denied requests, and who made them.
+//! `aspen auth audit`: cluster changes and denied requests, and who made them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,25 +9,27 @@ use serde_json::json;
 
 use crate::commands::values::past;
 use crate::failure::Failure;
-use crate::print::{print_on, time};
+use crate::print::{time, try_print};
 
 const AUDIT_HELP: &str = "\
-Kinds:
-  change           a client asked to change rights, members, quotas or the retention
-  deploy           a client asked to change a name or a schedule
-  denial           a principal lacked a permission
-  unauthenticated  an unknown key tried to connect
+Event kinds:
+  change           A request to change permissions, membership, quotas or retention
+  deploy           A request to change an alias or a schedule
+  denial           A request that was denied because of a missing permission
+  unauthenticated  A connection attempt with an unknown key
 
 Examples:
-  aspen audit --since 1h --kind denial
-  aspen audit --follow --json >> audit.jsonl     keep more than the cluster does
-  aspen watch _aspen/audit/change/               the same events as keys, for scans, watches and \
-    consumers";
+  # Show requests denied in the last hour
+  aspen auth audit --since 1h --kind denial
+  # Archive events for long-term retention
+  aspen auth audit --follow --json >> audit.jsonl
+  # Events are also keys, so you can scan and watch them
+  aspen watch _aspen/audit/change/";
 
 /// The polling interval for new events.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// `aspen audit`
+/// `aspen auth audit`
 #[derive(Debug, Args)]
 #[command(after_help = AUDIT_HELP)]
 pub struct Audit {
@@ -50,7 +52,7 @@ fn kind(text: &str) -> Result<AuditKind, &'static str> {
     found.ok_or("expected change, deploy, denial or unauthenticated")
 }
 
-/// Runs `aspen audit`.
+/// Runs `aspen auth audit`.
 pub async fn run(client: &Client, options: &Audit, limit: Option<Duration>) -> Result<(), Failure> {
     match limit.filter(|_| options.follow) {
         Some(limit) => {
@@ -61,17 +63,17 @@ pub async fn run(client: &Client, options: &Audit, limit: Option<Duration>) -> R
 }
 
 async fn print(client: &Client, options: &Audit) -> Result<(), Failure> {
-    if client.access().await?.0 == 0 {
-        eprintln!("aspen: the audit log begins with the access list: see `aspen access --help`");
+    if client.admin().access().await?.0 == 0 {
+        eprintln!("aspen: audit logging requires access control: see `aspen auth --help`");
     }
     let kinds = if options.kinds.is_empty() { &AuditKind::ALL[..] } else { &options.kinds };
     let mut last: BTreeMap<AuditKind, u64> = kinds.iter().map(|kind| (*kind, 0)).collect();
     loop {
         let mut events = vec![];
         for (kind, last) in &mut last {
-            match read_on(client, *kind, last, &mut events).await {
+            match fetch_more(client, *kind, last, &mut events).await {
                 Err(Failure::NotReached { message }) if options.follow => {
-                    eprintln!("aspen: {message}; trying again")
+                    eprintln!("aspen: {message}; retrying")
                 }
                 read => read?,
             }
@@ -79,25 +81,25 @@ async fn print(client: &Client, options: &Audit) -> Result<(), Failure> {
         events.retain(|(_, _, event)| Some(event.time.get()) >= options.since);
         events.sort_by_key(|(_, _, event)| event.time);
         let lines = events.iter().map(|(kind, number, it)| line(*kind, *number, it, options.json));
-        if !print_on(lines.collect::<String>().as_bytes())? || !options.follow {
+        if !try_print(lines.collect::<String>().as_bytes())? || !options.follow {
             return Ok(());
         }
-        tokio_real::time::sleep(LOOK_EVERY).await;
+        tokio_real::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Adds all events after the number `last`, and moves `last` to the end.
-async fn read_on(
+async fn fetch_more(
     client: &Client,
     kind: AuditKind,
     last: &mut u64,
     events: &mut Vec<(AuditKind, u64, AuditEvent)>,
 ) -> Result<(), Failure> {
     loop {
-        let page = client.audit(kind, *last).await?;
+        let page = client.admin().audit(kind, *last).await?;
         let Some(((first, _), (end, _))) = page.first().zip(page.last()) else { return Ok(()) };
         if let gone @ 1.. = first.saturating_sub(*last + 1) {
-            eprintln!("aspen: {gone} events of kind {} are not kept any more", kind.as_str());
+            eprintln!("aspen: {gone} {} events are no longer retained", kind.as_str());
         }
         *last = *end;
         events.extend(page.into_iter().map(|(number, event)| (kind, number, event)));

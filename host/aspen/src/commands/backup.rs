@@ -11,31 +11,33 @@ use aspen_client::{Client, Timestamp};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::backup::{
-    self, BackupError, CheckReport, Files, FollowEvent, FollowOptions, Keys, RecordsHash,
-    Restorable, Totals,
-};
 use crate::commands::backup_bar::Bar;
 use crate::commands::from_node::FromNode;
-use crate::commands::metrics::must_be_free;
+use crate::commands::metrics::check_metrics_file;
+use crate::commands::restore::Restore;
 use crate::commands::serving::{keep_files_private, stop_signal};
 use crate::commands::values::{interval, past, rate};
 use crate::failure::Failure;
-use crate::metrics::{replace_file, text_of_backup};
-use crate::print::{emit, exact_time, say, size};
+use crate::print::{emit, exact_time, print_line, size};
+use aspen_backup::{
+    self as backup, BackupError, CheckReport, Files, FollowEvent, FollowOptions, Keys, RecordsHash,
+    Restorable, Totals,
+};
+use aspen_server::metrics::{replace_file, text_of_backup};
 
 pub const BACKUP_HELP: &str = "\
 Examples:
-  aspen backup /backup/monday                        everything as of now; Ctrl-C, and the same \
-    command resumes
-  aspen backup - | ssh vault 'cat > monday.tar'      as one stream; `tar x` makes the directory of \
-    it
-  aspen backup follow /backup/all --keep 7d          continuous: point-in-time recovery for the \
-    last week
-  aspen backup check /backup/all                     reads all of it and compares the checksums
-  aspen restore /backup/all --to 5m --data n1        makes a new cluster as of five minutes ago; \
-    start it with:
-                                                     aspen node --data n1";
+  # Take a full backup; rerun the command to resume it after an interruption
+  aspen backup /backup/monday
+  # Stream a backup as a tar archive
+  aspen backup - | ssh vault 'cat > monday.tar'
+  # Back up continuously, with one week of point-in-time recovery
+  aspen backup follow /backup/all --keep 7d
+  # Verify all checksums
+  aspen backup check /backup/all
+  # Restore to five minutes ago, then start the new cluster
+  aspen backup restore /backup/all --to 5m --data n1
+  aspen node --data n1";
 
 /// `aspen backup`
 #[derive(Debug, Args)]
@@ -50,7 +52,7 @@ pub struct Backup {
     /// Print time, keys and bytes as JSON.
     #[arg(long)]
     pub json: bool,
-    /// Another action.
+    /// The subcommand; by default, a full backup is taken.
     #[command(subcommand)]
     pub command: Option<BackupCommand>,
 }
@@ -70,7 +72,7 @@ pub struct Copying {
 #[derive(Clone, Debug, Args)]
 pub struct Encryption {
     /// Encrypt the backup for this public key; repeat the option for more keys. A backup that is
-    /// resumed keeps the keys that it began with [default: not encrypted]
+    /// resumed keeps its original keys [default: not encrypted]
     #[arg(long, value_name = "PUBLIC_KEY", value_parser = recipient)]
     pub recipient: Vec<Recipient>,
 }
@@ -80,9 +82,11 @@ pub struct Encryption {
 pub enum BackupCommand {
     /// Run a continuous backup for point-in-time recovery, a few seconds behind the cluster.
     Follow(Follow),
-    /// Recover from the loss of a quorum: make a backup from the data directories that are left.
+    /// Create a new cluster from a backup.
+    Restore(Restore),
+    /// Create a backup from surviving data directories after quorum loss.
     FromNode(FromNode),
-    /// Check that a backup restores: read every file, and look for missing ones. Needs no cluster.
+    /// Verify offline that a backup is complete and restorable.
     Check(Check),
     /// Generate a secret key for encrypted backups and print its public key. Keys from age-keygen
     /// also work.
@@ -95,12 +99,12 @@ pub enum BackupCommand {
 pub struct Follow {
     /// A new backup directory, or an existing continuous backup to resume.
     pub directory: PathBuf,
-    /// Save the changes this often.
+    /// Interval between incremental saves.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = interval)]
     pub every: Duration,
     /// Interval between full backups; a restore reads the changes since the preceding one.
     #[arg(long, value_name = "TIME", default_value = "1d", value_parser = interval)]
-    pub whole_every: Duration,
+    pub full_every: Duration,
     /// Remove data needed only for restore points older than this [default: keep everything]
     #[arg(long, value_name = "TIME", value_parser = interval)]
     pub keep: Option<Duration>,
@@ -118,13 +122,13 @@ pub struct Follow {
 #[derive(Debug, Args)]
 #[command(after_help = BACKUP_HELP)]
 pub struct Check {
-    /// The directory of the backup.
+    /// The backup directory.
     pub directory: PathBuf,
     /// Check only this point in time and print its records hash, for comparison with
-    /// `aspen verify --records --at`.
+    /// `aspen cluster verify --records --at`.
     #[arg(long, value_name = "TIME", value_parser = past)]
     pub at: Option<u64>,
-    /// The file with the secret key of an encrypted backup.
+    /// Secret key file for an encrypted backup.
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
     /// Print times, keys and bytes as JSON.
@@ -146,7 +150,7 @@ pub async fn run(client: &Client, options: &Backup) -> Result<(), Failure> {
         return follow(client, options).await;
     }
     let Some(directory) = &options.directory else {
-        return Err(Failure::Usage { message: "give a directory for the backup".into() });
+        return Err(Failure::Usage { message: "a backup directory is required".into() });
     };
     keep_files_private();
     if directory == Path::new("-") {
@@ -164,14 +168,17 @@ pub async fn run(client: &Client, options: &Backup) -> Result<(), Failure> {
 async fn stream(client: &Client, options: &Backup) -> Result<(), Failure> {
     if options.json || std::io::stdout().is_terminal() {
         let message =
-            "the archive needs a pipe or a file for itself: no terminal, no --json".into();
+            "streaming a backup requires redirected output and cannot be combined with --json"
+                .into();
         return Err(Failure::Usage { message });
     }
     let spool = tempfile::tempdir().map_err(|error| refused_at(&std::env::temp_dir(), &error))?;
     let (bar, files) =
         (Bar::new("copied"), options.copying.encryption.files(spool.path()).streamed());
     let manifest = tokio_real::select! {
-        made = backup::make(client, &files, options.copying.rate, |size| bar.add(size)) => made.map_err(refused)?,
+        made = backup::create(client, &files, options.copying.rate, |size| bar.add(size)) => {
+            made.map_err(refused)?
+        }
         () = stop_signal() => {
             remove_spool(spool.path());
             return Err(interrupted());
@@ -191,7 +198,7 @@ pub fn remove_spool(directory: &Path) {
 
 /// Returns the failure for an interrupted command that left nothing behind.
 pub fn interrupted() -> Failure {
-    Failure::Refused { message: "interrupted: there is no backup".into() }
+    Failure::Refused { message: "interrupted: no backup was created".into() }
 }
 
 async fn make(
@@ -201,7 +208,7 @@ async fn make(
     json: bool,
 ) -> Result<(), Failure> {
     let (bar, files) = (Bar::new("copied"), copying.encryption.files(directory));
-    let made = backup::make(client, &files, copying.rate, |size| bar.add(size)).await;
+    let made = backup::create(client, &files, copying.rate, |size| bar.add(size)).await;
     let manifest = made.map_err(refused)?;
     let (time, hash) = (Timestamp::new(manifest.time), RecordsHash::of_manifest(&manifest));
     bar.end(
@@ -217,15 +224,15 @@ async fn make(
 /// Runs a continuous backup.
 async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
     keep_files_private();
-    let Follow { directory, every, whole_every, keep, metrics_file, copying, json } = options;
-    metrics_file.as_deref().map(must_be_free).transpose()?;
-    let (every, base_every, keep, rate) = (*every, *whole_every, *keep, copying.rate);
+    let Follow { directory, every, full_every, keep, metrics_file, copying, json } = options;
+    metrics_file.as_deref().map(check_metrics_file).transpose()?;
+    let (every, base_every, keep, rate) = (*every, *full_every, *keep, copying.rate);
     let follow = FollowOptions { every, base_every, keep, rate };
     let bar = Bar::new("copied");
     let emit = |followed: FollowEvent<'_>| match followed {
         FollowEvent::Copied(size) => bar.add(size),
         FollowEvent::Until { time, change_sets, is_restorable } => {
-            bar.bar.set_message(format!("everything up to {} is saved", exact_time(time)));
+            bar.bar.set_message(format!("backed up through {}", exact_time(time)));
             if let Some(file) = metrics_file.as_ref().filter(|_| is_restorable)
                 && let Err(error) = replace_file(file, &text_of_backup(time))
             {
@@ -233,17 +240,18 @@ async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
             }
             if *json {
                 // The backup continues even if the output is closed.
-                let _ =
-                    say(&json!({ "until": time.get(), "change_sets": change_sets }).to_string());
+                let _ = print_line(
+                    &json!({ "until": time.get(), "change_sets": change_sets }).to_string(),
+                );
             }
         }
         FollowEvent::Base(manifest) => {
             let (Totals { keys, bytes }, time) = (manifest.totals(), manifest.time);
             let at = exact_time(Timestamp::new(time));
-            let text = format!("whole backup: {keys} keys, {}, as of {at}", size(bytes));
+            let text = format!("full backup: {keys} keys, {}, as of {at}", size(bytes));
             let _ = emit(*json, &text, &json!({ "keys": keys, "bytes": bytes, "time": time }));
         }
-        FollowEvent::Failed(error) => eprintln!("aspen: {error}; trying again"),
+        FollowEvent::Failed(error) => eprintln!("aspen: {error}; retrying"),
     };
     let files = copying.encryption.files(directory);
     backup::follow(client, &files, follow, stop_signal(), emit).await.map_err(refused)
@@ -261,12 +269,12 @@ pub fn check(options: &Check) -> Result<(), Failure> {
     let Some(at) = options.at.map(Timestamp::new) else {
         let CheckReport { totals, hash, ranges, differences, .. } =
             backup::check(&files, |size| bar.add(size)).map_err(refused)?;
-        return bar.end("good", options.json, totals, hash, &ranges, &differences);
+        return bar.end("valid", options.json, totals, hash, &ranges, &differences);
     };
     let restore_point = Restorable::find(&files, Some(at)).map_err(refused)?;
     let differences = restore_point.differences().to_vec();
     let (totals, hash) = restore_point.hash().map_err(refused)?;
-    bar.end("good", options.json, totals, Some(hash), &[(at, at)], &differences)
+    bar.end("valid", options.json, totals, Some(hash), &[(at, at)], &differences)
 }
 
 /// Generates a key.
@@ -280,7 +288,7 @@ pub fn new_key(options: &NewKey) -> Result<(), Failure> {
     });
     let refused = |error| format!("cannot write {}: {error}", path.display());
     written.map_err(|error| Failure::Refused { message: refused(error) })?;
-    say(&key.to_public().to_string())
+    print_line(&key.to_public().to_string())
 }
 
 impl Encryption {
@@ -292,15 +300,14 @@ impl Encryption {
 }
 
 fn recipient(text: &str) -> Result<Recipient, String> {
-    text.parse()
-        .map_err(|_| "expected a public key, age1..., as `aspen backup new-key` prints".into())
+    text.parse().map_err(|_| "expected a public key (age1...) from `aspen backup new-key`".into())
 }
 
 /// Reads secret keys from a file, one per line; `#` starts a comment.
 pub fn secret_keys(path: Option<&Path>) -> Result<Keys, Failure> {
     let Some(path) = path else { return Ok(Keys::default()) };
     let refused = |reason: &dyn std::fmt::Display| {
-        let message = format!("{} is not a file with a secret key: {reason}", path.display());
+        let message = format!("{} is not a valid secret key file: {reason}", path.display());
         Failure::Refused { message }
     };
     let text = std::fs::read_to_string(path).map_err(|error| refused(&error))?;
@@ -309,7 +316,7 @@ pub fn secret_keys(path: Option<&Path>) -> Result<Keys, Failure> {
     let identities = keys.map(|key| key.parse::<Identity>().map_err(|reason| refused(&reason)));
     let identities = identities.collect::<Result<Vec<_>, _>>()?;
     if identities.is_empty() {
-        return Err(refused(&"no line begins with AGE-SECRET-KEY"));
+        return Err(refused(&"no AGE-SECRET-KEY line found"));
     }
     Ok(Keys { recipients: vec![], identities })
 }

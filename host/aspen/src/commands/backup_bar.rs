@@ -7,15 +7,15 @@ use aspen_client::Timestamp;
 use indicatif::{HumanCount, ProgressBar, ProgressStyle};
 use serde_json::json;
 
-use crate::backup::{RecordsHash, Totals, moments};
 use crate::failure::Failure;
 use crate::print::{emit, size};
+use aspen_backup::{RecordsHash, Totals, format_ranges};
 
 /// The progress, on standard error if that is a terminal.
 pub struct Bar {
     pub bar: ProgressBar,
     done: Mutex<Totals>,
-    begun: Instant,
+    started: Instant,
 }
 
 impl Bar {
@@ -27,14 +27,14 @@ impl Bar {
         }
         bar.set_message(format!("nothing {what} yet"));
         bar.enable_steady_tick(Duration::from_millis(100));
-        Bar { bar, done: Mutex::default(), begun: Instant::now() }
+        Bar { bar, done: Mutex::default(), started: Instant::now() }
     }
 
     pub fn add(&self, Totals { keys, bytes }: Totals) {
-        let mut done = self.done.lock().expect("no panic while the lock is held");
+        let mut done = self.done.lock().expect("the lock is never poisoned");
         done.keys += keys;
         done.bytes += bytes;
-        let seconds = self.begun.elapsed().as_secs_f64().max(0.001);
+        let seconds = self.started.elapsed().as_secs_f64().max(0.001);
         let rate = size((done.bytes as f64 / seconds) as u64);
         let keys = HumanCount(done.keys);
         self.bar.set_message(format!("{keys} keys, {}, {rate}/s", size(done.bytes)));
@@ -42,7 +42,7 @@ impl Bar {
 
     /// Returns the size so far.
     pub fn done(&self) -> Totals {
-        *self.done.lock().expect("no panic while the lock is held")
+        *self.done.lock().expect("the lock is never poisoned")
     }
 
     /// Prints the summary: size, records hash and restorable time ranges.
@@ -57,8 +57,8 @@ impl Bar {
     ) -> Result<(), Failure> {
         self.bar.finish_and_clear();
         differences.iter().for_each(|line| eprintln!("aspen: warning: {line}"));
-        let seconds = self.begun.elapsed().as_secs_f64();
-        let (size, moments) = (size(bytes), moments(ranges));
+        let seconds = self.started.elapsed().as_secs_f64();
+        let (size, moments) = (size(bytes), format_ranges(ranges));
         let short = hash.map(|hash| format!(", records hash {hash:.16}")).unwrap_or_default();
         let text =
             format!("{what}: {keys} keys, {size}{short}, as of {moments}, in {seconds:.1} s");
@@ -68,7 +68,7 @@ impl Bar {
             as_json,
             &text,
             &json!({
-                "keys": keys, "bytes": bytes, "time": time, "moments": ranges, "seconds": seconds,
+                "keys": keys, "bytes": bytes, "time": time, "ranges": ranges, "seconds": seconds,
                 "hash": hash.map(|hash| hash.to_string()), "differences": differences,
             }),
         )

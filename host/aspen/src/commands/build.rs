@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use aspen_functions::check;
 use clap::Args;
 
-use crate::build::{BuildError, BuildOptions, build, componentize};
-use crate::client_gen::error::ClientGenError;
-use crate::client_gen::{Options, from_path, signatures};
 use crate::failure::Failure;
-use crate::language::Language;
-use crate::print::{say, warn};
-use crate::scaffold;
+use crate::print::{print_line, warn};
+use aspen_toolchain::build::{BuildError, BuildOptions, build, componentize};
+use aspen_toolchain::client_gen::error::ClientGenError;
+use aspen_toolchain::client_gen::{Options, from_path, signatures};
+use aspen_toolchain::language::Language;
+use aspen_toolchain::scaffold;
 
 /// `aspen new`
 #[derive(Debug, Args)]
@@ -26,22 +26,26 @@ pub struct New {
 /// `aspen build`
 #[derive(Debug, Args)]
 pub struct Build {
-    /// The function's directory; or a core module (bank.core.wasm) with its world in a section.
+    /// The project directory, or a core module with an embedded WIT world.
     #[arg(default_value = ".")]
     pub dir: PathBuf,
-    /// The component's file [default: NAME.wasm in the function's directory, or NAME.component.wasm
+    /// Output file [default: NAME.wasm in the function's directory, or NAME.component.wasm
     /// beside the module]
     #[arg(short, long)]
     pub output: Option<PathBuf>,
-    /// Cargo's directory; crates that are built in one directory share their dependencies [default:
-    /// target/guests of the crate's workspace]
+    /// Cargo target directory, which projects can share to reuse compiled dependencies
+    /// [default: target/guests in the workspace]
     #[arg(long, env = "ASPEN_TARGET_DIR", hide_env_values = true, value_name = "DIR")]
     pub target_dir: Option<PathBuf>,
 }
 
 /// Creates a function project.
 pub fn new(options: &New) -> Result<(), Failure> {
-    scaffold::create(&options.name, options.lang)
+    let (name, language) = (&options.name, options.lang);
+    let component = scaffold::create(name, language)?;
+    let upload = format!("aspen upload {} --name {name}", component.display());
+    let next = format!("aspen test {name}\n  aspen build {name}\n  {upload}");
+    print_line(&format!("Created a {language} function in {name}/. Next:\n  {next}"))
 }
 
 /// Builds a function and writes the component if a node would accept it.
@@ -75,7 +79,7 @@ pub(super) fn component(options: &Build) -> Result<Vec<u8>, Failure> {
     let output = output.as_ref().unwrap_or(&usual);
     std::fs::write(output, &component)
         .map_err(|error| message(&format!("cannot write {}: {error}", output.display())))?;
-    say(&format!("{} ({} bytes)", output.display(), component.len()))?;
+    print_line(&format!("{} ({} bytes)", output.display(), component.len()))?;
     warn(&component, &manifest);
     Ok(component)
 }

@@ -2,23 +2,23 @@
 
 use std::time::Duration;
 
-use aspen_client::{At, CallReply, Client, Consistency, Key, Val, stale, wave};
+use aspen_client::{CallReply, Client, Key, ReadAt, Val, wave};
 use aspen_core::access::RunMode;
 use clap::Args;
 use serde_json::{Value as Json, json};
 
-use crate::commands::dry_run::{did_json, say_did};
+use crate::commands::dry_run::{effects_json, print_effects};
 use crate::commands::names;
 use crate::commands::values::{at, duration, key};
 use crate::failure::Failure;
-use crate::print::say;
+use crate::print::print_line;
 
 const ARGUMENTS_HELP: &str = r#"Arguments and results:
-  A string is the text itself, whatever is in it: no quotes, no escapes.
-  Any other value is WAVE, in which strings stand in double quotes:
+  Strings are passed verbatim, without quotes or escapes.
+  Other types use WAVE (WebAssembly Value Encoding), where nested strings are quoted:
     7  -7  1.5  true  'x'  [1, 2]  (1, "two")  {name: "Ada", age: 36}  some(7)  none  ok("x")  err
-    enum and variant: red  low(3)      flags: {read, write}      list<u8>: "text\x00" or [1, 2]
-  `aspen describe NAME` shows the types."#;
+    enum and variant: red  low(3)      flags: {read, write}      list<u8>: "text" or [1, 2]
+  `aspen function describe NAME` shows the types."#;
 
 /// `aspen call`
 #[derive(Debug, Args)]
@@ -28,7 +28,7 @@ pub struct Call {
     pub name: String,
     /// The name of a function that the component exports.
     pub function: String,
-    /// Its arguments: see below.
+    /// The function arguments, in the syntax described below.
     #[arg(allow_negative_numbers = true)]
     pub args: Vec<String>,
     /// Routing key. The function runs on this key's shard and can access only that shard.
@@ -36,10 +36,10 @@ pub struct Call {
     pub key: Key,
     /// Allow access to keys on any shard. This is slower because it uses a cross-shard transaction.
     #[arg(long)]
-    pub across: bool,
+    pub cross_shard: bool,
     /// Print the result, the keys and versions read, the writes and the log lines without
     /// committing.
-    #[arg(long, conflicts_with = "across")]
+    #[arg(long, conflicts_with = "cross_shard")]
     pub dry_run: bool,
     /// Print result, fuel and revision as JSON.
     #[arg(long)]
@@ -48,8 +48,10 @@ pub struct Call {
 
 const QUERY_HELP: &str = "\
 Examples:
-  aspen query bank balance ada --key account/ada            the present balance
-  aspen query bank balance ada --key account/ada --at 10m   the balance of ten minutes ago";
+  # Query the current balance
+  aspen query bank balance ada --key account/ada
+  # Query the balance as of ten minutes ago
+  aspen query bank balance ada --key account/ada --at 10m";
 
 /// `aspen query`
 #[derive(Debug, Args)]
@@ -59,7 +61,7 @@ pub struct Query {
     pub name: String,
     /// The name of a function that the component exports.
     pub function: String,
-    /// Its arguments: see below.
+    /// The function arguments, in the syntax described below.
     #[arg(allow_negative_numbers = true)]
     pub args: Vec<String>,
     /// Routing key. The function runs on this key's shard and can read only that shard.
@@ -69,8 +71,8 @@ pub struct Query {
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub stale: Option<Duration>,
     /// Query as of a past time: 10m (ago), 2030-01-31T08:00:00Z, or r42 (shard revision 42).
-    #[arg(long, value_name = "MOMENT", conflicts_with = "stale", value_parser = at)]
-    pub at: Option<At>,
+    #[arg(long, value_name = "TIME", conflicts_with = "stale", value_parser = at)]
+    pub at: Option<ReadAt>,
     /// Print result, fuel and revision as JSON.
     #[arg(long)]
     pub json: bool,
@@ -78,20 +80,21 @@ pub struct Query {
 
 /// Calls a function, or tries it with `--dry-run`.
 pub async fn call(client: &Client, options: &Call) -> Result<(), Failure> {
-    let Call { name, function, args, key, across, json, dry_run: is_dry } = options;
+    let Call { name, function, args, key, cross_shard, json, dry_run: is_dry } = options;
     if *is_dry {
         return dry_run(client, options).await;
     }
     let (name, args) = parse(client, RunMode::Call, name, function, args).await?;
     let key = key.as_bytes();
-    let reply = match across {
-        true => client.call_across(&name, function, key, &args).await?,
-        false => client.call(&name, function, key, &args).await?,
+    let reply = if *cross_shard {
+        client.call_cross_shard(&name, function, key, &args).await?
+    } else {
+        client.call(&name, function, key, &args).await?
     };
     if *json {
-        return say(&reply_json(&reply).to_string());
+        return print_line(&reply_json(&reply).to_string());
     }
-    reply.value.as_ref().map_or(Ok(()), |value| say(&wave::text(value)))
+    reply.value.as_ref().map_or(Ok(()), |value| print_line(&wave::text(value)))
 }
 
 async fn dry_run(client: &Client, options: &Call) -> Result<(), Failure> {
@@ -103,16 +106,19 @@ async fn dry_run(client: &Client, options: &Call) -> Result<(), Failure> {
             Ok(reply) => (reply_json(reply), Json::Null),
             Err(error) => (Json::Null, json!(error.to_string())),
         };
-        let mut did = did_json(&ran.did);
+        let mut did = effects_json(&ran.effects);
         did["reply"] = reply;
         did["error"] = error;
-        say(&did.to_string())?;
+        print_line(&did.to_string())?;
         return ran.reply.map(|_| ()).map_err(Failure::from);
     }
-    say_did(&ran.did)?;
+    print_effects(&ran.effects)?;
     let reply = ran.reply?;
-    say(&format!("fuel    {}", reply.fuel.get()))?;
-    reply.value.as_ref().map_or(Ok(()), |value| say(&format!("result  {}", wave::print(value))))
+    print_line(&format!("fuel    {}", reply.fuel.get()))?;
+    reply
+        .value
+        .as_ref()
+        .map_or(Ok(()), |value| print_line(&format!("result  {}", wave::print(value))))
 }
 
 /// Runs a function that only reads.
@@ -120,18 +126,20 @@ pub async fn query(client: &Client, options: &Query) -> Result<(), Failure> {
     let Query { name, function, args, key, stale: max_age, at, json } = options;
     let mode = if at.is_some() { RunMode::DryRun } else { RunMode::Query };
     let (name, args) = parse(client, mode, name, function, args).await?;
-    let consistency = max_age.map_or(Consistency::Linearizable, stale);
+    let consistency = max_age.map_or(ReadAt::Latest, ReadAt::Stale);
     let key = key.as_bytes();
     let reply = match at {
         None => client.query(&name, function, key, &args, consistency).await?,
-        Some(at) => client.query_at(&name, function, key, &args, *at).await?,
+        Some(at) => client.query(&name, function, key, &args, *at).await?,
     };
     let value = reply.value.as_ref().map(wave::text);
     if *json {
         let (revision, fuel) = (reply.revision.get(), reply.fuel.get());
-        return say(&json!({ "value": value, "revision": revision, "fuel": fuel }).to_string());
+        return print_line(
+            &json!({ "value": value, "revision": revision, "fuel": fuel }).to_string(),
+        );
     }
-    value.map_or(Ok(()), |value| say(&value))
+    value.map_or(Ok(()), |value| print_line(&value))
 }
 
 /// Resolves the component and parses the arguments according to the function's types.
@@ -146,8 +154,9 @@ pub async fn parse(
     let manifest = names::describe_to_call(client, mode, &component, function).await?;
     let found = manifest.functions.iter().find(|candidate| candidate.name == *function);
     let Some(signature) = found else {
-        let meant = names::meant(function, manifest.functions.iter().map(|f| f.name.as_str()));
-        let message = format!("{name} has no function {function}{meant}");
+        let suggestion =
+            names::suggestion(function, manifest.functions.iter().map(|f| f.name.as_str()));
+        let message = format!("{name} has no function {function}{suggestion}");
         return Err(Failure::NotFound { message });
     };
     let args = wave::parse_args(signature, args);

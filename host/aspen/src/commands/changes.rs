@@ -4,8 +4,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use aspen_client::{
-    At, Cause, Change, ChangeLogStatus, ChangeSet, Client, Cut, Cuts, Image, Key, KeyRange,
-    LeaseId, RequestError, Retention, WatchFrom, WatchOptions, WatchToken,
+    Cause, Change, ChangeBatch, ChangeLogStatus, ChangeSet, Client, ErrorKind, Image, Key,
+    KeyRange, LeaseId, OrderedWatch, ReadAt, Retention, WatchFrom, WatchOptions, WatchToken,
 };
 use aspen_core::key::escape;
 use clap::Args;
@@ -14,14 +14,17 @@ use serde_json::{Value as Json, json};
 use crate::commands::serving::stop_signal;
 use crate::commands::values::{at, bytes, duration, key, prefix};
 use crate::failure::Failure;
-use crate::print::{bytes_json, exact_time, print_on, say, size, time, vals};
+use crate::print::{bytes_json, exact_time, print_line, size, time, try_print, vals};
 use crate::txn_print::print_ms;
 
 const WATCH_HELP: &str = "\
 Examples:
-  aspen watch order/                       every change of these keys, from now on
-  aspen watch order/ --from 10m --before   the last ten minutes first, with the values before
-  aspen watch --cuts --json                everything, in consistent cuts, for a program";
+  # Stream new changes under a prefix
+  aspen watch order/
+  # Start ten minutes ago and include previous values
+  aspen watch order/ --from 10m --before
+  # Stream all changes in time order, with watermarks
+  aspen watch --cuts --json";
 
 /// `aspen watch`
 #[derive(Debug, Args)]
@@ -33,7 +36,7 @@ pub struct Watch {
     /// Where to start: `start` (the oldest retained change), 10m (ago), 2030-01-31T08:00:00Z, r42
     /// (after revision 42; single shard only), or a resume token, which includes its prefix
     /// [default: now].
-    #[arg(long, value_name = "PLACE", value_parser = place)]
+    #[arg(long, value_name = "POSITION", value_parser = place)]
     pub from: Option<WatchFrom>,
     /// Print the value before each change too.
     #[arg(long, visible_alias = "prev")]
@@ -56,13 +59,13 @@ pub struct Watch {
 
 const VERSIONS_HELP: &str = "\
 Examples:
-  aspen versions order/7   each change of the key, with its time and its cause";
+  aspen data versions order/7";
 
-/// `aspen versions`
+/// `aspen data versions`
 #[derive(Debug, Args)]
 #[command(after_help = VERSIONS_HELP)]
 pub struct Versions {
-    /// The key, as `scan` prints it: \x00 is a byte, \\ a backslash.
+    /// The key. Use \x00 for an arbitrary byte and \\ for a backslash.
     #[arg(allow_negative_numbers = true, value_parser = key)]
     pub key: Key,
     /// Print one JSON object per change, including the previous record.
@@ -72,17 +75,19 @@ pub struct Versions {
 
 const RETAIN_HELP: &str = "\
 Examples:
-  aspen retention                         the changes that each shard keeps
-  aspen retention --time 6h --size 1GiB   keep more";
+  # Show the settings and usage for each shard
+  aspen cluster retention
+  # Retain six hours of changes, up to 1 GiB per shard
+  aspen cluster retention --time 6h --size 1GiB";
 
-/// `aspen retention`
+/// `aspen cluster retention`
 #[derive(Debug, Args)]
 #[command(after_help = RETAIN_HELP)]
 pub struct Retain {
     /// Retain changes for this long: 30m, 2h, 7d; 0 retains none.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub time: Option<Duration>,
-    /// Keep at most this much on each shard: 64MiB, 1GiB.
+    /// Maximum change log size per shard: 64MiB, 1GiB.
     #[arg(long, value_name = "BYTES", value_parser = bytes)]
     pub size: Option<u64>,
     /// Print one JSON object per shard.
@@ -98,10 +103,15 @@ fn place(text: &str) -> Result<WatchFrom, String> {
         let token = text.parse::<WatchToken>();
         return token.map(WatchFrom::Token).map_err(|error| error.to_string());
     }
-    Ok(match at(text).map_err(|error| format!("{error}; also `start`, or a token"))? {
-        At::Time(time) => WatchFrom::Time(time),
-        At::Revision(revision) => WatchFrom::Revision(revision),
-    })
+    Ok(
+        match at(text)
+            .map_err(|error| format!("{error}; `start` and resume tokens are also accepted"))?
+        {
+            ReadAt::Time(time) => WatchFrom::Time(time),
+            ReadAt::Revision(revision) => WatchFrom::Revision(revision),
+            _ => WatchFrom::Now,
+        },
+    )
 }
 
 /// Idle time after which JSON output reports the watch position, since the last change's position
@@ -117,15 +127,22 @@ pub async fn watch(
     let Watch { before, keys_only, json, .. } = *options;
     let from = options.from.clone().unwrap_or_default();
     if let (WatchFrom::Token(_), Some(_)) = (&from, &options.prefix) {
-        let message = "the token brings its prefix: leave the prefix out".into();
+        let message = "a prefix cannot be combined with a resume token".into();
         return Err(Failure::Usage { message });
     }
     let range = options.prefix.clone().unwrap_or_else(KeyRange::all);
     if options.cuts {
-        let cuts = client.watch_cuts(range, WatchOptions { from, before, keys_only }).await?;
+        let cuts = client
+            .watch_ordered(
+                range,
+                WatchOptions::default().from(from).before(before).keys_only(keys_only),
+            )
+            .await?;
         return watch_cuts(cuts, options, timeout).await;
     }
-    let mut watch = client.watch(range, WatchOptions { from, before, keys_only }).await?;
+    let mut watch = client
+        .watch(range, WatchOptions::default().from(from).before(before).keys_only(keys_only))
+        .await?;
     let end = async {
         match timeout {
             Some(timeout) => tokio_real::time::sleep(timeout).await,
@@ -136,9 +153,9 @@ pub async fn watch(
     let mut left = options.commits.unwrap_or(u64::MAX);
     while left > 0 {
         let next = tokio_real::select! {
-            next = watch.next() => next,
+            next = watch.recv() => next,
             () = tokio_real::time::sleep(IDLE), if json => {
-                say(&json!({ "next": watch.token().to_string() }).to_string())?;
+                print_line(&json!({ "next": watch.token().to_string() }).to_string())?;
                 continue;
             }
             () = &mut stopped => break,
@@ -146,36 +163,36 @@ pub async fn watch(
         };
         let set = match next {
             Ok(set) => set,
-            Err(error @ RequestError::Unreachable { .. }) => {
-                eprintln!("aspen: {error}; still trying");
+            Err(error) if error.kind() == ErrorKind::Unavailable => {
+                eprintln!("aspen: {error}; retrying");
                 continue;
             }
             Err(error) => return Err(error.into()),
         };
-        let text = match json {
-            true => {
-                let mut line = set_json(&set, before);
-                line["next"] = json!(watch.token().to_string());
-                format!("{line}\n")
-            }
-            false => set_text(&set, keys_only),
+        let text = if json {
+            let mut line = set_json(&set, before);
+            line["next"] = json!(watch.token().to_string());
+            format!("{line}\n")
+        } else {
+            set_text(&set, keys_only)
         };
-        if !print_on(text.as_bytes())? {
+        if !try_print(text.as_bytes())? {
             return Ok(());
         }
         left -= 1;
     }
     let token = watch.token().to_string();
-    match json {
-        true => say(&json!({ "next": token }).to_string())?,
-        false => eprintln!("(--from resumes from here: {token})"),
+    if json {
+        print_line(&json!({ "next": token }).to_string())?
+    } else {
+        eprintln!("(to resume, use --from {token})")
     }
     Ok(())
 }
 
 /// Prints cuts until Ctrl-C or until `timeout`.
 async fn watch_cuts(
-    mut cuts: Cuts,
+    mut cuts: OrderedWatch,
     options: &Watch,
     timeout: Option<Duration>,
 ) -> Result<(), Failure> {
@@ -183,27 +200,31 @@ async fn watch_cuts(
     let (mut stopped, mut end) = (pin!(stop_signal()), pin!(end));
     loop {
         let next = tokio_real::select! {
-            next = cuts.next() => next,
+            next = cuts.recv() => next,
             () = &mut stopped => return Ok(()),
             () = &mut end => return Ok(()),
         };
-        let Cut { time, sets } = match next {
-            Err(error @ RequestError::Unreachable { .. }) => {
-                eprintln!("aspen: {error}; still trying");
+        let ChangeBatch { time, sets } = match next {
+            Err(error) if error.kind() == ErrorKind::Unavailable => {
+                eprintln!("aspen: {error}; retrying");
                 continue;
             }
             next => next?,
         };
-        let text = |set: &ChangeSet| match options.json {
-            true => format!("{}\n", set_json(set, options.before)),
-            false => set_text(set, options.keys_only),
+        let text = |set: &ChangeSet| {
+            if options.json {
+                format!("{}\n", set_json(set, options.before))
+            } else {
+                set_text(set, options.keys_only)
+            }
         };
         let mut text: String = sets.iter().map(text).collect();
-        text += &match options.json {
-            true => format!("{}\n", json!({ "up_to": exact_time(time) })),
-            false => format!("{} everything up to here\n", exact_time(time)),
+        text += &if options.json {
+            format!("{}\n", json!({ "up_to": exact_time(time) }))
+        } else {
+            format!("{} watermark\n", exact_time(time))
         };
-        if !print_on(text.as_bytes())? {
+        if !try_print(text.as_bytes())? {
             return Ok(());
         }
     }
@@ -216,11 +237,9 @@ pub async fn versions(client: &Client, options: &Versions) -> Result<(), Failure
     let mut has_printed = false;
     while let Some(sets) = versions.next_page().await? {
         has_printed = true;
-        let text = |set| match json {
-            true => format!("{}\n", set_json(set, true)),
-            false => versions_text(set),
-        };
-        if !print_on(sets.iter().map(text).collect::<String>().as_bytes())? {
+        let text =
+            |set| if *json { format!("{}\n", set_json(set, true)) } else { versions_text(set) };
+        if !try_print(sets.iter().map(text).collect::<String>().as_bytes())? {
             return Ok(());
         }
     }
@@ -228,14 +247,14 @@ pub async fn versions(client: &Client, options: &Versions) -> Result<(), Failure
         if client.get(key.as_bytes()).await?.is_none() {
             return Err(Failure::NotFound { message: format!("{key}: not found") });
         }
-        eprintln!("(the key exists; its last change is not kept any more)");
+        eprintln!("(the key exists, but its history is no longer retained)");
     }
     Ok(())
 }
 
 /// Shows the retention and the extent of the change logs, or changes the retention.
 pub async fn retention(client: &Client, options: &Retain) -> Result<(), Failure> {
-    let logs = client.change_logs().await?;
+    let logs = client.admin().change_logs().await?;
     let present = logs.first().map_or_else(Retention::default, |(_, log)| log.retention);
     let logs = match (options.time, options.size) {
         (None, None) => logs,
@@ -243,35 +262,39 @@ pub async fn retention(client: &Client, options: &Retain) -> Result<(), Failure>
             let ms = time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
             // Setting either limit enables the change log, so a 0 in the other reverts to the
             // default.
-            let stays = |present, usual| if present == 0 { usual } else { present };
+            let or_default = |present, usual| if present == 0 { usual } else { present };
             let usual = Retention::default();
-            let ms = ms.unwrap_or_else(|| stays(present.ms, usual.ms));
-            let bytes = size.unwrap_or_else(|| stays(present.bytes, usual.bytes));
-            client.retain(Retention { ms, bytes }).await?;
-            client.change_logs().await?
+            let ms = ms.unwrap_or_else(|| or_default(present.ms, usual.ms));
+            let bytes = size.unwrap_or_else(|| or_default(present.bytes, usual.bytes));
+            client.admin().set_retention(Retention { ms, bytes }).await?;
+            client.admin().change_logs().await?
         }
     };
     for (shard, log) in &logs {
         let ChangeLogStatus { retention, horizon, horizon_time, bytes } = *log;
         if options.json {
-            say(&json!({
-                "shard": shard.get(), "retention_ms": retention.ms, "retention_bytes": retention.bytes,
-                "horizon": horizon.get(), "horizon_ms": horizon_time.get(), "bytes": bytes,
-            })
-            .to_string())?;
+            print_line(
+                &json!({
+                    "shard": shard.get(), "retention_ms": retention.ms,
+                    "retention_bytes": retention.bytes,
+                    "horizon": horizon.get(), "horizon_ms": horizon_time.get(), "bytes": bytes,
+                })
+                .to_string(),
+            )?;
             continue;
         }
-        let kept = match retention.is_on() {
-            false => "keeps no changes".into(),
-            true => format!(
-                "keeps {} and at most {}: {} since {}",
+        let kept = if retention.is_on() {
+            format!(
+                "retention {}, limit {}: {} retained since {}",
                 print_ms(retention.ms),
                 size(retention.bytes),
                 size(bytes),
-                if horizon.get() == 0 { "the beginning".into() } else { time(horizon_time) },
-            ),
+                if horizon.get() == 0 { "cluster creation".into() } else { time(horizon_time) },
+            )
+        } else {
+            "change log disabled".into()
         };
-        say(&format!("{shard}  {kept}"))?;
+        print_line(&format!("{shard}  {kept}"))?;
     }
     Ok(())
 }
@@ -309,10 +332,10 @@ fn version_text(change: &Change) -> String {
             format!("version {}: {}", version.get(), escape(value.as_bytes()))
         }
         Some(Image { version, lease, .. }) if *lease == LeaseId::NONE => {
-            format!("version {}: the same value, which stays", version.get())
+            format!("version {}: value unchanged, TTL removed", version.get())
         }
         Some(Image { version, .. }) => {
-            format!("version {}: the same value, with another time to live", version.get())
+            format!("version {}: value unchanged, TTL updated", version.get())
         }
     }
 }
@@ -327,8 +350,8 @@ fn cause_text(cause: &Cause) -> String {
         Cause::Schedule { name, function, .. } => {
             format!("schedule {name}, which calls {function}")
         }
-        Cause::Expiry => "the end of its time to live".into(),
-        Cause::CrossShard { txn } => format!("transaction {txn} across shards"),
+        Cause::Expiry => "TTL expiry".into(),
+        Cause::CrossShard { txn } => format!("cross-shard transaction {txn}"),
     }
 }
 
@@ -352,7 +375,9 @@ fn set_json(set: &ChangeSet, has_before: bool) -> Json {
             "function": function,
         }),
         Cause::Expiry => json!({ "kind": "expiry" }),
-        Cause::CrossShard { txn } => json!({ "kind": "across", "transaction": txn.to_string() }),
+        Cause::CrossShard { txn } => {
+            json!({ "kind": "cross_shard", "transaction": txn.to_string() })
+        }
     };
     let change = |Change { key, before, after }: &Change| {
         let after = after.as_ref().map(image_json);

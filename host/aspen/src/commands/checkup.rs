@@ -1,10 +1,10 @@
-//! `aspen doctor` without a directory: runs the `aspen status` checks and a backup check, and
-//! prints advice.
+//! `aspen cluster doctor` without a directory: runs the `aspen status` checks and a backup check,
+//! and prints advice.
 //!
 //! ```text
 //! n2 is up to 52000 entries behind on s0 to s3: its disk or its network is slow
 //!
-//! advice: every ticket may do everything: see `aspen access --help`
+//! advice: every ticket may do everything: see `aspen auth --help`
 //! ```
 //!
 //! Guarantees exit code 1 if there is a current problem. Advice about potential problems does not
@@ -12,20 +12,20 @@
 
 use std::collections::BTreeSet;
 
-use aspen_client::{Client, Profiles, RequestError, Timestamp};
+use aspen_client::{Client, Error, ErrorKind, Profiles, Timestamp};
 use aspen_core::access::{AccessList, Permission, Principal};
-use aspen_core::protocol::NodeMetrics;
+use aspen_protocol::NodeMetrics;
 use serde_json::json;
 
-use crate::backup::{BackupError, Files, check, latest};
 use crate::commands::backup::secret_keys;
 use crate::commands::connect::answers;
 use crate::commands::doctor::Doctor;
 use crate::commands::status::{observe, old_profiles};
 use crate::commands::values::now;
 use crate::failure::Failure;
-use crate::print::{exact_time, say, time};
+use crate::print::{exact_time, print_line, time};
 use crate::txn_print::print_ms;
+use aspen_backup::{BackupError, Files, check, latest};
 
 /// Maximum paused schedules or consumers to list, about one line's worth.
 const NAMES_MAX: usize = 5;
@@ -34,13 +34,13 @@ const NAMES_MAX: usize = 5;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// Warn about principals that expire within a week.
-const ENDS_SOON_MS: u64 = 7 * DAY_MS;
+const EXPIRY_WARNING_MS: u64 = 7 * DAY_MS;
 
 /// Queries every node and prints problems, then advice.
 pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     let observation = observe(client).await?;
     let (diagnosis, info) = (observation.diagnosis(), &observation.info);
-    let metrics = answers(client.metrics().await)?;
+    let metrics = answers(client.admin().metrics().await)?;
     let metrics: Vec<&NodeMetrics> =
         metrics.iter().filter_map(|(_, it)| it.as_ref().ok()).collect();
     let mut problems = diagnosis.problems();
@@ -51,35 +51,36 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     let mut advice: Vec<String> = few_nodes(info.placement.nodes.len()).into_iter().collect();
     // Without a leader, these requests would time out.
     if diagnosis.without_leader().is_empty() {
-        let (epoch, access) = client.access().await?;
+        let (epoch, access) = client.admin().access().await?;
         advice.extend(principals(epoch, &access, now()));
         advice.extend(paused(client).await);
     }
     advice.extend(versions(&metrics));
     advice.extend(old_profiles(&Profiles::of(&diagnosis.nodes)));
     if options.json {
-        say(&json!({ "problems": problems, "advice": advice }).to_string())?;
+        print_line(&json!({ "problems": problems, "advice": advice }).to_string())?;
     } else {
         if problems.is_empty() {
-            say(&diagnosis.all_is_well())?;
+            print_line(&diagnosis.healthy_summary())?;
         }
-        problems.iter().try_for_each(|problem| say(problem))?;
-        advice.iter().try_for_each(|line| say(&format!("advice: {line}")))?;
+        problems.iter().try_for_each(|problem| print_line(problem))?;
+        advice.iter().try_for_each(|line| print_line(&format!("advice: {line}")))?;
     }
-    match problems.is_empty() {
-        true => Ok(()),
+    if problems.is_empty() {
+        Ok(())
+    } else {
         // The output says what is wrong.
-        false => Err(Failure::Refused { message: String::new() }),
+        Err(Failure::Refused { message: String::new() })
     }
 }
 
 /// Returns lines about paused schedules and consumers.
 async fn paused(client: &Client) -> Vec<String> {
-    let schedules = client.schedules().await.map(|all| {
+    let schedules = client.functions().schedules().await.map(|all| {
         let paused = all.iter().filter(|(_, schedule)| schedule.is_paused());
         paused.map(|(name, _)| name.to_string()).collect::<Vec<String>>()
     });
-    let consumers = client.paused_consumers().await;
+    let consumers = client.admin().paused_consumers().await;
     let consumers = consumers.map(|all| all.into_iter().map(|it| it.name).collect::<Vec<String>>());
     paused_line("schedules", schedules)
         .into_iter()
@@ -87,19 +88,19 @@ async fn paused(client: &Client) -> Vec<String> {
         .collect()
 }
 
-fn paused_line(kind: &str, found: Result<Vec<String>, RequestError>) -> Option<String> {
+fn paused_line(kind: &str, found: Result<Vec<String>, Error>) -> Option<String> {
     let mut paused = match found {
         Ok(paused) if paused.is_empty() => return None,
         Ok(paused) => paused,
         // The permission to observe is enough for all other checks.
-        Err(error) if error.is_denied() => return None,
-        Err(error) => return Some(format!("paused {kind} cannot be listed: {error}")),
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => return None,
+        Err(error) => return Some(format!("cannot list paused {kind}: {error}")),
     };
     if paused.len() > NAMES_MAX {
         let more = paused.split_off(NAMES_MAX).len();
         paused.push(format!("{more} more"));
     }
-    Some(format!("paused {kind}: {}: `aspen unpause` resumes them", paused.join(", ")))
+    Some(format!("paused {kind}: {}; resume them with `aspen cluster unpause`", paused.join(", ")))
 }
 
 /// Reports a problem unless the backup belongs to this cluster and is restorable and recent. For an
@@ -112,9 +113,9 @@ fn bad_backup(files: &Files, cluster: u128) -> Option<String> {
     };
     match checked.and_then(|()| latest(files)) {
         Err(BackupError::Incomplete { .. }) => Some(format!("{directory} has no complete backup")),
-        Err(error) => Some(format!("the backup does not restore: {error}")),
+        Err(error) => Some(format!("the backup cannot be restored: {error}")),
         Ok((of, _)) if of != format!("{cluster:032x}") => {
-            Some(format!("{directory} is a backup of another cluster, {of}"))
+            Some(format!("{directory} is a backup of a different cluster ({of})"))
         }
         Ok((_, newest)) => old_backup(newest, &directory),
     }
@@ -123,7 +124,7 @@ fn bad_backup(files: &Files, cluster: u128) -> Option<String> {
 fn old_backup(newest: Timestamp, directory: &str) -> Option<String> {
     let age = now().get().saturating_sub(newest.get());
     let line = format!(
-        "the newest moment in {directory} is {}, {} ago: is `aspen backup` still running?",
+        "the latest restore point in {directory} is {}, {} ago: is `aspen backup` still running?",
         exact_time(newest),
         print_ms(age / DAY_MS * DAY_MS)
     );
@@ -132,27 +133,27 @@ fn old_backup(newest: Timestamp, directory: &str) -> Option<String> {
 
 fn few_nodes(nodes: usize) -> Option<String> {
     match nodes {
-        1 => Some("one node: its loss is the loss of everything: let two more join".into()),
-        2 => {
-            Some("two nodes: nothing is written while one of them is away: let another join".into())
-        }
+        1 => Some("a single node has no redundancy: add two more nodes".into()),
+        2 => Some("a two-node cluster loses quorum if either node fails: add a third node".into()),
         _ => None,
     }
 }
 
 fn versions(nodes: &[&NodeMetrics]) -> Option<String> {
     let versions: BTreeSet<&str> = nodes.iter().map(|node| &*node.version).collect();
-    let has = |node: &&NodeMetrics| format!("{} has {}", node.node, node.version);
+    let has = |node: &&NodeMetrics| format!("{} runs {}", node.node, node.version);
     let all: Vec<String> = nodes.iter().map(has).collect();
-    (versions.len() > 1).then(|| format!("the upgrade is not finished: {}", all.join(", ")))
+    (versions.len() > 1)
+        .then(|| format!("nodes are running different versions: {}", all.join(", ")))
 }
 
 /// Returns advice about clients that have unrestricted access or are about to expire.
 fn principals(epoch: u64, list: &AccessList, now: Timestamp) -> Vec<String> {
     if epoch == 0 {
-        return vec!["every ticket may do everything: see `aspen access --help`".into()];
+        return vec!["access control is disabled: see `aspen auth --help`".into()];
     }
-    let ends_soon = |until: Timestamp| until > now && until.get() - now.get() < ENDS_SOON_MS;
+    let expires_soon =
+        |until: Timestamp| until > now && until.get() - now.get() < EXPIRY_WARNING_MS;
     // An invitation's expiry does not affect the node that joined with it.
     let is_invitation = |held: &Principal| {
         held.roles
@@ -162,9 +163,9 @@ fn principals(epoch: u64, list: &AccessList, now: Timestamp) -> Vec<String> {
             .all(|it| matches!(it, Permission::Join(_)))
     };
     let ending = list.principals.iter().filter_map(|(name, held)| {
-        let until = held.until.filter(|until| ends_soon(*until) && !is_invitation(held))?;
-        let remedy = format!("`aspen access change {name} --expires 30d`");
-        Some(format!("{name} may do nothing from {} on: {remedy}", time(until)))
+        let until = held.until.filter(|until| expires_soon(*until) && !is_invitation(held))?;
+        let remedy = format!("`aspen auth change {name} --expires 30d`");
+        Some(format!("{name} expires at {}: extend it with {remedy}", time(until)))
     });
     ending.collect()
 }
@@ -195,10 +196,7 @@ mod tests {
             list.change(&change, admin, now).unwrap();
         }
         let reported = principals(1, &list, now);
-        assert!(
-            reported.len() == 1 && reported[0].starts_with("soon may do nothing"),
-            "{reported:?}"
-        );
+        assert!(reported.len() == 1 && reported[0].starts_with("soon expires at"), "{reported:?}");
         assert!(principals(1, &list, Timestamp::new(now.get() + 9 * DAY_MS)).is_empty());
         assert_eq!(principals(0, &AccessList::default(), now).len(), 1);
     }
@@ -208,7 +206,11 @@ mod tests {
         let line =
             |count: u32| paused_line("schedules", Ok((0..count).map(|n| n.to_string()).collect()));
         assert_eq!(line(0), None);
-        assert!(line(7).unwrap().contains(": 0, 1, 2, 3, 4, 2 more: `aspen unpause`"));
+        assert!(
+            line(7)
+                .unwrap()
+                .contains(": 0, 1, 2, 3, 4, 2 more; resume them with `aspen cluster unpause`")
+        );
     }
 
     #[test]

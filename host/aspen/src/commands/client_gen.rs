@@ -1,16 +1,16 @@
-//! `aspen client-gen`: generates a typed client for a component.
+//! `aspen function client-gen`: generates a typed client for a component.
 
 use std::path::PathBuf;
 
 use aspen_client::Client;
 use clap::Args;
 
-use crate::client_gen::{Language, Options, from_manifest, from_path};
 use crate::commands::names;
 use crate::failure::Failure;
 use crate::print::print_bytes;
+use aspen_toolchain::client_gen::{Language, Options, from_manifest, from_path};
 
-/// `aspen client-gen`
+/// `aspen function client-gen`
 #[derive(Debug, Args)]
 pub struct ClientGen {
     /// A component (bank.wasm), WIT file, WIT directory or crate directory. Only WIT preserves
@@ -30,7 +30,7 @@ pub struct ClientGen {
     /// The language of the client
     #[arg(long, value_enum, default_value = "rust")]
     pub lang: Language,
-    /// The module's file [default: standard output]
+    /// Output file [default: standard output]
     #[arg(short, long)]
     pub out: Option<PathBuf>,
 }
@@ -38,14 +38,14 @@ pub struct ClientGen {
 /// Generates a client from a file or directory.
 pub fn run(options: &ClientGen) -> Result<(), Failure> {
     let ClientGen { source, world, name, .. } = options;
-    let path = source.as_deref().expect("clap wants a source without --uploaded");
+    let path = source.as_deref().expect("clap requires a source unless --uploaded is set");
     let named = Options { world: world.clone(), name: name.clone(), language: options.lang };
     write_out(options, &from_path(path, &named)?)
 }
 
 /// Generates a client for an uploaded component.
 pub async fn run_uploaded(client: &Client, options: &ClientGen) -> Result<(), Failure> {
-    let uploaded = options.uploaded.as_deref().expect("without --uploaded no client is made");
+    let uploaded = options.uploaded.as_deref().expect("only called with --uploaded");
     let manifest = names::describe(client, uploaded).await?;
     let name = options.name.as_deref().unwrap_or(uploaded);
     write_out(options, &from_manifest(&manifest, name, options.lang)?)

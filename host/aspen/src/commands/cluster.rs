@@ -10,21 +10,23 @@ use std::time::{Duration, Instant};
 use aspen_client::{Client, ProfileId, Profiles};
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::{PlacedNode, Replicas};
-use aspen_core::protocol::{ClusterInfo, ReplicaStatus};
 use aspen_net::PeerAddr;
+use aspen_protocol::{ClusterInfo, ReplicaStatus};
 use clap::Subcommand;
 use serde_json::{Value as Json, json};
 
 use crate::commands::values::{node_number, shard_number};
+use crate::commands::{changes, checkup, doctor, metrics, restore, verify};
 use crate::failure::Failure;
-use crate::print::{emit, say, size};
+use crate::print::{Table, emit, print_line, size};
 
-const BOOTSTRAP_TICKET: &str = "the directory of the bootstrap node has the cluster's first \
-    ticket, which stays valid; if that disk is not safe, revoke the ticket: see \"Keys\" in \
-    docs/security.md";
+const BOOTSTRAP_TICKET: &str = "\
+    the bootstrap node's directory contains the cluster's first ticket, which remains valid; \
+     if that disk may be compromised, revoke the ticket with `aspen auth rotate founder`";
 
-const NODE_SCHEDULES: &str = "schedules that were created with this node's ticket will pause: \
-    check `aspen schedules`, and create them again";
+const NODE_SCHEDULES: &str = "\
+    schedules created with this node's ticket will be paused: check `aspen function schedules` \
+     and recreate them";
 
 /// `aspen cluster`
 #[derive(Debug, Subcommand)]
@@ -44,6 +46,18 @@ pub enum Cluster {
         #[arg(long)]
         json: bool,
     },
+    /// Diagnose the cluster or a stopped node's directory, and suggest fixes.
+    Doctor(doctor::Doctor),
+    /// Compare the full state of all replicas.
+    ///
+    /// Exits with 1 if a replica differs or is corrupt, or with 3 if one is unreachable.
+    Verify(verify::Verify),
+    /// Print the metrics of all nodes in Prometheus format.
+    Metrics(metrics::Metrics),
+    /// Show or set how long changes are retained for watches and historical reads.
+    Retention(changes::Retain),
+    /// Resume a restored cluster's schedules and consumers.
+    Unpause(restore::Unpause),
     /// Add a node before it starts; `aspen node --join` does this automatically.
     AddNode {
         /// The node's key and address, `hex@host:port`.
@@ -79,7 +93,7 @@ pub enum Cluster {
     },
     /// Balance replicas evenly across nodes.
     Rebalance {
-        /// Do not wait until every replica has arrived.
+        /// Do not wait until all moves are complete.
         #[arg(long)]
         no_wait: bool,
         /// Print as JSON.
@@ -97,7 +111,7 @@ pub enum Cluster {
         /// The source node [default: the shard's node with the most replicas]
         #[arg(long, value_parser = node_number)]
         from: Option<u64>,
-        /// Do not wait until the replica has arrived.
+        /// Do not wait until the move is complete.
         #[arg(long)]
         no_wait: bool,
         /// Print as JSON.
@@ -107,7 +121,7 @@ pub enum Cluster {
 }
 
 /// Interval between progress reports.
-const REPORT_EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Shards that are shown without `--shards`: as many as fit a screen.
 const SHARDS_SHOWN: usize = 16;
@@ -115,14 +129,20 @@ const SHARDS_SHOWN: usize = 16;
 /// Runs one of the commands.
 pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
     match command {
+        Cluster::Doctor(options) => checkup::run(client, options).await,
+        Cluster::Verify(options) => verify::run(client, options).await,
+        Cluster::Metrics(options) => metrics::run(client, options).await,
+        Cluster::Retention(options) => changes::retention(client, options).await,
+        Cluster::Unpause(options) => restore::unpause(client, options).await,
         Cluster::Members { json } => members(client, *json).await,
         Cluster::Status { shards, json } => status(client, *shards, *json).await,
         Cluster::AddNode { address, json } => add(client, address, *json).await,
         Cluster::RemoveNode { node, force, no_wait, json } => {
             let node = NodeId::new(*node);
-            match force {
-                true => client.force_remove_node(node).await?,
-                false => client.remove_node(node).await?,
+            if *force {
+                client.admin().force_remove_node(node).await?
+            } else {
+                client.admin().remove_node(node).await?
             }
             let is_gone = |info: &ClusterInfo| !info.placement.nodes.contains_key(&node);
             match wait(client, *no_wait, is_gone).await {
@@ -135,9 +155,10 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
             } else {
                 eprintln!("{NODE_SCHEDULES}");
             }
-            let text = match no_wait {
-                true => format!("node {node} is on its way out"),
-                false => format!("node {node} is no longer a member; its process can be stopped"),
+            let text = if *no_wait {
+                format!("node {node} is being removed")
+            } else {
+                format!("node {node} is no longer a member; its process can be stopped")
             };
             emit(*json, &text, &json!({ "node": node.get(), "removed": !no_wait }))
         }
@@ -145,22 +166,22 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
             upgrade(client, profile.map(ProfileId::new), *json).await
         }
         Cluster::Rebalance { no_wait, json } => {
-            let is_there = |info: &ClusterInfo| info.placement.is_settled();
-            client.rebalance().await?;
-            wait(client, *no_wait, is_there).await?;
+            let is_done = |info: &ClusterInfo| info.placement.is_settled();
+            client.admin().rebalance().await?;
+            wait(client, *no_wait, is_done).await?;
             // The first request skipped replicas that were already moving.
-            client.rebalance().await?;
-            wait(client, *no_wait, is_there).await?;
+            client.admin().rebalance().await?;
+            wait(client, *no_wait, is_done).await?;
             members(client, *json).await
         }
         Cluster::Move { shard, to, from, no_wait, json } => {
             let (shard, to) = (ShardId::new(*shard), NodeId::new(*to));
-            client.move_replica(shard, from.map(NodeId::new), to).await?;
-            let is_there = |info: &ClusterInfo| {
+            client.admin().move_replica(shard, from.map(NodeId::new), to).await?;
+            let is_done = |info: &ClusterInfo| {
                 info.placement.replicas(shard).is_none_or(Replicas::is_settled)
             };
-            wait(client, *no_wait, is_there).await?;
-            let info = client.cluster().await?;
+            wait(client, *no_wait, is_done).await?;
+            let info = client.admin().cluster().await?;
             let Some(replicas) = info.placement.replicas(shard) else { return Ok(()) };
             emit(*json, &shard_line(shard, replicas), &shard_json(shard, replicas))
         }
@@ -168,16 +189,15 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
 }
 
 async fn upgrade(client: &Client, wanted: Option<ProfileId>, as_json: bool) -> Result<(), Failure> {
-    let Profiles { present, newest, .. } = client.profiles().await?;
+    let Profiles { present, newest, .. } = client.admin().profiles().await?;
     let Some(profile) = wanted.or(newest) else {
-        let message = "there is no profile that all nodes that answer know".into();
+        let message = "no execution profile is supported by all reachable nodes".into();
         return Err(Failure::Refused { message });
     };
-    client.switch_profile(profile).await?;
+    client.admin().switch_profile(profile).await?;
     let is_new = present[..] != [profile];
     let when = if is_new { "now" } else { "already" };
-    let text =
-        format!("functions run with {profile} {when}; no node can go back to an older version");
+    let text = format!("the cluster {when} uses {profile}; nodes cannot be downgraded");
     emit(as_json, &text, &json!({ "profile": profile.get(), "new": is_new }))
 }
 
@@ -186,20 +206,24 @@ async fn add(client: &Client, address: &str, as_json: bool) -> Result<(), Failur
     let address = parsed.map_err(|error| Failure::Usage {
         message: format!("{address:?} is not a node address (hex@host:port): {error}"),
     })?;
-    let node = client.add_node(&address).await?;
-    let text = format!("{address} is node {node}; start it with `aspen node --join`");
+    let node = client.admin().add_node(&address).await?;
+    let text = format!("added {address} as node {node}; start it with `aspen node --join`");
     emit(as_json, &text, &json!({ "node": node.get(), "address": address.to_string() }))
 }
 
 async fn members(client: &Client, as_json: bool) -> Result<(), Failure> {
-    let info = client.cluster().await?;
+    let info = client.admin().cluster().await?;
     let placement = &info.placement;
     let has =
         |node: &NodeId| placement.shards.iter().filter(|shard| shard.now.contains(node)).count();
-    let state = |id: &NodeId, node: &PlacedNode| match node.leaves {
-        true => "leaving",
-        false if placement.has_arrived(*id) => "in",
-        false => "joining",
+    let state = |id: &NodeId, node: &PlacedNode| {
+        if node.leaves {
+            "leaving"
+        } else if placement.has_arrived(*id) {
+            "active"
+        } else {
+            "joining"
+        }
     };
     if as_json {
         let member = |(id, node): (&NodeId, &PlacedNode)| {
@@ -210,34 +234,35 @@ async fn members(client: &Client, as_json: bool) -> Result<(), Failure> {
         };
         let members: Vec<Json> = placement.nodes.iter().map(member).collect();
         let cluster = format!("{:032x}", info.cluster);
-        return say(
-            &json!({ "cluster": cluster, "shards": info.shards, "members": members }).to_string()
+        return print_line(
+            &json!({ "cluster": cluster, "shards": info.shards, "members": members }).to_string(),
         );
     }
-    say("node   replicas  state    address")?;
+    let mut table = Table::new("node, >replicas, state, address");
     for (id, node) in &placement.nodes {
-        let (has, state) = (has(id), state(id, node));
-        say(&format!("{:<5} {has:>9}  {state:<8} {}", id.to_string(), node.address))?;
+        table.row(&[id, &has(id), &state(id, node), &node.address]);
     }
-    Ok(())
+    table.print()
 }
 
 async fn status(client: &Client, all: bool, as_json: bool) -> Result<(), Failure> {
-    let info = client.cluster().await?;
+    let info = client.admin().cluster().await?;
     let placement = &info.placement;
     let shards: Vec<(ShardId, &Replicas)> =
         (0..).map(ShardId::new).zip(&placement.shards).collect();
     if as_json {
         let shards = shards.iter().map(|(shard, replicas)| shard_json(*shard, replicas));
-        return say(&json!({
-            "epoch": info.epoch, "factor": placement.factor, "settled": placement.is_settled(),
-            "shards": shards.collect::<Vec<_>>(),
-        })
-        .to_string());
+        return print_line(
+            &json!({
+                "epoch": info.epoch, "factor": placement.factor, "settled": placement.is_settled(),
+                "shards": shards.collect::<Vec<_>>(),
+            })
+            .to_string(),
+        );
     }
     let moving = shards.iter().filter(|(_, replicas)| !replicas.is_settled()).count();
-    say(&format!(
-        "map of epoch {}: {} nodes, {} shards with {} replicas each, {moving} on their way",
+    print_line(&format!(
+        "placement epoch {}: {} nodes, {} shards with {} replicas each, {moving} moving",
         info.epoch,
         placement.nodes.len(),
         info.shards,
@@ -248,14 +273,16 @@ async fn status(client: &Client, all: bool, as_json: bool) -> Result<(), Failure
     };
     let shown: Vec<_> = shards.iter().filter(is_shown).collect();
     for (shard, replicas) in &shown {
-        say(&shard_line(*shard, replicas))?;
+        print_line(&shard_line(*shard, replicas))?;
     }
     for line in progress(client, &info).await {
-        say(&line)?;
+        print_line(&line)?;
     }
     match shards.len() - shown.len() {
         0 => Ok(()),
-        rest => say(&format!("{rest} shards are in place; --shards lists them")),
+        hidden => {
+            print_line(&format!("{hidden} settled shards are not shown; use --shards to list them"))
+        }
     }
 }
 
@@ -264,9 +291,10 @@ fn names(nodes: &[NodeId]) -> String {
 }
 
 fn shard_line(shard: ShardId, replicas: &Replicas) -> String {
-    let target = match replicas.is_settled() {
-        true => String::new(),
-        false => format!("  ->  {}", names(&replicas.target)),
+    let target = if replicas.is_settled() {
+        String::new()
+    } else {
+        format!("  ->  {}", names(&replicas.target))
     };
     format!("{:<5} {}{target}", shard.to_string(), names(&replicas.now))
 }
@@ -282,26 +310,28 @@ fn shard_json(shard: ShardId, replicas: &Replicas) -> Json {
 async fn wait(
     client: &Client,
     no_wait: bool,
-    is_there: impl Fn(&ClusterInfo) -> bool,
+    is_done: impl Fn(&ClusterInfo) -> bool,
 ) -> Result<(), Failure> {
     if no_wait {
         return Ok(());
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     let emit = async {
         let mut last = vec![];
         loop {
-            tokio_real::time::sleep(REPORT_EVERY).await;
-            let Ok(info) = client.cluster().await else { continue };
+            tokio_real::time::sleep(REPORT_INTERVAL).await;
+            let Ok(info) = client.admin().cluster().await else { continue };
             let lines = progress(client, &info).await;
             for line in lines.iter().filter(|line| !last.contains(*line)) {
-                eprintln!("{:>4} s  {line}", begun.elapsed().as_secs());
+                eprintln!("{:>4} s  {line}", started.elapsed().as_secs());
             }
             last = lines;
         }
     };
     tokio_real::select! {
-        settled = client.settle(is_there) => settled.map(|_| ()).map_err(Failure::from),
+        settled = client.admin().wait_for_placement(is_done) => {
+            settled.map(drop).map_err(Failure::from)
+        }
         () = emit => Ok(()),
     }
 }
@@ -315,7 +345,7 @@ async fn progress(client: &Client, info: &ClusterInfo) -> Vec<String> {
     if moving.is_empty() {
         return vec![];
     }
-    let nodes = client.status().await;
+    let nodes = client.admin().status().await;
     let nodes: Vec<_> = nodes.into_iter().filter_map(|(_, status)| status.ok()).collect();
     let of = |shard: ShardId, node: NodeId| -> Option<&ReplicaStatus> {
         let status = nodes.iter().find(|status| status.node == node)?;
@@ -327,10 +357,12 @@ async fn progress(client: &Client, info: &ClusterInfo) -> Vec<String> {
         let come = replicas.target.iter().filter(|node| !replicas.now.contains(node));
         let far = come.map(|node| match of(*shard, *node) {
             Some(ReplicaStatus { receiving: Some((has, all)), .. }) => {
-                format!("{node} has {} of a snapshot of {}", size(*has), size(*all))
+                format!("{node} is receiving a snapshot ({} of {})", size(*has), size(*all))
             }
-            Some(status) => format!("{node} has {} of {last} entries", status.applied.get()),
-            None => format!("{node} has nothing yet"),
+            Some(status) => {
+                format!("{node} has applied {} of {last} entries", status.applied.get())
+            }
+            None => format!("{node} has not started replicating"),
         });
         format!("{}: {}", shard_line(*shard, replicas), far.collect::<Vec<_>>().join(", "))
     };

@@ -4,12 +4,12 @@
 //! Out of scope: rollbacks, which return to a component that callers already know, and concurrent
 //! updates to one alias.
 
-use std::fmt::Write;
-
-use aspen_client::{Client, Manifest, RequestError};
-use aspen_core::protocol::ErrorReply;
+use aspen_client::{Client, ErrorKind, Manifest};
+use aspen_core::access::Permission;
+use aspen_toolchain::client_gen::interface::Interface;
 use clap::Args;
 
+use crate::commands::values::now;
 use crate::failure::Failure;
 
 /// The flag shared by commands that repoint an alias.
@@ -22,29 +22,54 @@ pub struct Compatibility {
 
 impl Compatibility {
     /// Refuses a component that breaks the callers of `name`, and shows the difference.
-    pub async fn check(&self, client: &Client, name: &str, new: &Manifest) -> Result<(), Failure> {
+    pub async fn check(
+        &self,
+        client: &Client,
+        name: &str,
+        new: &Manifest,
+        component: Option<&[u8]>,
+    ) -> Result<(), Failure> {
         if self.allow_breaking {
             return Ok(());
         }
-        let before = match client.describe(name).await {
+        let before = match client.functions().describe(name).await {
             Ok(before) => before,
-            // The name is new.
-            Err(RequestError::Refused { refused: ErrorReply::NotFound { .. } }) => return Ok(()),
+            // The alias is new.
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             // The upload itself reports the required permission.
-            Err(error) if error.is_denied() => return Ok(()),
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => return Ok(()),
             Err(error) => return Err(error.into()),
         };
-        let broken = new.breaks(&before);
-        if broken.is_empty() {
+        if new.breaks(&before).is_empty() {
             return Ok(());
         }
-        let mut message = format!("callers of {name} would miss functions:");
-        for (old, new) in broken {
-            let new = new.map_or("gone".into(), ToString::to_string);
-            // Writing to a string cannot fail.
-            let _ = write!(message, "\n  was {old}\n  now {new}");
-        }
-        message += "\nuse another name, or --allow-breaking";
+        let old = interface(client, &before, None).await?;
+        let changes = interface(client, new, component).await?.breaking_changes(&old);
+        let message = format!(
+            "the new component would break callers of {name}:\n  {}\nuse a different alias, or \
+             pass --allow-breaking",
+            Vec::from_iter(changes).join("\n  ")
+        );
         Err(Failure::Refused { message })
     }
+}
+
+/// Returns a component's interface. Only the component itself has the type names, so it is
+/// downloaded unless the caller provides it. If that is not possible, names are generated.
+pub async fn interface(
+    client: &Client,
+    manifest: &Manifest,
+    component: Option<&[u8]>,
+) -> Result<Interface, Failure> {
+    let interface = Interface::new(manifest, component)?;
+    // The permission is checked first because a denied download would appear in the audit log.
+    if component.is_none()
+        && interface.has_named_types()
+        && let Ok((epoch, list)) = client.admin().access().await
+        && (epoch == 0 || list.is_whole() || !list.holders(&Permission::Backup, now()).is_empty())
+        && let Ok(component) = client.functions().download(manifest.component).await
+    {
+        return Ok(Interface::new(manifest, Some(&component))?);
+    }
+    Ok(interface)
 }

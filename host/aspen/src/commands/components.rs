@@ -5,20 +5,20 @@ use std::path::PathBuf;
 use aspen_client::{AliasTarget, Client, ComponentHash, ComponentRef};
 use aspen_functions::check;
 use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value as Json, json};
 
-use crate::commands::compatibility::Compatibility;
+use crate::commands::compatibility::{Compatibility, interface};
 use crate::commands::names;
 use crate::commands::sign::SignatureOption;
-use crate::commands::upload_bar::UploadBar;
 use crate::commands::values::read_file;
 use crate::failure::Failure;
-use crate::print::{emit, say, time as print_time, warn};
+use crate::print::{Table, emit, print_line, size, time as print_time, warn};
 
 /// `aspen upload`
 #[derive(Debug, Args)]
 pub struct Upload {
-    /// The component's file.
+    /// Path to the component.
     pub file: PathBuf,
     /// The alias that calls use.
     #[arg(long)]
@@ -32,7 +32,7 @@ pub struct Upload {
     pub json: bool,
 }
 
-/// `aspen functions`
+/// `aspen function list`
 #[derive(Debug, Args)]
 pub struct Functions {
     /// Print as JSON.
@@ -40,7 +40,7 @@ pub struct Functions {
     pub json: bool,
 }
 
-/// `aspen history`
+/// `aspen function history`
 #[derive(Debug, Args)]
 pub struct History {
     /// The alias under which the components were uploaded.
@@ -50,7 +50,7 @@ pub struct History {
     pub json: bool,
 }
 
-/// `aspen alias`
+/// `aspen function alias`
 #[derive(Debug, Args)]
 pub struct Alias {
     /// A new or existing alias.
@@ -66,7 +66,7 @@ pub struct Alias {
     pub json: bool,
 }
 
-/// `aspen rollback`
+/// `aspen function rollback`
 #[derive(Debug, Args)]
 pub struct Rollback {
     /// The alias to roll back.
@@ -79,7 +79,7 @@ pub struct Rollback {
     pub json: bool,
 }
 
-/// `aspen canary`
+/// `aspen function canary`
 #[derive(Debug, Args)]
 pub struct Canary {
     /// The alias whose calls are split with the canary.
@@ -103,7 +103,7 @@ pub struct Canary {
     pub json: bool,
 }
 
-/// `aspen remove`
+/// `aspen function remove`
 #[derive(Debug, Args)]
 pub struct Remove {
     /// The alias to remove, with its history.
@@ -113,7 +113,7 @@ pub struct Remove {
     pub json: bool,
 }
 
-/// `aspen describe`
+/// `aspen function describe`
 #[derive(Debug, Args)]
 pub struct Describe {
     /// The component's alias, or sha256: followed by a hash or hash prefix.
@@ -131,12 +131,19 @@ pub async fn upload(client: &Client, options: &Upload) -> Result<(), Failure> {
     let manifest = check(&bytes)
         .map_err(|error| Failure::Refused { message: format!("{}: {error}", file.display()) })?;
     warn(&bytes, &manifest);
-    compatibility.check(client, name, &manifest).await?;
+    compatibility.check(client, name, &manifest, Some(&bytes)).await?;
     signature.send(client, name, manifest.component).await?;
     let size = bytes.len();
-    let bar = UploadBar::new(size);
-    let hash = client.upload_with(name, bytes, |progress| bar.show(progress)).await;
-    bar.end();
+    let bar = ProgressBar::no_length();
+    if let Ok(style) = ProgressStyle::with_template("{bar:40} {bytes} of {total_bytes}") {
+        bar.set_style(style);
+    }
+    let show = |progress: aspen_client::UploadProgress| {
+        bar.set_length(progress.total);
+        bar.set_position(progress.sent);
+    };
+    let hash = client.functions().upload_with(name, bytes, show).await;
+    bar.finish_and_clear();
     let hash = hash?;
     let text = format!("{name} is now {} ({size} bytes)", sha256(hash));
     emit(*json, &text, &json!({ "name": name, "component": hash.to_string(), "bytes": size }))
@@ -154,28 +161,34 @@ fn short(hash: ComponentHash) -> String {
 
 /// Lists the components.
 pub async fn list(client: &Client, options: &Functions) -> Result<(), Failure> {
-    let components = client.components().await?;
+    let components = client.functions().list().await?;
+    let mut table = Table::new("alias, component, >size, canary");
     for component in &components {
         let hash = component.component.to_string();
         if options.json {
-            say(&json!({
-                "name": component.name.as_str(), "component": hash, "bytes": component.bytes,
-                "uploaded_ms": component.uploaded.get(),
-                "canary": component.canary.map(|(hash, percent)| {
-                    json!({ "component": hash.to_string(), "percent": percent })
-                }),
-            })
-            .to_string())?;
+            print_line(
+                &json!({
+                    "name": component.name.as_str(), "component": hash, "bytes": component.bytes,
+                    "uploaded_ms": component.uploaded.get(),
+                    "canary": component.canary.map(|(hash, percent)| {
+                        json!({ "component": hash.to_string(), "percent": percent })
+                    }),
+                })
+                .to_string(),
+            )?;
         } else {
             let canary =
-                component.canary.map(|(hash, percent)| format!("  {percent}% to {}", short(hash)));
+                component.canary.map(|(hash, percent)| format!("{percent}% to {}", short(hash)));
             let canary = canary.unwrap_or_default();
-            let (name, bytes) = (&component.name, component.bytes);
-            let hash = short(component.component);
-            say(&format!("{name:<20} {hash}  {bytes:>8} bytes{canary}"))?;
+            table.row(&[
+                &component.name,
+                &short(component.component),
+                &size(component.bytes),
+                &canary,
+            ]);
         }
     }
-    Ok(())
+    table.print()
 }
 
 /// Shows an alias's history.
@@ -186,15 +199,17 @@ pub async fn history(client: &Client, options: &History) -> Result<(), Failure> 
         let AliasTarget { component, time, caller, .. } = pointed;
         let is_now = at + 1 == history.len();
         if options.json {
-            say(&json!({
-                "component": component.to_string(), "since_ms": time.get(), "now": is_now,
-                "caller": caller.to_string(),
-            })
-            .to_string())?;
+            print_line(
+                &json!({
+                    "component": component.to_string(), "since_ms": time.get(), "now": is_now,
+                    "caller": caller.to_string(),
+                })
+                .to_string(),
+            )?;
         } else {
             let mark = if is_now { "now" } else { "   " };
             let time = print_time(*time);
-            say(&format!("{mark} {}  since {time}", sha256(*component)))?;
+            print_line(&format!("{mark} {}  since {time}", sha256(*component)))?;
         }
     }
     Ok(())
@@ -204,12 +219,12 @@ pub async fn history(client: &Client, options: &History) -> Result<(), Failure> 
 pub async fn alias(client: &Client, options: &Alias) -> Result<(), Failure> {
     let Alias { name, component, compatibility, signature, json } = options;
     let hash = names::hash_of(client, component).await?;
-    let manifest = client.describe(&sha256(hash)).await?;
-    compatibility.check(client, name, &manifest).await?;
+    let manifest = client.functions().describe(&sha256(hash)).await?;
+    compatibility.check(client, name, &manifest, None).await?;
     signature.send(client, name, manifest.component).await?;
     match names::component(client, component).await?.name() {
-        Some(source) => client.promote(name, source.as_str(), hash, None).await?,
-        None => client.point(name, hash).await?,
+        Some(source) => client.functions().promote(name, source.as_str(), hash, None).await?,
+        None => client.functions().set_alias(name, hash).await?,
     }
     let text = format!("{name} is now {}", sha256(hash));
     emit(*json, &text, &json!({ "name": name, "component": hash.to_string() }))
@@ -224,17 +239,19 @@ pub async fn rollback(client: &Client, options: &Rollback) -> Result<(), Failure
     let wanted = to.as_deref().map(|to| to.strip_prefix("sha256:").unwrap_or(to));
     let found = match wanted {
         None => before.find(|component| *component != now),
-        Some(start) => before.find(|component| names::begins(*component, start)),
+        Some(start) => before.find(|component| names::has_prefix(*component, start)),
     };
     let Some(component) = found else {
         let message = match wanted {
-            None => format!("{name} was never anything else"),
-            Some(start) => format!("{name} was never {start}; see: aspen history {name}"),
+            None => format!("alias {name} has no previous component"),
+            Some(start) => format!(
+                "alias {name} never pointed to {start}: see `aspen function history {name}`"
+            ),
         };
         return Err(Failure::NotFound { message });
     };
-    client.point(name, component).await?;
-    let text = format!("{name} is now {}, it was {}", sha256(component), sha256(now));
+    client.functions().set_alias(name, component).await?;
+    let text = format!("{name} is now {} (was {})", sha256(component), sha256(now));
     let (component, before) = (component.to_string(), now.to_string());
     emit(*json, &text, &json!({ "name": name, "component": component, "before": before }))
 }
@@ -246,27 +263,29 @@ pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
         let source = names::component(client, to).await?;
         let to = names::hash_of(client, to).await?;
         if names::history(client, name).await?.now().component == to {
-            let message = format!("{name} points to {} already", sha256(to));
+            let message = format!("{name} already points to {}", sha256(to));
             return Err(Failure::Refused { message });
         }
-        let manifest = client.describe(&sha256(to)).await?;
-        compatibility.check(client, name, &manifest).await?;
+        let manifest = client.functions().describe(&sha256(to)).await?;
+        compatibility.check(client, name, &manifest, None).await?;
         signature.send(client, name, manifest.component).await?;
         match source.name() {
-            Some(source) => client.promote(name, source.as_str(), to, Some(percent)).await?,
-            None => client.canary(name, Some((to, percent))).await?,
+            Some(source) => {
+                client.functions().promote(name, source.as_str(), to, Some(percent)).await?
+            }
+            None => client.functions().canary(name, Some((to, percent))).await?,
         }
     } else if *off {
-        client.canary(name, None).await?;
+        client.functions().canary(name, None).await?;
     }
     let alias = names::history(client, name).await?;
     let now = alias.now().component;
     let (text, canary) = match alias.canary {
-        None => (format!("all calls of {name} go to {}", sha256(now)), None),
+        None => (format!("all calls to {name} are routed to {}", sha256(now)), None),
         Some(aspen_client::Canary { pointed, percent }) => {
             let (to, since) = (pointed.component, print_time(pointed.time));
             let text =
-                format!("{percent} of 100 tags of {name} go to {}  since {since}", sha256(to));
+                format!("{name} routes {percent}% of key tags to {} (since {since})", sha256(to));
             (text, Some(json!({ "component": to.to_string(), "percent": percent })))
         }
     };
@@ -276,11 +295,11 @@ pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
 /// Removes an alias.
 pub async fn remove(client: &Client, options: &Remove) -> Result<(), Failure> {
     let Remove { name, json } = options;
-    if !client.remove_name(name).await? {
-        let unknown = Failure::NotFound { message: format!("{name}: not found") };
-        return Err(names::or_meant(client, name, unknown).await);
+    if !client.functions().remove_alias(name).await? {
+        let unknown = Failure::NotFound { message: format!("alias {name} does not exist") };
+        return Err(names::with_suggestion(client, name, unknown).await);
     }
-    emit(*json, &format!("{name} is removed"), &json!({ "name": name }))
+    emit(*json, &format!("removed alias {name}"), &json!({ "name": name }))
 }
 
 /// Shows the functions of a component.
@@ -302,11 +321,11 @@ pub async fn describe(client: &Client, options: &Describe) -> Result<(), Failure
             })
             .collect();
         let component = manifest.component.to_string();
-        return say(&json!({
+        return print_line(&json!({
             "name": name, "component": component, "bytes": manifest.bytes, "functions": functions,
         })
         .to_string());
     }
-    say(&format!("component {} ({} bytes)", sha256(manifest.component), manifest.bytes))?;
-    manifest.functions.iter().try_for_each(|function| say(&function.to_string()))
+    print_line(&format!("component {} ({} bytes)", sha256(manifest.component), manifest.bytes))?;
+    print_line(&interface(client, &manifest, None).await?.lines().join("\n"))
 }

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use aspen_node::Timing;
 use clap::Args;
 
-use crate::commands::full_disk::{space_reclaimed, start_again};
+use crate::commands::full_disk::{restart_with_retry, space_reclaimed};
 use crate::commands::serving::{compile_apart, keep_files_private, ready, refused, stop_signal};
-use crate::dev::DevCluster;
 use crate::failure::Failure;
+use aspen_server::dev::DevCluster;
 
 /// `aspen dev`
 #[derive(Debug, Args)]
@@ -19,7 +19,7 @@ pub struct Dev {
     /// Number of nodes in a new cluster (1 to 7) [default: 1]
     #[arg(long)]
     pub nodes: Option<u16>,
-    /// Shards of a new cluster (1 to 256) [default: 8]
+    /// Number of shards in a new cluster (1 to 256) [default: 8]
     #[arg(long)]
     pub shards: Option<u16>,
     /// Replicas per shard in a new cluster (1, 3 or 5), limited by the node count [default: 3]
@@ -50,10 +50,10 @@ pub async fn run(options: &Dev) -> Result<(), Failure> {
             return Ok(());
         }
         cluster = tokio_real::select! {
-            started = start_again(|| start(options)) => started?,
+            started = restart_with_retry(|| start(options)) => started?,
             () = &mut stopped => return Ok(()),
         };
-        eprintln!("the cluster serves again");
+        eprintln!("the cluster has resumed serving requests");
     }
 }
 

@@ -1,49 +1,48 @@
 //! The disk usage section of `aspen status`.
 //!
 //! ```text
-//! disk         log   of at most     file     states     files  snapshots
-//! n1         12 MB      1073 MB    34 MB     410 kB     520 kB     300 kB
+//! node       log  log limit  log file    state  state files  snapshots
+//! n1    12.0 MiB    1.0 GiB  34.0 MiB  4.1 MiB      5.2 MiB    3.0 MiB
 //! ```
 //!
-//! The columns to the left of `file` and `files` show the space used by entries and rows; the rest
-//! of each file is free for reuse.
+//! `log` and `state` are the bytes in use; the remaining space in their files is free for reuse.
 
 use aspen_client::{Client, NodeId, PeerAddr};
-use aspen_core::protocol::DiskUse;
+use aspen_protocol::DiskUse;
 use serde_json::json;
 
 use crate::commands::connect::answers;
 use crate::failure::Failure;
-use crate::print::{say, size};
+use crate::print::{Table, print_line, size};
 
 /// Prints a line for each reachable node; `name` identifies the nodes.
 pub async fn print(
     client: &Client,
     name: impl Fn(&PeerAddr) -> Option<NodeId>,
 ) -> Result<(), Failure> {
-    say("\ndisk          log  of at most       file     states      files  snapshots")?;
-    for (node, disk) in client.disk_use().await {
+    let mut table =
+        Table::new("node, >log, >log limit, >log file, >state, >state files, >snapshots");
+    for (node, disk) in client.admin().disk_usage().await {
         // The status output already lists unreachable nodes.
         let (Some(node), Ok(disk)) = (name(&node), disk) else { continue };
         let DiskUse { log, log_max, log_file, states, state_files, snapshots } = disk;
-        say(&format!(
-            "{:<6} {:>10}  {:>10} {:>10} {:>10} {:>10} {:>10}",
-            node.to_string(),
-            size(log),
-            size(log_max),
-            size(log_file),
-            size(states),
-            size(state_files),
-            size(snapshots),
-        ))?;
+        table.row(&[
+            &node,
+            &size(log),
+            &size(log_max),
+            &size(log_file),
+            &size(states),
+            &size(state_files),
+            &size(snapshots),
+        ]);
     }
-    Ok(())
+    print_line(&format!("\ndisk usage\n{table}"))
 }
 
 /// Prints the same as JSON.
 pub async fn print_json(client: &Client) -> Result<(), Failure> {
-    let asked = answers(client.disk_use().await)?;
-    let nodes = asked.iter().map(|(address, disk)| match disk {
+    let responses = answers(client.admin().disk_usage().await)?;
+    let nodes = responses.iter().map(|(address, disk)| match disk {
         Ok(disk) => json!({
             "address": address.to_string(),
             "log": disk.log, "log_max": disk.log_max, "log_file": disk.log_file,
@@ -51,5 +50,5 @@ pub async fn print_json(client: &Client) -> Result<(), Failure> {
         }),
         Err(error) => json!({ "address": address.to_string(), "error": error.to_string() }),
     });
-    say(&json!(nodes.collect::<Vec<_>>()).to_string())
+    print_line(&json!(nodes.collect::<Vec<_>>()).to_string())
 }

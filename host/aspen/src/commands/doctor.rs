@@ -1,4 +1,5 @@
-//! `aspen doctor`: checks a stopped node's directory. For the cluster check, see `checkup.rs`.
+//! `aspen cluster doctor`: checks a stopped node's directory. For the cluster check, see
+//! `checkup.rs`.
 //!
 //! ```text
 //! shard        log entries      state   snapshot
@@ -7,17 +8,16 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::commands::values::now;
+use crate::failure::Failure;
+use crate::print::{Table, emit, print_line, size, time};
 use aspen_core::ids::{ShardId, Timestamp};
 use aspen_node::{DirectoryError, NodeError, ReplicaReport, examine_directory};
 use clap::Args;
+use rustix::process::{Resource, getrlimit};
 use serde_json::{Value as Json, json};
 
-use crate::commands::open_files::too_few;
-use crate::commands::values::now;
-use crate::failure::Failure;
-use crate::print::{emit, say, size, time};
-
-/// `aspen doctor`
+/// `aspen cluster doctor`
 #[derive(Debug, Args)]
 pub struct Doctor {
     /// A stopped node's directory [default: check all nodes of the running cluster]
@@ -26,7 +26,7 @@ pub struct Doctor {
     /// old.
     #[arg(long, value_name = "DIRECTORY", conflicts_with = "data")]
     pub backup: Option<PathBuf>,
-    /// The file with the secret key of an encrypted backup.
+    /// Secret key file for an encrypted backup.
     #[arg(long, value_name = "FILE", requires = "backup")]
     pub key_file: Option<PathBuf>,
     /// Print as JSON.
@@ -42,65 +42,84 @@ const FREE_MIN: u64 = 256 * 1024 * 1024;
 /// seconds.
 const AHEAD_MAX_MS: u64 = 60_000;
 
+/// Open files per replica: three state connections with two each, one shared file and a snapshot.
+/// The measured total for 256 shards is 1,818.
+const FILES_PER_REPLICA: u64 = 8;
+
+/// Open files per node, excluding replicas: the log, sockets, threads and uploads.
+const FILES_PER_NODE: u64 = 100;
+
 /// Reads the entire directory and prints its contents and any problems.
 pub async fn run(data: &Path, as_json: bool) -> Result<(), Failure> {
-    let (mut replicas, mut problems, mut is_begun) = (vec![], vec![], false);
+    let (mut replicas, mut problems) = (vec![], vec![]);
+    let mut table = Table::new("shard, >log entries, >state, >snapshot");
+    let bar = indicatif::ProgressBar::new_spinner();
     let mut last_entry: Option<Timestamp> = None;
-    let identity = examine_directory(data, |identity, mut replica| {
+    let identity = examine_directory(data, |_, mut replica| {
         last_entry = last_entry.max(replica.files.time);
         problems.append(&mut replica.problems);
-        if as_json {
-            replicas.push(replica_json(&replica));
-            return;
-        }
-        // Large states take minutes, so print each replica as it is read. A closed output is not an
-        // error.
-        if !is_begun {
-            let (node, shards, address) =
-                (identity.node, identity.shards, identity.address.addr.to_string());
-            let _ = say(&format!(
-                "{node} of cluster {:032x} with {shards} shards, at {address}",
-                identity.cluster
-            ));
-            let _ = say("shard         log entries      state   snapshot");
-            is_begun = true;
-        }
-        let _ = say(&replica_line(&replica));
+        bar.set_message(format!("checked {}", replica.shard));
+        replicas.push(replica_json(&replica));
+        add_replica(&mut table, &replica);
     });
     let identity = identity.await.map_err(|error| refused(&error))?;
+    bar.finish_and_clear();
+    if !as_json {
+        let (node, cluster, shards) = (identity.node, identity.cluster, identity.shards);
+        let address = &identity.address.addr;
+        print_line(&format!(
+            "{node} at {address}, in cluster {cluster:032x} with {shards} shards"
+        ))?;
+        table.print()?;
+    }
     let space = rustix::fs::statvfs(data).map(|disk| disk.f_bavail * disk.f_frsize);
     let space = space.map_err(|error| Failure::Refused { message: error.to_string() })?;
     if space < FREE_MIN {
         problems.push(format!(
-            "{} are free on the disk: free disk space before the node starts",
+            "only {} of disk space is available: free up space before starting the node",
             size(space)
         ));
     }
-    problems.extend(too_few(identity.shards));
+    problems.extend(open_file_warning(identity.shards));
     problems.extend(last_entry.and_then(|last| late_clock(last, now())));
     let json = json!({
-        "node": identity.node.get(), "cluster": format!("{:032x}", identity.cluster), "shards": identity.shards,
+        "node": identity.node.get(), "cluster": format!("{:032x}", identity.cluster),
+        "shards": identity.shards,
         "replicas": replicas, "free_bytes": space, "problems": problems,
         "time_ms": last_entry.map(Timestamp::get),
     });
-    let text = match problems.is_empty() {
-        true => format!("{} free on the disk; all is well", size(space)),
-        false => format!("{} free on the disk", size(space)),
+    let text = if problems.is_empty() {
+        format!("{} of disk space available; no problems found", size(space))
+    } else {
+        format!("{} of disk space available", size(space))
     };
     emit(as_json, &text, &json)?;
-    match problems.is_empty() {
-        true => Ok(()),
-        false if as_json => Err(Failure::Refused { message: String::new() }),
-        false => Err(Failure::Refused { message: problems.join("\naspen: ") }),
+    if problems.is_empty() {
+        return Ok(());
     }
+    let message = if as_json { String::new() } else { problems.join("\naspen: ") };
+    Err(Failure::Refused { message })
+}
+
+/// Returns a warning if a node with `shards` shards may exceed the open file limit.
+fn open_file_warning(shards: u16) -> Option<String> {
+    let need = FILES_PER_NODE + FILES_PER_REPLICA * (u64::from(shards) + 1);
+    let allowed = getrlimit(Resource::Nofile).maximum?;
+    (allowed < need).then(|| {
+        format!(
+            "a node with {shards} shards may need {need} open files, but the limit is \
+             {allowed}: raise `ulimit -Hn`, or LimitNOFILE in the systemd unit"
+        )
+    })
 }
 
 /// Reports a clock that is behind the last entry. A fast clock is indistinguishable from a long
 /// downtime.
 fn late_clock(last_entry: Timestamp, now: Timestamp) -> Option<String> {
     let line = format!(
-        "the clock says {}, but the last entry is of {}: set the clock, for instance by NTP, \
-         before the node starts; if the clock is right, schedules run early until it has caught up",
+        "the system time is {}, but the last log entry was written at {}: synchronize the clock \
+         before starting the node; if it is already correct, schedules will run early until it \
+         catches up",
         time(now),
         time(last_entry)
     );
@@ -108,18 +127,20 @@ fn late_clock(last_entry: Timestamp, now: Timestamp) -> Option<String> {
 }
 
 fn refused(error: &NodeError) -> Failure {
-    let message = aspen_client::text_of(error);
+    let message = aspen_core::error_text::text_of(error);
     match error {
         NodeError::Directory { source: DirectoryError::InUse { path } } => {
             let remedy =
-                format!("of a node that runs, ask `aspen --connect {} status`", path.display());
+                format!("to check a running node, use `aspen --connect {} status`", path.display());
             Failure::Refused { message: format!("{message}: {remedy}") }
         }
         NodeError::Directory { source: DirectoryError::Empty { path } } => {
             let has_nodes = path.join("node-1").exists();
-            let of_dev =
-                format!("{0} has several nodes: name one, such as {0}/node-1", path.display());
-            let none = format!("{} has no node", path.display());
+            let of_dev = format!(
+                "{0} contains several nodes: specify one, such as {0}/node-1",
+                path.display()
+            );
+            let none = format!("{} is not a node data directory", path.display());
             Failure::NotFound { message: if has_nodes { of_dev } else { none } }
         }
         _ => Failure::Refused { message },
@@ -131,21 +152,20 @@ fn name(shard: ShardId) -> String {
     if shard == ShardId::SYSTEM { "system".into() } else { shard.to_string() }
 }
 
-fn replica_line(replica: &ReplicaReport) -> String {
+fn add_replica(table: &mut Table, replica: &ReplicaReport) {
     let ReplicaReport { shard, log, files, .. } = replica;
-    let log = match log.is_empty() {
-        true => "-".to_string(),
-        false => format!("{} to {}", log.start, log.end - 1),
-    };
+    let log =
+        if log.is_empty() { "-".to_string() } else { format!("{} to {}", log.start, log.end - 1) };
     let index = |index: Option<u64>| index.map_or("-".to_string(), |index| index.to_string());
     let (state, snapshot) = (index(files.state), index(files.snapshot));
-    format!("{:<8} {log:>16} {state:>10} {snapshot:>10}", name(*shard))
+    table.row(&[&name(*shard), &log, &state, &snapshot]);
 }
 
 fn replica_json(replica: &ReplicaReport) -> Json {
     let ReplicaReport { shard, log, files, .. } = replica;
     json!({
-        "shard": name(*shard), "first": log.start, "last": log.end.checked_sub(1), "state": files.state,
+        "shard": name(*shard), "first": log.start, "last": log.end.checked_sub(1),
+        "state": files.state,
         "snapshot": files.snapshot,
     })
 }
@@ -160,8 +180,8 @@ mod tests {
         assert_eq!(late_clock(last, last.after(86_400_000)), None);
         assert_eq!(late_clock(last, last.before(AHEAD_MAX_MS)), None);
         let reported = late_clock(last, Timestamp::new(0)).unwrap();
-        let expect =
-            "1970-01-01T00:00:00Z, but the last entry is of 1970-01-01T01:00:00Z: set the clock";
+        let expect = "1970-01-01T00:00:00Z, but the last log entry was written at \
+                      1970-01-01T01:00:00Z: synchronize the clock";
         assert!(reported.contains(expect), "{reported}");
     }
 }

@@ -5,22 +5,22 @@ use aspen_core::key::escape;
 use serde_json::{Value as Json, json};
 
 use crate::failure::Failure;
-use crate::print::{bytes_json, say};
+use crate::print::{bytes_json, print_line};
 
 /// Prints the reads, writes and log lines, one per line.
-pub fn say_did(did: &DryRun) -> Result<(), Failure> {
+pub fn print_effects(did: &DryRun) -> Result<(), Failure> {
     let DryRun { reads, more_reads, writes, log } = did;
     for (key, version) in reads {
         match version.get() {
-            0 => say(&format!("read    {key}: absent"))?,
-            version => say(&format!("read    {key}: version {version}"))?,
+            0 => print_line(&format!("read    {key}: absent"))?,
+            version => print_line(&format!("read    {key}: version {version}"))?,
         }
     }
     if *more_reads > 0 {
-        say(&format!("read    {more_reads} times further keys"))?;
+        print_line(&format!("read    ({more_reads} more reads not shown)"))?;
     }
     for write in writes {
-        say(&match write {
+        print_line(&match write {
             WriteOp::Set { key, value, .. } => {
                 format!("set     {key} to {}", escape(value.as_bytes()))
             }
@@ -28,11 +28,11 @@ pub fn say_did(did: &DryRun) -> Result<(), Failure> {
             WriteOp::Expire { key, .. } => format!("expire  {key}"),
         })?;
     }
-    log.iter().try_for_each(|line| say(&format!("log     {line}")))
+    log.iter().try_for_each(|line| print_line(&format!("log     {line}")))
 }
 
 /// Returns them as JSON.
-pub fn did_json(did: &DryRun) -> Json {
+pub fn effects_json(did: &DryRun) -> Json {
     let reads = did.reads.iter().map(
         |(key, version)| json!({ "key": bytes_json(key.as_bytes()), "version": version.get() }),
     );

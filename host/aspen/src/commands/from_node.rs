@@ -3,29 +3,33 @@
 
 use std::path::{Path, PathBuf};
 
-use aspen_client::{Timestamp, text_of};
+use aspen_client::Timestamp;
+use aspen_core::error_text::text_of;
 use aspen_functions::WasmFunctions;
 use aspen_node::{DoubtKind, LogEnd, Recovered, RecoveredShard, RecoverySource, recover};
 use clap::Args;
 use futures::executor::block_on;
 use serde_json::json;
 
-use crate::backup::{Files, Manifest, RecordsHash, save_recovered};
 use crate::commands::backup::{Encryption, interrupted, refused, refused_at, remove_spool};
 use crate::commands::backup_bar::Bar;
 use crate::commands::serving::{keep_files_private, stop_signal};
 use crate::failure::Failure;
-use crate::health::names;
 use crate::print::{emit, exact_time};
+use aspen_backup::{Files, Manifest, RecordsHash, save_recovered};
+use aspen_server::health::names;
 
 const HELP: &str = "\
-Stop the nodes that are left, and copy their data directories to one machine. Give all of them:
-each shard is taken from the node that has most of it. The directories are only read.
+Stop all surviving nodes and copy their data directories to one machine. Each shard is
+recovered from its most up-to-date replica. The data directories are not modified.
 
 Examples:
-  aspen backup from-node n1 n2 n3 --dry-run    how far each node has each shard
-  aspen backup from-node n1 n2 n3 rescued      the backup, and a report of what may be lost
-  aspen restore rescued --data new             the first node of the new cluster";
+  # Show each replica's last log entry
+  aspen backup from-node n1 n2 n3 --dry-run
+  # Create a backup and report possible data loss
+  aspen backup from-node n1 n2 n3 rescued
+  # Create the first node of the new cluster
+  aspen backup restore rescued --data new";
 
 /// Maximum in-doubt transactions listed individually.
 const DOUBTS_LISTED_MAX: usize = 100;
@@ -83,11 +87,15 @@ fn claim(options: &FromNode) -> Result<(Files, std::fs::File), Failure> {
     let (backup, data) =
         options.directories.split_last().filter(|(_, data)| !data.is_empty()).ok_or_else(|| {
             Failure::Usage {
-                message: "give data directories, then a directory for the backup".into(),
+                message: "specify one or more data directories, followed by the backup directory"
+                    .into(),
             }
         })?;
     if backup.join("node.json").exists() {
-        return Err(refused_at(backup, &"it is a data directory: name the backup last"));
+        return Err(refused_at(
+            backup,
+            &"this is a data directory; the last argument must be the backup directory",
+        ));
     }
     std::fs::create_dir_all(backup).map_err(|error| refused_at(backup, &error))?;
     let is_inside = |data: &PathBuf| {
@@ -97,7 +105,10 @@ fn claim(options: &FromNode) -> Result<(Files, std::fs::File), Failure> {
     if data.iter().any(is_inside) {
         // This removes it only if it is empty.
         let _ = std::fs::remove_dir(backup);
-        return Err(refused_at(backup, &"give a new directory, outside of the nodes' directories"));
+        return Err(refused_at(
+            backup,
+            &"the backup directory must be outside the data directories",
+        ));
     }
     let files = options.encryption.files(backup);
     let lock = files.lock().map_err(refused)?;
@@ -132,7 +143,7 @@ async fn save(
     let failed = |message| Failure::Refused { message };
     let functions = WasmFunctions::new(Default::default()).map_err(|it| failed(text_of(&it)))?;
     let bar = Bar::new("copied");
-    let rebuilt = |shard| bar.bar.set_message(format!("{shard} is rebuilt"));
+    let rebuilt = |shard| bar.bar.set_message(format!("rebuilt {shard}"));
     let recovered = recover(sources, scratch, &functions, rebuilt).await;
     let mut recovered = recovered.map_err(|error| failed(text_of(&error)))?;
     for (node, shard, reason) in &recovered.unreadable {
@@ -142,7 +153,8 @@ async fn save(
     if !missing.is_empty() && !options.allow_missing_shards {
         return Err(failed(format!(
             "no directory has a readable replica of {}: add the directories of other nodes, \
-             restore an earlier backup, or save the rest with --allow-missing-shards",
+             restore an earlier backup, or save the remaining shards with \
+             --allow-missing-shards",
             names(&missing)
         )));
     }
@@ -153,8 +165,8 @@ async fn save(
     bar.end("saved", options.json, manifest.totals(), hash, &[(time, time)], &differences)?;
     if differences.is_empty() && !options.json {
         eprintln!(
-            "the directories hold a quorum of every shard: no acknowledged write is lost, unless \
-             one of them is an older copy or a replaced node's"
+            "the directories form a quorum for every shard: no acknowledged write is lost, \
+             unless a directory is an outdated copy or belongs to a replaced node"
         );
     }
     Ok(())
@@ -163,13 +175,13 @@ async fn save(
 /// Returns what the recovered state may lack.
 fn differences(recovered: &Recovered) -> Vec<String> {
     let lost = |RecoveredShard { shard, node, time, .. }: &RecoveredShard| {
-        format!("{shard} is from {node}: writes since {} may be lost", exact_time(*time))
+        format!("{shard} was recovered from {node}: writes since {} may be lost", exact_time(*time))
     };
     let incomplete = || recovered.shards.iter().filter(|shard| !shard.is_complete);
     let mut lines: Vec<String> = incomplete().map(lost).collect();
     let missing = recovered.missing();
     if !missing.is_empty() {
-        lines.push(format!("all keys and schedules of {} are lost", names(&missing)));
+        lines.push(format!("all keys and schedules on {} are lost", names(&missing)));
     }
     let earliest = incomplete().map(|shard| shard.time).min();
     if let Some(time) = earliest.filter(|_| recovered.router.shards() > 1) {
@@ -178,9 +190,9 @@ fn differences(recovered: &Recovered) -> Vec<String> {
     lines.extend(recovered.doubts.iter().take(DOUBTS_LISTED_MAX).map(|doubt| {
         let (txn, shard) = (doubt.txn, doubt.shard);
         match doubt.kind {
-            DoubtKind::Partial => format!("transaction {txn} lacks its writes on {shard}"),
+            DoubtKind::Partial => format!("transaction {txn} is missing its writes on {shard}"),
             DoubtKind::RolledBack => {
-                format!("transaction {txn} is rolled back on {shard}, but may have committed")
+                format!("transaction {txn} was rolled back on {shard}, but may have committed")
             }
         }
     }));
@@ -205,7 +217,7 @@ async fn survey(data: &[PathBuf], sources: &[RecoverySource], json: bool) -> Res
             });
             let end = last.map_or("no replica".into(), |(term, index)| {
                 let time = time.map_or("an unknown time".into(), exact_time);
-                format!("term {term}, entry {index}, of {time}")
+                format!("term {term}, entry {index}, written at {time}")
             });
             emit(json, &format!("{shard} on {node}: {end}"), &line)?;
         }
@@ -227,5 +239,5 @@ fn unreadable(data: &Path, error: &(dyn std::error::Error + 'static)) -> Failure
 
 /// The remedy of a storage error is to remove the replica. Here it may be the last copy.
 fn without_remedy(error: &str) -> &str {
-    error.split_once(": remove th").map_or(error, |(cause, _)| cause)
+    error.split_once(" remove th").map_or(error, |(cause, _)| cause.trim_end_matches([':', ';']))
 }

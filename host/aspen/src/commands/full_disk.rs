@@ -13,10 +13,10 @@ use tokio_real::task::spawn_blocking;
 use tokio_real::time::sleep;
 
 use crate::failure::Failure;
-use crate::server::Server;
+use aspen_server::server::Server;
 
 /// The interval at which a node checks its disk.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Disk space needed for startup plus a few batches of maximum-size entries.
 const FREE_BYTES: usize = 8 << 20;
@@ -27,29 +27,31 @@ pub async fn space_reclaimed(servers: &[Server]) {
     let server = loop {
         match servers.iter().find(has_failed) {
             Some(server) => break server,
-            None => sleep(LOOK_EVERY).await,
+            None => sleep(POLL_INTERVAL).await,
         }
     };
     let id = server.node().id();
     eprintln!(
-        "node {id} serves nothing because its disk has failed; it starts again once there is free \
-         space"
+        "node {id} has stopped serving after a disk failure; it will restart when disk space is \
+         available"
     );
     loop {
-        let probe = server.directory().path().join("room");
+        let probe = server.directory().path().join("space-probe");
         // Treat a panic as a lack of space.
         if spawn_blocking(move || has_capacity(&probe)).await.unwrap_or(false) {
             return;
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Restarts the nodes, retrying while startup runs out of disk space.
-pub async fn start_again<T>(start: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
+pub async fn restart_with_retry<T>(
+    start: impl AsyncFn() -> Result<T, Failure>,
+) -> Result<T, Failure> {
     loop {
         match start().await {
-            Err(failure) if lacks_space(failure.message()) => sleep(LOOK_EVERY).await,
+            Err(failure) if lacks_space(failure.message()) => sleep(POLL_INTERVAL).await,
             started => return started,
         }
     }

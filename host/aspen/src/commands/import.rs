@@ -1,4 +1,4 @@
-//! `aspen import`: loads the output of `aspen export`.
+//! `aspen data import`: loads the output of `aspen data export`.
 //!
 //! Guarantees that lines are applied in order and that all lines before a malformed one are
 //! written. Each batch is one transaction per shard, which is accepted or rejected as a whole. Out
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use aspen_client::{
-    Client, Expectation, Key, Read as Expected, Transact, Value, WriteError, WriteOp,
+    Client, Error, ErrorKind, Expectation, Key, Read as Expected, Transact, Value, WriteOp,
 };
 use aspen_core::limits::{
     REPLICATION_FACTOR_DEFAULT, SHARDS_DEFAULT, TXN_BYTES_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX,
@@ -26,26 +26,25 @@ use serde_json::{Value as Json, json};
 use crate::commands::keys::INCOMPLETE_EXPORT;
 use crate::commands::serving::{keep_files_private, refused};
 use crate::failure::Failure;
-use crate::join::init_filled;
 use crate::print::emit;
+use aspen_server::join::init_filled;
 
 const IMPORT_HELP: &str = "\
+Each line has a `key` and a `value`, given as a string or as {\"hex\": \"00ff\"}. Other fields are
+ignored. To preserve versions, revisions and leases, use `aspen backup` instead.
+
 Examples:
-  aspen export > keys.json                                 everything as of one moment, a line for \
-    each key
-  aspen import keys.json                                   the same keys and values, here or in \
-    another cluster
-  aspen import keys.json --data n1                         a new cluster, which starts only if it \
-    has every line
-  echo '{\"key\": \"a\", \"value\": \"1\"}' | aspen import -
-  aspen import table.csv                                   a table with the columns key and value, \
-    as of export --csv
+  # Export a snapshot and import it into a running cluster
+  aspen data export > keys.json
+  aspen data import keys.json
+  # Create a new cluster from the file
+  aspen data import keys.json --data n1
+  # Read from standard input
+  echo '{\"key\": \"a\", \"value\": \"1\"}' | aspen data import -
+  # Import a CSV file with `key` and `value` columns
+  aspen data import table.csv";
 
-A line has `key` and `value`: text, or bytes as {\"hex\": \"00ff\"}. Other members are left out: \
-    versions, revisions and
-leases are new. `aspen backup` keeps them.";
-
-/// `aspen import`
+/// `aspen data import`
 #[derive(Debug, Args)]
 #[command(after_help = IMPORT_HELP)]
 pub struct Import {
@@ -62,7 +61,7 @@ pub struct Import {
     /// Number of shards in the new cluster (1 to 256).
     #[arg(long, requires = "data", default_value_t = SHARDS_DEFAULT)]
     pub shards: u16,
-    /// Print the numbers as JSON.
+    /// Print the key counts as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -93,7 +92,7 @@ pub async fn found(data: &Path, options: &Import) -> Result<(), Failure> {
         let client = node.client().await?;
         tokio_real::select! {
             done = import(&client, entries, options) => done,
-            failure = disk_fails(node) => Err(failure),
+            failure = wait_for_disk_failure(node) => Err(failure),
         }
     };
     let filled = init_filled(data, options.shards, REPLICATION_FACTOR_DEFAULT, fill).await;
@@ -103,7 +102,7 @@ pub async fn found(data: &Path, options: &Import) -> Result<(), Failure> {
 }
 
 /// Returns once the node's disk has failed. A client would keep waiting for another node.
-pub async fn disk_fails(node: &ShardedRaftNode) -> Failure {
+pub async fn wait_for_disk_failure(node: &ShardedRaftNode) -> Failure {
     loop {
         if let Some(reason) = node.disk_failure() {
             return Failure::Refused {
@@ -117,13 +116,14 @@ pub async fn disk_fails(node: &ShardedRaftNode) -> Failure {
 fn report(options: &Import, (written, existed): (u64, u64), leased: u64) -> Result<(), Failure> {
     if leased > 0 {
         eprintln!(
-            "aspen: warning: {leased} keys had a lease or a time to live, and now never expire: \
-             `aspen backup` keeps leases"
+            "aspen: warning: {leased} keys had a lease or TTL and will now never expire; use \
+             `aspen backup` to preserve leases"
         );
     }
-    let text = match options.if_absent {
-        true => format!("{written} keys written, {existed} existed"),
-        false => format!("{written} keys written"),
+    let text = if options.if_absent {
+        format!("{written} keys written, {existed} existed")
+    } else {
+        format!("{written} keys written")
     };
     emit(options.json, &text, &json!({ "written": written, "existed": existed }))
 }
@@ -162,7 +162,9 @@ async fn import(
     }
     let lines = bar.position();
     bar.finish_and_clear();
-    continues.inspect_err(|_| eprintln!("aspen: {written} keys were written; the error:"))?;
+    continues.inspect_err(|_| {
+        eprintln!("aspen: {written} keys were written before the import failed")
+    })?;
     Ok((written, if options.if_absent { lines - written } else { 0 }))
 }
 
@@ -214,7 +216,7 @@ fn table(read: impl Read) -> Result<impl Iterator<Item = ParsedLine>, Failure> {
     let columns = table.headers().map_err(|error| refused(error.to_string()))?.clone();
     let column = |name: &str| {
         let found = columns.iter().position(|column| column == name);
-        found.ok_or_else(|| refused(format!("the first line names no column `{name}`")))
+        found.ok_or_else(|| refused(format!("the header row has no column `{name}`")))
     };
     let (key, value) = (column("key")?, column("value")?);
     Ok(table.into_records().map(move |row| {
@@ -237,7 +239,7 @@ fn parse(line: &str, leased: &Cell<u64>) -> ParsedLine {
         return Ok(None);
     }
     if line == INCOMPLETE_EXPORT {
-        return Err("the export failed here, so keys are missing".into());
+        return Err("the export is incomplete".into());
     }
     let line: Json = serde_json::from_str(line).map_err(|error| error.to_string())?;
     if line.get("next").is_some() && line.get("key").is_none() {
@@ -248,7 +250,7 @@ fn parse(line: &str, leased: &Cell<u64>) -> ParsedLine {
     }
     let member = |name: &str| {
         let bytes = line.get(name).and_then(bytes);
-        bytes.ok_or_else(|| format!("`{name}` is neither a text nor {{\"hex\": ...}}"))
+        bytes.ok_or_else(|| format!("`{name}` must be a string or {{\"hex\": ...}}"))
     };
     entry(member("key")?, member("value")?)
 }
@@ -267,18 +269,18 @@ async fn write(
     client: &Client,
     mut keys: BTreeMap<Key, Value>,
     if_absent: bool,
-) -> Result<u64, WriteError> {
+) -> Result<u64, Error> {
     while !keys.is_empty() {
         let absent = keys
             .keys()
             .filter(|_| if_absent)
             .map(|key| Expected::key(key.clone(), Expectation::Absent));
         let sets = keys.iter().map(|(key, value)| WriteOp::set(key.clone(), value.clone()));
-        match client.write(Transact { reads: absent.collect(), ..Transact::writes(sets) }).await {
+        match client.commit(Transact { reads: absent.collect(), ..Transact::writes(sets) }).await {
             Ok(_) => break,
             // A conflict names at least one key that exists.
-            Err(WriteError::Conflict { conflicts, .. }) => {
-                conflicts.iter().for_each(|it| drop(keys.remove(&it.key)))
+            Err(error) if error.kind() == ErrorKind::Conflict => {
+                error.conflicts().iter().for_each(|it| drop(keys.remove(&it.key)))
             }
             Err(error) => return Err(error),
         }

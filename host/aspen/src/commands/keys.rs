@@ -1,25 +1,26 @@
-//! Key commands: put, get, delete, scan, export.
+//! Key commands: put, get, delete, scan, export, route.
 
 use std::io::{IsTerminal, Read};
 use std::time::Duration;
 
 use aspen_client::{
-    At, Client, Consistency, Expiry, Item, Key, KeyRange, LeaseId, Record, ScanOptions, ScanToken,
-    WriteReply, stale,
+    Client, Expiry, Item, Key, KeyRange, LeaseId, ReadAt, Record, ScanOptions, ScanToken,
+    WriteReply,
 };
 use aspen_core::key::escape;
+use aspen_core::placement::{ShardRouter, tag, tag_hash};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 
 use crate::commands::values::{at, duration, key, prefix};
 use crate::failure::Failure;
-use crate::print::{bytes_json, emit, print_bytes, print_on, record_json, say};
+use crate::print::{bytes_json, emit, print_bytes, print_line, record_json, try_print};
 
 /// `aspen put`
 #[derive(Debug, Args)]
 pub struct Put {
-    /// The key, as `scan` prints it: \x00 is a byte, \\ a backslash.
+    /// The key. Use \x00 for an arbitrary byte and \\ for a backslash.
     #[arg(allow_negative_numbers = true, value_parser = key)]
     pub key: Key,
     /// The literal value, or `-` to read raw bytes from standard input.
@@ -38,14 +39,16 @@ pub struct Put {
 
 const GET_HELP: &str = "\
 Examples:
-  aspen get order/7            the present value
-  aspen get order/7 --at 10m   the value of ten minutes ago";
+  # Read the current value
+  aspen get order/7
+  # Read the value as of ten minutes ago
+  aspen get order/7 --at 10m";
 
 /// `aspen get`
 #[derive(Debug, Args)]
 #[command(after_help = GET_HELP)]
 pub struct Get {
-    /// The key, as `scan` prints it: \x00 is a byte, \\ a backslash.
+    /// The key. Use \x00 for an arbitrary byte and \\ for a backslash.
     #[arg(allow_negative_numbers = true, value_parser = key)]
     pub key: Key,
     /// Print only the raw value, as when piping; on a terminal, a newline is appended.
@@ -56,8 +59,8 @@ pub struct Get {
     #[arg(long, value_name = "TIME", value_parser = max_age)]
     pub stale: Option<Duration>,
     /// Read as of a past time: 10m (ago), 2030-01-31T08:00:00Z, or r42 (shard revision 42).
-    #[arg(long, value_name = "MOMENT", conflicts_with = "stale", value_parser = at)]
-    pub at: Option<At>,
+    #[arg(long, value_name = "TIME", conflicts_with = "stale", value_parser = at)]
+    pub at: Option<ReadAt>,
     /// Print value, version, revisions and lease as JSON.
     #[arg(long)]
     pub json: bool,
@@ -66,28 +69,31 @@ pub struct Get {
 /// `aspen delete`
 #[derive(Debug, Args)]
 pub struct Delete {
-    /// The key, as `scan` prints it: \x00 is a byte, \\ a backslash.
-    #[arg(allow_negative_numbers = true, value_parser = key, required_unless_present_any = ["prefix", "all"])]
+    /// The key. Use \x00 for an arbitrary byte and \\ for a backslash.
+    #[arg(allow_negative_numbers = true, value_parser = key)]
+    #[arg(required_unless_present_any = ["prefix", "all"])]
     pub key: Option<Key>,
     /// Delete all keys with this prefix in batches, without blocking other clients. Rerun the
     /// command to resume.
     #[arg(long, conflicts_with = "key", allow_hyphen_values = true, value_parser = some_prefix)]
     pub prefix: Option<KeyRange>,
-    /// Remove every key.
+    /// Delete all keys.
     #[arg(long, conflicts_with_all = ["key", "prefix"])]
     pub all: bool,
     /// With --prefix or --all: only count the keys and their bytes.
     #[arg(long, conflicts_with = "key")]
     pub dry_run: bool,
-    /// Print version and revision as JSON; with --prefix the number of keys.
+    /// Print version and revision as JSON; with --prefix, print the number of keys.
     #[arg(long)]
     pub json: bool,
 }
 
 const SCAN_HELP: &str = "\
 Examples:
-  aspen scan order/            the keys with this prefix
-  aspen scan order/ --at 10m   the same, as they were ten minutes ago";
+  # List the keys under a prefix
+  aspen scan order/
+  # List them as of ten minutes ago
+  aspen scan order/ --at 10m";
 
 /// `aspen scan`
 #[derive(Debug, Args)]
@@ -96,7 +102,7 @@ pub struct Scan {
     /// Include only keys with this prefix, escaped like a key.
     #[arg(default_value = "", allow_negative_numbers = true, value_parser = prefix)]
     pub prefix: KeyRange,
-    /// At most this many entries; 0 means all.
+    /// Maximum number of entries; 0 means no limit.
     #[arg(long, default_value_t = 100)]
     pub limit: usize,
     /// Scan in reverse key order.
@@ -115,8 +121,9 @@ pub struct Scan {
     pub consistent: bool,
     /// Read all shards as of a past time without blocking writes: 10m (ago), 2030-01-31T08:00:00Z,
     /// or r42 (revision 42; the prefix must contain a complete {tag}).
-    #[arg(long, value_name = "MOMENT", conflicts_with_all = ["stale", "consistent"], value_parser = at)]
-    pub at: Option<At>,
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["stale", "consistent"])]
+    #[arg(value_parser = at)]
+    pub at: Option<ReadAt>,
     /// Resume an earlier scan; the token includes its prefix and direction.
     #[arg(long, conflicts_with_all = ["prefix", "reverse"])]
     pub token: Option<String>,
@@ -129,19 +136,16 @@ pub struct Scan {
     pub csv: bool,
 }
 
-/// `aspen export`
+/// `aspen data export`
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  aspen export order/ > orders.json     `aspen import orders.json` \
-        reads the file"
-)]
+#[command(after_help = "Example:\n  aspen data export order/ > orders.json")]
 pub struct Export {
     /// Include only keys with this prefix, escaped like a key.
     #[arg(default_value = "", allow_negative_numbers = true, value_parser = prefix)]
     pub prefix: KeyRange,
     /// Export as of this time: 10m (ago) or 2030-01-31T08:00:00Z [default: now]
-    #[arg(long, value_name = "MOMENT", value_parser = at)]
-    pub at: Option<At>,
+    #[arg(long, value_name = "TIME", value_parser = at)]
+    pub at: Option<ReadAt>,
     /// Print a table in CSV (RFC 4180). Keys and values must be text.
     #[arg(long)]
     pub csv: bool,
@@ -166,7 +170,7 @@ pub async fn put(client: &Client, options: &Put) -> Result<(), Failure> {
             message: format!("cannot read the value: {error}"),
         })?;
     }
-    let expiry = ttl.map(aspen_client::after).or(lease.map(Expiry::Lease)).unwrap_or_default();
+    let expiry = ttl.map(aspen_client::ttl).or(lease.map(Expiry::Lease)).unwrap_or_default();
     let written = client.put_expiring(key.as_bytes(), bytes, expiry).await?;
     report_written(*json, "", key, &written)
 }
@@ -186,19 +190,23 @@ fn report_written(
 /// Prints a value.
 pub async fn get(client: &Client, options: &Get) -> Result<(), Failure> {
     let Get { key, raw, stale: max_age, at, json } = options;
-    let consistency = max_age.map_or(Consistency::Linearizable, stale);
+    let consistency = max_age.map_or(ReadAt::Latest, ReadAt::Stale);
     let record = match at {
         Some(at) => client.get_at(key.as_bytes(), *at).await?,
-        None => {
-            client.read([key.as_bytes()], consistency).await?.records.into_iter().next().flatten()
-        }
+        None => client
+            .get_many([key.as_bytes()], consistency)
+            .await?
+            .records
+            .into_iter()
+            .next()
+            .flatten(),
     };
     let Some(record) = record else {
-        let then = if at.is_some() { " at that moment" } else { "" };
+        let then = if at.is_some() { " at that point in time" } else { "" };
         return Err(Failure::NotFound { message: format!("{key}: not found{then}") });
     };
     if *json {
-        return say(&record_json(key, &record).to_string());
+        return print_line(&record_json(key, &record).to_string());
     }
     let is_raw = *raw || !std::io::stdout().is_terminal();
     let end: &[u8] = if is_raw { b"" } else { b"\n" };
@@ -209,9 +217,10 @@ pub async fn get(client: &Client, options: &Get) -> Result<(), Failure> {
 pub async fn delete(client: &Client, options: &Delete) -> Result<(), Failure> {
     let Delete { key, prefix, all, dry_run, json } = options;
     if let Some(range) = prefix.clone().or_else(|| all.then(KeyRange::all)) {
-        return match dry_run {
-            true => count_range(client, range, *json).await,
-            false => delete_range(client, range, *json).await,
+        return if *dry_run {
+            count_range(client, range, *json).await
+        } else {
+            delete_range(client, range, *json).await
         };
     }
     let Some(key) = key else { return Ok(()) };
@@ -232,7 +241,7 @@ fn max_age(text: &str) -> Result<Duration, String> {
 
 /// Prints what a deletion of a range would remove.
 async fn count_range(client: &Client, range: KeyRange, as_json: bool) -> Result<(), Failure> {
-    let mut scan = client.scan_stream(range, ScanOptions::default()).await?;
+    let mut scan = client.scan(range, ScanOptions::default()).await?;
     let (mut keys, mut bytes) = (0, 0);
     while let Some(items) = scan.next_page().await? {
         for Item { key, record } in items {
@@ -247,7 +256,7 @@ async fn count_range(client: &Client, range: KeyRange, as_json: bool) -> Result<
 /// Parses a prefix, rejecting an empty one that a script may have passed by mistake.
 fn some_prefix(text: &str) -> Result<KeyRange, String> {
     match text {
-        "" => Err("an empty prefix stands for every key: say --all".into()),
+        "" => Err("an empty prefix matches every key: use --all instead".into()),
         text => prefix(text),
     }
 }
@@ -287,27 +296,32 @@ impl Drop for InterruptionNotice<'_> {
 /// Streams entries until the limit is reached, the range ends or the output is closed.
 pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
     let Scan { limit, reverse, keys_only, consistent: snapshot, at, .. } = *options;
-    let consistency = options.stale.map_or(Consistency::Linearizable, stale);
-    let scan = ScanOptions { reverse, keys_only, limit, consistency, snapshot, at };
+    let at = at.or(snapshot.then_some(ReadAt::Snapshot)).or(options.stale.map(ReadAt::Stale));
+    let scan = ScanOptions::default().reverse(reverse).keys_only(keys_only);
+    let scan = scan.limit((limit > 0).then_some(limit)).at(at.unwrap_or_default());
     let mut scan = match options.token.as_deref().map(read_token).transpose()? {
-        Some(token) => client.scan_stream_on(&token, scan).await?,
-        None => client.scan_stream(options.prefix.clone(), scan).await?,
+        Some(token) => client.resume_scan(&token, scan).await?,
+        None => client.scan(options.prefix.clone(), scan).await?,
     };
     // Print the header with the first rows, so that an earlier error produces no output.
     let mut names = options.csv.then(|| table_line(&COLUMNS.map(String::from)));
     while let Some(items) = scan.next_page().await? {
         let lines = items.iter().map(|item| line(options, item));
         let lines = lines.collect::<Result<Vec<_>, _>>()?.concat();
-        if !print_on(&[names.take().unwrap_or_default(), lines].concat())? {
+        if !try_print(&[names.take().unwrap_or_default(), lines].concat())? {
             scan.close().await;
             return Ok(());
         }
     }
     names.map_or(Ok(()), |names| print_bytes(&names))?;
     match scan.token() {
-        Some(token) if options.json => say(&json!({ "next": token.to_string() }).to_string()),
+        Some(token) if options.json => {
+            print_line(&json!({ "next": token.to_string() }).to_string())
+        }
         Some(token) => {
-            eprintln!("(the first {limit}; --limit 0 shows all, --token resumes: {token})");
+            eprintln!(
+                "(showing the first {limit}; use --limit 0 for all, or resume with --token {token})"
+            );
             Ok(())
         }
         None => Ok(()),
@@ -319,9 +333,7 @@ pub async fn export(client: &Client, options: &Export) -> Result<(), Failure> {
     let (prefix, at, csv) = (options.prefix.clone(), options.at, options.csv);
     let (limit, reverse, keys_only, stale, token) = Default::default();
     if prefix.start.ends_with(b"*") {
-        eprintln!(
-            "aspen: warning: a * stands for itself here: give the beginning of the keys alone"
-        );
+        eprintln!("aspen: warning: * is not a wildcard here; specify only the key prefix");
     }
     let (consistent, json) = (at.is_none(), !csv);
     let options =
@@ -333,8 +345,8 @@ pub async fn export(client: &Client, options: &Export) -> Result<(), Failure> {
         }
     };
     if exported.is_err() {
-        // This is neither JSON nor a row of two columns, so `aspen import` fails on it.
-        let _ = crate::print::say(INCOMPLETE_EXPORT);
+        // This is neither JSON nor a row of two columns, so `aspen data import` fails on it.
+        let _ = crate::print::print_line(INCOMPLETE_EXPORT);
     }
     exported
 }
@@ -357,7 +369,7 @@ fn line(options: &Scan, Item { key, record }: &Item) -> Result<Vec<u8>, Failure>
 
 fn table_row(key: &Key, record: &Record) -> Result<Vec<u8>, Failure> {
     let text = |bytes: &[u8]| {
-        let message = format!("the key {key} or its value is not text: use --json");
+        let message = format!("the key {key} or its value is not valid UTF-8: use --json");
         String::from_utf8(bytes.to_vec()).map_err(|_| Failure::Refused { message })
     };
     let Record { value, version, create_revision, mod_revision, lease } = record;
@@ -374,4 +386,43 @@ fn table_line(cells: &[String; COLUMNS.len()]) -> Vec<u8> {
     // This cannot fail: it writes to memory, and all rows have the same length.
     let _ = line.write_record(cells);
     line.into_inner().unwrap_or_default()
+}
+
+/// `aspen debug route`
+#[derive(Debug, Args)]
+pub struct Route {
+    /// The key. Use \x00 for an arbitrary byte and \\ for a backslash.
+    #[arg(allow_negative_numbers = true, value_parser = key)]
+    pub key: Key,
+    /// Print as JSON.
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Fetches the placement map and asks one of the shard's replicas for its leader.
+pub async fn route(client: &Client, options: &Route) -> Result<(), Failure> {
+    let info = client.admin().cluster().await?;
+    let router = ShardRouter::new(info.shards);
+    let router = router.map_err(|error| Failure::Refused { message: error.to_string() })?;
+    let key = options.key.as_bytes();
+    let shard = router.shard(key);
+    let leader = client.admin().leader(shard).await?;
+    let address = leader.and_then(|leader| info.placement.address(leader));
+    let hash = format!("{:016x}", tag_hash(key));
+    if options.json {
+        let leader = leader.map(|leader| leader.get());
+        return print_line(
+            &json!({
+                "key": bytes_json(key), "tag": bytes_json(tag(key)), "hash": hash,
+                "shard": shard.get(), "shards": info.shards, "leader": leader, "address": address,
+            })
+            .to_string(),
+        );
+    }
+    let leader = leader.zip(address).map(|(leader, address)| format!("{leader} at {address}"));
+    let leader = leader.unwrap_or_else(|| "none".into());
+    print_line(&format!("tag     {}", escape(tag(key))))?;
+    print_line(&format!("hash    {hash}"))?;
+    print_line(&format!("shard   {shard} of {}", info.shards))?;
+    print_line(&format!("leader  {leader}"))
 }

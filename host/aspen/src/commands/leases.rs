@@ -8,13 +8,13 @@ use serde_json::{Value as Json, json};
 
 use crate::commands::values::{duration, key};
 use crate::failure::Failure;
-use crate::print::{bytes_json, say, time};
+use crate::print::{bytes_json, print_line, time};
 use crate::txn_print::print_ms;
 
 /// `aspen lease`
 #[derive(Debug, Subcommand)]
 pub enum Lease {
-    /// Grant a lease; prints its name, such as `lease 7:2`: lease 2 of shard 7.
+    /// Grant a lease and print its ID, such as 7:2 (lease 2 on shard 7).
     Grant {
         /// How long the lease lasts without a keepalive: 500ms, 30s, 5m, 2h, 1d.
         #[arg(value_parser = duration)]
@@ -38,7 +38,7 @@ pub enum Lease {
 /// A lease that exists.
 #[derive(Debug, Args)]
 pub struct NamedLease {
-    /// The lease, as `grant` printed it: 7:2.
+    /// The lease ID printed by `grant`, such as 7:2.
     pub lease: LeaseId,
     /// Print as JSON.
     #[arg(long)]
@@ -49,24 +49,24 @@ pub struct NamedLease {
 pub async fn run(client: &Client, command: &Lease) -> Result<(), Failure> {
     match command {
         Lease::Grant { ttl, key, json } => {
-            let lease = client.grant_lease(key.as_bytes(), *ttl).await?;
+            let lease = client.leases().grant(key.as_bytes(), *ttl).await?;
             let answer = json!({ "lease": lease.id.to_string(), "shard": lease.shard.get() });
             let text = format!("lease {}", lease.id);
-            say(&if *json { answer.to_string() } else { text })
+            print_line(&if *json { answer.to_string() } else { text })
         }
         Lease::Keepalive(named) => {
             let lease = find(named)?;
-            let due = client.keep_alive(lease).await?;
+            let due = client.leases().keep_alive(lease).await?;
             let answer = json!({ "lease": lease.id.to_string(), "due_ms": due.get() });
-            let text = format!("lease {} is due at {}", lease.id, time(due));
-            say(&if named.json { answer.to_string() } else { text })
+            let text = format!("lease {} expires at {}", lease.id, time(due));
+            print_line(&if named.json { answer.to_string() } else { text })
         }
         Lease::Revoke(named) => {
             let lease = find(named)?;
-            let keys = client.revoke_lease(lease).await?;
+            let keys = client.leases().revoke(lease).await?;
             let answer = json!({ "lease": lease.id.to_string(), "keys_removed": keys });
-            let text = format!("lease {} is over, removed {keys} keys", lease.id);
-            say(&if named.json { answer.to_string() } else { text })
+            let text = format!("lease {} revoked, removed {keys} keys", lease.id);
+            print_line(&if named.json { answer.to_string() } else { text })
         }
         Lease::Show(named) => show(client, named).await,
     }
@@ -74,26 +74,29 @@ pub async fn run(client: &Client, command: &Lease) -> Result<(), Failure> {
 
 async fn show(client: &Client, named: &NamedLease) -> Result<(), Failure> {
     let lease = find(named)?;
-    let Some(info) = client.lease(lease).await? else {
+    let Some(info) = client.leases().get(lease).await? else {
         return Err(Failure::NotFound { message: format!("lease {}: not found", lease.id) });
     };
     if named.json {
         let keys: Vec<Json> = info.keys.iter().map(|key| bytes_json(key.as_bytes())).collect();
-        return say(&json!({
-            "lease": info.lease.to_string(), "ttl_ms": info.ttl_ms, "left_ms": info.left_ms, "keys": keys,
-        })
-        .to_string());
+        return print_line(
+            &json!({
+                "lease": info.lease.to_string(), "ttl_ms": info.ttl_ms, "left_ms": info.left_ms,
+                "keys": keys,
+            })
+            .to_string(),
+        );
     }
     // Omit milliseconds if at least ten seconds remain.
     let unit_ms = if info.left_ms >= 10_000 { 1_000 } else { 1 };
     let (ttl, left) = (print_ms(info.ttl_ms), print_ms(info.left_ms / unit_ms * unit_ms));
-    say(&format!("lease {}: {left} of {ttl} left, {} keys", info.lease, info.keys.len()))?;
-    info.keys.iter().try_for_each(|key| say(&key.to_string()))
+    print_line(&format!("lease {}: {left} of {ttl} left, {} keys", info.lease, info.keys.len()))?;
+    info.keys.iter().try_for_each(|key| print_line(&key.to_string()))
 }
 
 /// Returns the lease and the shard encoded in its ID.
 fn find(NamedLease { lease: id, .. }: &NamedLease) -> Result<aspen_client::Lease, Failure> {
-    let nameless = || format!("lease {id} belongs to a time to live: write its key again instead");
+    let nameless = || format!("lease {id} is a key's implicit TTL lease: update the key instead");
     let shard = id.shard().ok_or_else(|| Failure::Usage { message: nameless() })?;
     Ok(aspen_client::Lease { shard, id: *id })
 }

@@ -1,4 +1,4 @@
-//! `aspen logs` and `aspen stats`: call logs and per-function statistics.
+//! `aspen function logs` and `aspen function stats`: call logs and per-function statistics.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use serde_json::{Value as Json, json};
 
 use crate::commands::names;
 use crate::failure::Failure;
-use crate::print::{print_on, say, time as print_time};
+use crate::print::{Table, print_line, time as print_time, try_print};
 
-/// `aspen logs`
+/// `aspen function logs`
 #[derive(Debug, Args)]
 pub struct Logs {
     /// Show only calls to this component: an alias, or sha256: followed by a hash or hash prefix.
     pub name: Option<String>,
-    /// Continue with new calls, until Ctrl-C.
+    /// Keep printing new calls until Ctrl-C.
     #[arg(short, long)]
     pub follow: bool,
     /// Show at most this many recent calls.
@@ -30,7 +30,7 @@ pub struct Logs {
     pub json: bool,
 }
 
-/// `aspen stats`
+/// `aspen function stats`
 #[derive(Debug, Args)]
 pub struct Stats {
     /// Show only this component: an alias, or sha256: followed by a hash or hash prefix.
@@ -41,7 +41,7 @@ pub struct Stats {
 }
 
 /// Polling interval for `--follow`: responsive for users, with negligible load on the nodes.
-const FOLLOW_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Prints log lines.
 pub async fn logs(client: &Client, options: &Logs) -> Result<(), Failure> {
@@ -53,14 +53,14 @@ pub async fn logs(client: &Client, options: &Logs) -> Result<(), Failure> {
         None => None,
     };
     loop {
-        let notes = client.logs(named.as_deref(), &mut position).await?;
+        let notes = client.functions().logs(named.as_deref(), &mut position).await?;
         // A removed alias may still have log records. If there are none, the alias must exist.
         if let (Some(name), true, true) = (name, notes.is_empty(), most == *calls) {
             names::hash_of(client, name).await?;
         }
-        for note in &notes[notes.len().saturating_sub(most)..] {
-            let text = if *json { format!("{}\n", note_json(note)) } else { note_text(note) };
-            if !print_on(text.as_bytes())? {
+        for record in &notes[notes.len().saturating_sub(most)..] {
+            let text = if *json { format!("{}\n", call_json(record)) } else { call_text(record) };
+            if !try_print(text.as_bytes())? {
                 return Ok(());
             }
         }
@@ -68,45 +68,46 @@ pub async fn logs(client: &Client, options: &Logs) -> Result<(), Failure> {
             return Ok(());
         }
         most = usize::MAX;
-        tokio_real::time::sleep(FOLLOW_EVERY).await;
+        tokio_real::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns a line for each log line, and one for a fault.
-fn note_text(note: &CallNote) -> String {
-    let CallNote { shard, index, time, named, function, ended, lines, .. } = note;
+fn call_text(record: &CallNote) -> String {
+    let CallNote { shard, index, time, named, function, ended, lines, .. } = record;
     let before = format!("{} {shard}/{} {named} {function}", print_time(*time), index.get());
-    let say = |lines: &[String]| lines.iter().map(|line| format!("{before}: {line}\n")).collect();
-    let CallEndKind::Faulted(fault) = ended else { return say(lines) };
+    let print_line =
+        |lines: &[String]| lines.iter().map(|line| format!("{before}: {line}\n")).collect();
+    let CallEndKind::Faulted(fault) = ended else { return print_line(lines) };
     // The line with the cause is part of the fault's text.
     let said = lines.len() - usize::from(fault.cause(lines).is_some());
-    let text: String = say(&lines[..said]);
+    let text: String = print_line(&lines[..said]);
     format!("{text}{before} faulted: {}\n", fault.explained(lines))
 }
 
-fn note_json(note: &CallNote) -> Json {
-    let (ended, fault) = match &note.ended {
+fn call_json(record: &CallNote) -> Json {
+    let (ended, fault) = match &record.ended {
         CallEndKind::Returned => ("returned", None),
         CallEndKind::Aborted => ("aborted", None),
-        CallEndKind::Faulted(fault) => ("faulted", Some(fault.explained(&note.lines))),
+        CallEndKind::Faulted(fault) => ("faulted", Some(fault.explained(&record.lines))),
     };
     json!({
-        "shard": note.shard.get(), "index": note.index.get(), "time_ms": note.time.get(),
-        "caller": note.caller.to_string(), "named": note.named.to_string(),
-        "component": note.component.to_string(), "function": note.function,
-        "ended": ended, "fault": fault, "lines": note.lines,
+        "shard": record.shard.get(), "index": record.index.get(), "time_ms": record.time.get(),
+        "caller": record.caller.to_string(), "named": record.named.to_string(),
+        "component": record.component.to_string(), "function": record.function,
+        "ended": ended, "fault": fault, "lines": record.lines,
     })
 }
 
 /// Prints statistics for each function.
 pub async fn statistics(client: &Client, options: &Stats) -> Result<(), Failure> {
-    let all = client.statistics().await?;
+    let all = client.functions().statistics().await?;
     let of = match &options.name {
         Some(component) => Some(names::hash_of(client, component).await?),
         None => None,
     };
     let mut names: BTreeMap<ComponentHash, Vec<Name>> = BTreeMap::new();
-    for known in client.components().await? {
+    for known in client.functions().list().await? {
         let canary = known.canary.map(|(canary, _)| canary);
         for component in canary.into_iter().chain([known.component]) {
             names.entry(component).or_default().push(known.name.clone());
@@ -117,41 +118,36 @@ pub async fn statistics(client: &Client, options: &Stats) -> Result<(), Failure>
     let wanted = all.iter().filter(|one| of.is_none_or(|of| one.component == of));
     if options.json {
         let mut lines = wanted.map(|one| statistics_json(one, names_of(one)));
-        return lines.try_for_each(|line| say(&line.to_string()));
+        return lines.try_for_each(|line| print_line(&line.to_string()));
     }
-    say(&format!(
-        "{:<20} {:<8} {:<20} {:>9} {:>8} {:>8} {:>10} {:>10} {:>7} {:>7}",
-        "name",
-        "sha256",
-        "function",
-        "calls",
-        "aborted",
-        "faulted",
-        "fuel p50",
-        "p99",
-        "us p50",
-        "p99"
-    ))?;
-    wanted.into_iter().try_for_each(|one| say(&row(one, names_of(one))))
+    let mut table = Table::new(
+        "alias, sha256, function, >calls, >aborted, >faulted, >fuel p50, >p99, >us p50, >p99",
+    );
+    let faults: Vec<_> = wanted.flat_map(|one| add_row(&mut table, one, names_of(one))).collect();
+    print_line(&table.to_string())?;
+    faults.iter().try_for_each(|line| print_line(line))
 }
 
-/// Returns a function's row, which covers calls through all of its component's aliases.
-fn row(of: &FunctionStatistics, names: &[Name]) -> String {
+/// Adds a function's row, which covers all of its aliases. Returns a line for each kind of fault.
+fn add_row(table: &mut Table, of: &FunctionStatistics, names: &[Name]) -> Vec<String> {
     let names: Vec<&str> = names.iter().map(Name::as_str).collect();
     let name = if names.is_empty() { "-".into() } else { names.join(", ") };
     let hash = &of.component.to_string()[..8];
     let faulted: u64 = of.faulted.iter().map(|(_, count)| count).sum();
     let (fuel, micros) = (&of.fuel, &of.micros);
-    let mut text = format!(
-        "{name:<20} {hash:<8} {:<20} {:>9} {:>8} {faulted:>8} {:>10} {:>10} {:>7} {:>7}",
-        of.function,
-        of.calls(),
-        of.aborted,
-        fuel.quantile(500),
-        fuel.quantile(990),
-        micros.quantile(500),
-        micros.quantile(990),
-    );
+    table.row(&[
+        &name,
+        &hash,
+        &of.function,
+        &of.calls(),
+        &of.aborted,
+        &faulted,
+        &fuel.quantile(500),
+        &fuel.quantile(990),
+        &micros.quantile(500),
+        &micros.quantile(990),
+    ]);
+    let mut faults = vec![];
     for (fault, count) in &of.faulted {
         // Faults are counted by kind, and only the first of a kind is kept.
         let has_key = matches!(
@@ -161,10 +157,10 @@ fn row(of: &FunctionStatistics, names: &[Name]) -> String {
                 | GuestFault::RangeSpansShards { .. }
                 | GuestFault::OtherTag { .. }
         );
-        let example = if has_key && *count > 1 { "of this kind, the first: " } else { "" };
-        text += &format!("\n{:>61} {count} x {example}{fault}", "");
+        let example = if has_key && *count > 1 { "first occurrence: " } else { "" };
+        faults.push(format!("{name} {}: {count} faults: {example}{fault}", of.function));
     }
-    text
+    faults
 }
 
 fn statistics_json(of: &FunctionStatistics, names: &[Name]) -> Json {

@@ -1,4 +1,4 @@
-//! `aspen metrics`, and the file that a node keeps for its machine's collector.
+//! `aspen cluster metrics`, and the file that a node keeps for its machine's collector.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use clap::Args;
 
 use crate::commands::connect::answers;
 use crate::failure::Failure;
-use crate::metrics::{Format, replace_file, text_of};
 use crate::print::print_bytes;
+use aspen_server::metrics::{Format, replace_file, text_of};
 
 /// How often a node rewrites its file. Monitoring systems scrape at most every 15 seconds.
-const FILE_EVERY: Duration = Duration::from_secs(10);
+const WRITE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// `aspen metrics`
+/// `aspen cluster metrics`
 #[derive(Debug, Args)]
 pub struct Metrics {
     /// Print OpenMetrics 1.0 instead of the text format 0.0.4, which `promtool` and the textfile
@@ -28,29 +28,29 @@ pub struct Metrics {
 /// Prints metrics from all reachable nodes.
 pub async fn run(client: &Client, options: &Metrics) -> Result<(), Failure> {
     let mut nodes = vec![];
-    for (node, metrics) in answers(client.metrics().await)? {
+    for (node, metrics) in answers(client.admin().metrics().await)? {
         match metrics {
             Ok(metrics) => nodes.push(metrics),
-            Err(error) => eprintln!("aspen: warning: {} does not answer: {error}", node.addr),
+            Err(error) => eprintln!("aspen: warning: {} is unreachable: {error}", node.addr),
         }
     }
     let format = if options.openmetrics { Format::OpenMetrics } else { Format::Text };
     let text = text_of(nodes, format);
     let text =
-        text.map_err(|_| Failure::Refused { message: "the metrics cannot be printed".into() })?;
+        text.map_err(|_| Failure::Refused { message: "cannot encode the metrics".into() })?;
     print_bytes(text.as_bytes())
 }
 
 /// Fails if the metrics file has unrelated content or its directory is missing, which would
 /// otherwise go unnoticed.
-pub fn must_be_free(file: &Path) -> Result<(), Failure> {
+pub fn check_metrics_file(file: &Path) -> Result<(), Failure> {
     let refused = |reason: &str| {
-        let message = format!("the metrics file {}: {reason}", file.display());
+        let message = format!("cannot use metrics file {}: {reason}", file.display());
         Err(Failure::Refused { message })
     };
     match std::fs::read(file) {
         Ok(text) if text.is_empty() || text.starts_with(b"# ") => Ok(()),
-        Ok(_) => refused("it has something else in it: name another file"),
+        Ok(_) => refused("it contains unrelated data"),
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => refused(&error.to_string()),
         Err(_) if directory_of(file).is_dir() => Ok(()),
         Err(_) => refused("its directory does not exist"),
@@ -59,22 +59,22 @@ pub fn must_be_free(file: &Path) -> Result<(), Failure> {
 
 /// Keeps a node's metrics file up to date until the future is dropped.
 pub async fn keep_file(node: &ShardedRaftNode, path: &Path) {
-    let _removed = RemovedAtEnd(path);
+    let _removed = RemoveOnDrop(path);
     loop {
         let text = text_of(vec![node.metrics()], Format::Text);
         let written =
             text.map_err(std::io::Error::other).and_then(|text| replace_file(path, &text));
         if let Err(error) = written {
-            tracing::warn!("the metrics file {} cannot be written: {error}", path.display());
+            tracing::warn!("cannot write metrics file {}: {error}", path.display());
         }
-        tokio_real::time::sleep(FILE_EVERY).await;
+        tokio_real::time::sleep(WRITE_INTERVAL).await;
     }
 }
 
 /// Otherwise the collector would report a stopped node's metrics forever.
-struct RemovedAtEnd<'a>(&'a Path);
+struct RemoveOnDrop<'a>(&'a Path);
 
-impl Drop for RemovedAtEnd<'_> {
+impl Drop for RemoveOnDrop<'_> {
     fn drop(&mut self) {
         // It may not have been written.
         let _ = std::fs::remove_file(self.0);

@@ -3,12 +3,10 @@
 //! Guarantees that the error for an unknown name suggests a close match or lists existing names,
 //! and that a hash prefix is accepted wherever a component is expected.
 
-use aspen_client::{
-    Alias, Client, ComponentHash, ComponentRef, Manifest, Permission, RequestError,
-};
+use aspen_client::{Alias, Client, ComponentHash, ComponentRef, Error, Manifest, Permission};
 use aspen_core::access::RunMode;
 use aspen_core::key::Pattern;
-use aspen_core::protocol::ErrorReply;
+use aspen_protocol::ErrorReply;
 
 use crate::failure::Failure;
 
@@ -17,13 +15,13 @@ const LISTED_MAX: usize = 8;
 
 /// Minimum similarity for a suggestion, where 1 is identical. Option suggestions use the same
 /// measure.
-const LIKENESS_MIN: f64 = 0.7;
+const SIMILARITY_MIN: f64 = 0.7;
 
 /// Minimum hash prefix length, so that an empty script variable matches no component.
 const DIGITS_MIN: usize = 4;
 
 /// Returns true if a hash begins with these digits.
-pub fn begins(hash: ComponentHash, digits: &str) -> bool {
+pub fn has_prefix(hash: ComponentHash, digits: &str) -> bool {
     digits.len() >= DIGITS_MIN && hash.to_string().starts_with(digits)
 }
 
@@ -34,30 +32,31 @@ pub async fn component(client: &Client, text: &str) -> Result<ComponentRef, Fail
     }
     match (text.parse(), text.strip_prefix("sha256:")) {
         (Ok(component), _) => Ok(component),
-        (Err(_), Some(start)) => Ok(ComponentRef::Hash(by_start(client, start).await?)),
+        (Err(_), Some(start)) => Ok(ComponentRef::Hash(by_prefix(client, start).await?)),
         (Err(error), None) => Err(Failure::Usage { message: error.to_string() }),
     }
 }
 
 /// Finds a component by hash prefix among all current and past alias targets.
-async fn by_start(client: &Client, start: &str) -> Result<ComponentHash, Failure> {
+async fn by_prefix(client: &Client, start: &str) -> Result<ComponentHash, Failure> {
     let mut found = std::collections::BTreeSet::new();
-    for info in client.components().await? {
-        let Alias { history, canary, .. } = client.history(info.name.as_str()).await?;
+    for info in client.functions().list().await? {
+        let Alias { history, canary, .. } = client.functions().history(info.name.as_str()).await?;
         let pointed = history.iter().chain(canary.as_ref().map(|canary| &canary.pointed));
         let hashes = pointed.map(|pointed| pointed.component);
-        found.extend(hashes.filter(|hash| begins(*hash, start)));
+        found.extend(hashes.filter(|hash| has_prefix(*hash, start)));
     }
     match (found.pop_first(), found.len()) {
         (Some(hash), 0) => Ok(hash),
         (None, _) => {
             let message = format!(
-                "no component has a hash that begins with {start:?} ({DIGITS_MIN} digits at least)"
+                "no component matches hash prefix {start:?} (use at least {DIGITS_MIN} digits)"
             );
             Err(Failure::NotFound { message })
         }
         (Some(_), more) => {
-            let message = format!("{} hashes begin with {start:?}: give more digits", more + 1);
+            let message =
+                format!("hash prefix {start:?} is ambiguous: it matches {} components", more + 1);
             Err(Failure::Usage { message })
         }
     }
@@ -73,18 +72,18 @@ pub async fn hash_of(client: &Client, text: &str) -> Result<ComponentHash, Failu
 
 /// Returns an alias's current and previous components.
 pub async fn history(client: &Client, name: &str) -> Result<Alias, Failure> {
-    match client.history(name).await {
+    match client.functions().history(name).await {
         Ok(alias) => Ok(alias),
-        Err(error) => Err(or_meant(client, name, error.into()).await),
+        Err(error) => Err(with_suggestion(client, name, error.into()).await),
     }
 }
 
 /// Returns the functions of the component that `text` refers to.
 pub async fn describe(client: &Client, text: &str) -> Result<Manifest, Failure> {
     let component = component(client, text).await?.to_string();
-    match client.describe(&component).await {
+    match client.functions().describe(&component).await {
         Ok(manifest) => Ok(manifest),
-        Err(error) => Err(or_meant(client, text, error.into()).await),
+        Err(error) => Err(with_suggestion(client, text, error.into()).await),
     }
 }
 
@@ -96,37 +95,36 @@ pub async fn describe_to_call(
     function: &str,
 ) -> Result<Manifest, Failure> {
     use Permission::Run;
-    match client.describe(component).await {
-        Err(RequestError::Refused {
-            refused: ErrorReply::Denied { needs: Run { component, .. } },
-        }) => {
-            let needs = Run { mode, component, function: Pattern::of_name(function) };
-            Err(RequestError::Refused { refused: ErrorReply::Denied { needs } }.into())
-        }
-        Err(error) => Err(or_meant(client, component, error.into()).await),
-        Ok(manifest) => Ok(manifest),
+    let error = match client.functions().describe(component).await {
+        Ok(manifest) => return Ok(manifest),
+        Err(error) => error,
+    };
+    if let Some(ErrorReply::Denied { needs: Run { component, .. } }) = error.reply().cloned() {
+        let needs = Run { mode, component, function: Pattern::of_name(function) };
+        return Err(Error::from(ErrorReply::Denied { needs }).into());
     }
+    Err(with_suggestion(client, component, error.into()).await)
 }
 
 /// Adds a suggestion to an unknown-component error.
-pub async fn or_meant(client: &Client, name: &str, failure: Failure) -> Failure {
+pub async fn with_suggestion(client: &Client, name: &str, failure: Failure) -> Failure {
     let Failure::NotFound { message } = failure else { return failure };
-    let Ok(known) = client.components().await else { return Failure::NotFound { message } };
-    let meant = meant(name, known.iter().map(|info| info.name.as_str()));
-    Failure::NotFound { message: message + &meant }
+    let Ok(known) = client.functions().list().await else { return Failure::NotFound { message } };
+    let suggestion = suggestion(name, known.iter().map(|info| info.name.as_str()));
+    Failure::NotFound { message: message + &suggestion }
 }
 
 /// Returns an error suffix that suggests the closest known name or lists some existing ones.
-pub fn meant<'a>(name: &str, known: impl Iterator<Item = &'a str> + Clone) -> String {
-    let likeness = |known: &&str| strsim::jaro(name, known);
-    let best = known.clone().max_by(|one, other| likeness(one).total_cmp(&likeness(other)));
+pub fn suggestion<'a>(name: &str, known: impl Iterator<Item = &'a str> + Clone) -> String {
+    let similarity = |known: &&str| strsim::jaro(name, known);
+    let best = known.clone().max_by(|one, other| similarity(one).total_cmp(&similarity(other)));
     match best {
-        None => "; there are none".into(),
-        Some(best) if likeness(&best) > LIKENESS_MIN => format!("; did you mean {best}?"),
+        None => "; none are defined".into(),
+        Some(best) if similarity(&best) > SIMILARITY_MIN => format!("; did you mean {best}?"),
         Some(_) => {
             let listed: Vec<&str> = known.clone().take(LISTED_MAX).collect();
             let more = if known.count() > LISTED_MAX { ", ..." } else { "" };
-            format!("; there are: {}{more}", listed.join(", "))
+            format!("; available: {}{more}", listed.join(", "))
         }
     }
 }
@@ -138,15 +136,15 @@ mod tests {
     #[test]
     fn unknown_name_gets_the_one_that_was_meant() {
         let check = |name: &str, known: &[&str], want: &str| {
-            assert_eq!(meant(name, known.iter().copied()), want, "{name}");
+            assert_eq!(suggestion(name, known.iter().copied()), want, "{name}");
         };
         check("cuonter", &["bank", "counter"], "; did you mean counter?");
-        check("users", &["bank", "counter"], "; there are: bank, counter");
-        check("users", &[], "; there are none");
+        check("users", &["bank", "counter"], "; available: bank, counter");
+        check("users", &[], "; none are defined");
         check(
             "z",
             &["a", "b", "c", "d", "e", "f", "g", "h", "i"],
-            "; there are: a, b, c, d, e, f, g, h, ...",
+            "; available: a, b, c, d, e, f, g, h, ...",
         );
     }
 }

@@ -10,15 +10,15 @@ use aspen_net::{Address, Ticket};
 use clap::Args;
 
 use crate::commands::connect::{limits, read_ticket};
-use crate::commands::full_disk::{space_reclaimed, start_again};
-use crate::commands::metrics::{keep_file, must_be_free};
-use crate::commands::replace::{must_be_member, take_place};
+use crate::commands::full_disk::{restart_with_retry, space_reclaimed};
+use crate::commands::metrics::{check_metrics_file, keep_file};
+use crate::commands::replace::{must_be_member, replace_node};
 use crate::commands::serving::{compile_apart, keep_files_private, ready, refused, stop_signal};
 use crate::commands::values::{duration, node_number};
 use crate::failure::Failure;
-use crate::listen_config::{ListenConfig, advertised};
-use crate::server::Server;
-use crate::{join, member};
+use aspen_server::listen_config::{ListenConfig, advertised};
+use aspen_server::server::Server;
+use aspen_server::{join, member};
 
 /// `aspen node`
 #[derive(Debug, Args)]
@@ -53,7 +53,7 @@ pub struct Node {
     /// running. The ticket needs the admin permission
     #[arg(long, value_name = "NODE", requires = "join", value_parser = node_number)]
     pub replace: Option<u64>,
-    /// Shards of a new cluster (1 to 256), fixed for life [default: 8]
+    /// Number of shards in a new cluster (1 to 256); cannot be changed later [default: 8]
     #[arg(long, conflicts_with = "join")]
     pub shards: Option<u16>,
     /// Replicas per shard in a new cluster (1, 3 or 5), limited by the node count [default: 3]
@@ -67,7 +67,7 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
     compile_apart();
     let Node { data, init, join, listen, advertise, shards, replicas, .. } = options;
     if let Some(file) = &options.metrics_file {
-        must_be_free(file)?;
+        check_metrics_file(file)?;
     }
     let listen_config = ListenConfig { listen: *listen, advertise: *advertise };
     let ticket = join.as_deref().map(read_ticket).transpose()?;
@@ -110,7 +110,7 @@ async fn serve_until_stopped(
             () = &mut stopped => Some(Ok(())),
             () = space_reclaimed(std::slice::from_ref(&server)) => None,
             () = keep_metrics(&server, metrics_file.as_deref()) => None,
-            () = take_place(&server, replace.map(NodeId::new), ticket) => None,
+            () = replace_node(&server, replace.map(NodeId::new), ticket) => None,
         };
         server.stop().await;
         if let Some(ended) = ended {
@@ -119,10 +119,10 @@ async fn serve_until_stopped(
         let restart =
             async || join::restart(data, ListenConfig::default(), None).await.map_err(refused);
         server = tokio_real::select! {
-            started = start_again(restart) => started?,
+            started = restart_with_retry(restart) => started?,
             () = &mut stopped => return Ok(()),
         };
-        eprintln!("node {id} serves again");
+        eprintln!("node {id} has resumed serving requests");
     }
 }
 

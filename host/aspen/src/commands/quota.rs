@@ -1,4 +1,4 @@
-//! `aspen quota`: bounds on the keys and bytes that are stored under a prefix.
+//! `aspen auth quota`: bounds on the keys and bytes that are stored under a prefix.
 
 use std::time::Duration;
 
@@ -9,22 +9,25 @@ use serde_json::json;
 
 use crate::commands::values::{Limit, bytes, limit};
 use crate::failure::Failure;
-use crate::print::{emit, say, size};
+use crate::print::{emit, print_line, size};
 
 const QUOTA_HELP: &str = "\
-A write above a quota is refused, whoever makes it; a write that frees space always passes. Keys \
-    with a tag, `{acme}/*`,
-lie on one shard. Other keys lie on all shards, and each shard has an equal share of the limit.
+Writes that would exceed a quota are rejected; writes that free space are always allowed.
+A prefix with a tag, such as `{acme}/*`, is stored on one shard. For any other prefix, the
+limit is divided equally among all shards.
 
 Examples:
-  aspen quota '{acme}/*' --keys 100000 --size 1GiB     set a quota; keys that exist are counted
-  aspen quota                                          all quotas and their use
-  aspen quota '{acme}/*' --remove";
+  # Set a quota; existing keys count toward it
+  aspen auth quota '{acme}/*' --keys 100000 --size 1GiB
+  # List all quotas and their usage
+  aspen auth quota
+  # Remove a quota
+  aspen auth quota '{acme}/*' --remove";
 
 /// The interval for polling a count.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// `aspen quota`
+/// `aspen auth quota`
 #[derive(Debug, Args)]
 #[command(after_help = QUOTA_HELP)]
 pub struct Quota {
@@ -32,10 +35,12 @@ pub struct Quota {
     #[arg(value_parser = prefix)]
     pub prefix: Option<Pattern>,
     /// Maximum number of keys, or any [default: unchanged]
-    #[arg(long, requires = "prefix", value_name = "NUMBER", value_parser = |text: &str| limit(text, "any", str::parse::<u64>))]
+    #[arg(long, requires = "prefix", value_name = "NUMBER")]
+    #[arg(value_parser = |text: &str| limit(text, "any", str::parse::<u64>))]
     pub keys: Option<Limit<u64>>,
     /// Maximum size of keys and values: 64MiB, 1GiB, or any [default: unchanged]
-    #[arg(long, requires = "prefix", value_name = "BYTES", value_parser = |text: &str| limit(text, "any", bytes))]
+    #[arg(long, requires = "prefix", value_name = "BYTES")]
+    #[arg(value_parser = |text: &str| limit(text, "any", bytes))]
     pub size: Option<Limit<u64>>,
     /// Remove the quota.
     #[arg(long, requires = "prefix", conflicts_with_all = ["keys", "size"])]
@@ -48,31 +53,33 @@ pub struct Quota {
 fn prefix(text: &str) -> Result<Pattern, String> {
     let pattern = text.parse::<Pattern>().map_err(|error| error.to_string())?;
     let is_prefix = pattern == pattern.to_prefix();
-    is_prefix.then_some(pattern).ok_or_else(|| format!("a prefix ends with *: write '{text}*'"))
+    is_prefix.then_some(pattern).ok_or_else(|| format!("a prefix must end with *: use '{text}*'"))
 }
 
-/// Runs `aspen quota`.
+/// Runs `aspen auth quota`.
 pub async fn run(client: &Client, options: &Quota) -> Result<(), Failure> {
     let Quota { prefix, keys, size, remove, json } = options;
     let Some(prefix) = prefix else {
-        let all = client.quotas().await?;
+        let all = client.admin().quotas().await?;
         if all.is_empty() && !json {
-            say("no quotas: `aspen quota 'PREFIX*' --size 1GiB` sets one")?;
+            print_line(
+                "no quotas are defined; set one with `aspen auth quota 'PREFIX*' --size 1GiB`",
+            )?;
         }
         return all.iter().try_for_each(|quota| show(quota, *json));
     };
     let find = async || {
-        Ok::<_, Failure>(client.quotas().await?.into_iter().find(|it| it.prefix == *prefix))
+        Ok::<_, Failure>(client.admin().quotas().await?.into_iter().find(|it| it.prefix == *prefix))
     };
-    let unknown = || Failure::NotFound { message: format!("not found: quota {prefix}") };
+    let unknown = || Failure::NotFound { message: format!("quota {prefix} does not exist") };
     let before = find().await?;
     if keys.is_none() && size.is_none() {
         let quota = before.ok_or_else(unknown)?;
         if !remove {
             return show(&quota, *json);
         }
-        client.set_quota(prefix, None).await?;
-        return emit(*json, &format!("{prefix} has no quota"), &json!({ "prefix": prefix }));
+        client.admin().set_quota(prefix, None).await?;
+        return emit(*json, &format!("removed quota {prefix}"), &json!({ "prefix": prefix }));
     }
     let before = before.map(|quota| quota.limit).unwrap_or_default();
     let (keys, bytes) = (keys.map_or(before.keys, |it| it.0), size.map_or(before.bytes, |it| it.0));
@@ -80,12 +87,11 @@ pub async fn run(client: &Client, options: &Quota) -> Result<(), Failure> {
         (client.router().shards(), client.router().range_shard(&prefix.prefix_range()));
     if home.is_none() && keys.is_some_and(|keys| (1..shards.into()).contains(&keys)) {
         let message = format!(
-            "{prefix} lies on {shards} shards, and some would get no key: allow more, or use a \
-             {{tag}}"
+            "{prefix} spans {shards} shards: allow at least one key per shard, or use a {{tag}}"
         );
         return Err(Failure::Usage { message });
     }
-    client.set_quota(prefix, Some(QuotaLimit { keys, bytes })).await?;
+    client.admin().set_quota(prefix, Some(QuotaLimit { keys, bytes })).await?;
     let bar = ProgressBar::new_spinner();
     loop {
         let quota = find().await?.ok_or_else(unknown)?;
@@ -94,10 +100,10 @@ pub async fn run(client: &Client, options: &Quota) -> Result<(), Failure> {
             return show(&quota, *json);
         }
         bar.set_message(format!(
-            "{} keys counted; after Ctrl-C counting continues",
+            "{} keys counted; counting continues in the background after Ctrl-C",
             quota.used.keys
         ));
-        tokio_real::time::sleep(LOOK_EVERY).await;
+        tokio_real::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -108,7 +114,7 @@ pub fn show(quota: &QuotaUsage, as_json: bool) -> Result<(), Failure> {
     let keys = format!("{}{} keys", used.keys, of(limit.keys.map(|keys| keys.to_string())));
     let bytes = size(used.bytes) + &of(limit.bytes.map(size));
     let state = match (is_everywhere, is_counted) {
-        (false, _) => "a change was interrupted: give it again".into(),
+        (false, _) => "the last update was interrupted: run it again".into(),
         (true, false) => "still counting".into(),
         (true, true) => format!("fullest shard {fullest_percent}%"),
     };

@@ -5,17 +5,16 @@
 
 use std::time::Duration;
 
-use aspen_client::{Client, NodeId, Options, RequestError};
-use aspen_core::protocol::ErrorReply;
+use aspen_client::{Client, ErrorKind, NodeId, Options};
 use aspen_net::Ticket;
 use tokio_real::time::sleep;
 
 use crate::commands::serving::refused;
 use crate::failure::Failure;
-use crate::server::{Server, ServerError};
+use aspen_server::server::{Server, ServerError};
 
 /// How often the new node checks whether the cluster can reach it.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Fails before joining if the ticket's cluster has no such node.
 pub async fn must_be_member(
@@ -25,31 +24,30 @@ pub async fn must_be_member(
 ) -> Result<(), Failure> {
     let client = Client::connect_with(ticket, options).await;
     let client = client.map_err(|error| refused(ServerError::from(error)))?;
-    let info = client.cluster().await;
+    let info = client.admin().cluster().await;
     client.close().await;
     let placement = info?.placement;
-    match placement.nodes.contains_key(&node) {
-        true => Ok(()),
-        false => {
-            Err(Failure::NotFound { message: format!("the cluster has no node {node} to replace") })
-        }
+    if placement.nodes.contains_key(&node) {
+        Ok(())
+    } else {
+        Err(Failure::NotFound { message: format!("the cluster has no node {node} to replace") })
     }
 }
 
 /// Removes the node `replaced`, which `server` is replacing. Never returns.
-pub async fn take_place(server: &Server, replaced: Option<NodeId>, ticket: Option<&Ticket>) {
+pub async fn replace_node(server: &Server, replaced: Option<NodeId>, ticket: Option<&Ticket>) {
     let own = server.node().id();
     if let (Some(node), Some(ticket)) = (replaced.filter(|node| *node != own), ticket) {
         // Replicas are only placed on nodes that the leader can reach.
         while !server.node().is_led() {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         match remove(node, ticket).await {
-            Ok(true) => eprintln!("node {node} is no longer a member; node {own} has its place"),
+            Ok(true) => eprintln!("node {node} is no longer a member; node {own} has replaced it"),
             Ok(false) => {}
             Err(error) => eprintln!(
-                "aspen: node {node} is still a member: {error}; `aspen cluster remove-node {}` \
-                 tries again",
+                "aspen: node {node} is still a member: {error}; retry with `aspen cluster \
+                 remove-node {}`",
                 node.get()
             ),
         }
@@ -60,14 +58,18 @@ pub async fn take_place(server: &Server, replaced: Option<NodeId>, ticket: Optio
 /// Returns false if the node was removed before.
 async fn remove(node: NodeId, ticket: &Ticket) -> Result<bool, Box<dyn std::error::Error>> {
     let client = Client::connect_with(ticket, Options::default()).await?;
-    let is_member = client.cluster().await?.placement.nodes.contains_key(&node);
+    let is_member = client.admin().cluster().await?.placement.nodes.contains_key(&node);
     if is_member {
-        match client.remove_node(node).await {
+        match client.admin().remove_node(node).await {
             // An earlier run has already removed it.
-            Err(RequestError::Refused { refused: ErrorReply::NotFound { .. } }) => {}
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
             removed => removed?,
         }
-        match client.settle(|info| !info.placement.nodes.contains_key(&node)).await {
+        match client
+            .admin()
+            .wait_for_placement(|info| !info.placement.nodes.contains_key(&node))
+            .await
+        {
             // The ticket was that of the replaced node.
             Err(error) if error.to_string().contains(&aspen_node::removal_notice(node)) => {}
             settled => drop(settled?),

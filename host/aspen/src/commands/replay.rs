@@ -1,21 +1,21 @@
-//! `aspen replay`: replays an entry from a stopped node's log.
+//! `aspen debug replay`: replays an entry from a stopped node's log.
 
 use std::path::PathBuf;
 
 use aspen_client::{ComponentHash, DryRun, Fuel};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::Call;
 use aspen_core::ids::ShardId;
-use aspen_core::protocol::{Command, Outcome};
 use aspen_node::ReplayReport;
 use clap::Args;
 use serde_json::{Value as Json, json};
 
-use crate::commands::dry_run::{did_json, say_did};
+use crate::commands::dry_run::{effects_json, print_effects};
 use crate::commands::values::shard_number;
 use crate::failure::Failure;
-use crate::print::{say, time as print_time, vals};
+use crate::print::{print_line, time as print_time, vals};
 
-/// `aspen replay`
+/// `aspen debug replay`
 #[derive(Debug, Args)]
 pub struct Replay {
     /// The shard's number, as `logs` prints it: s3.
@@ -37,38 +37,44 @@ pub fn run(options: &Replay) -> Result<(), Failure> {
     let data = &options.data;
     if !data.join("node.json").exists() {
         let message = format!(
-            "{} is not a directory of a node: --data names one, such as .aspen/node-1 of `aspen \
-             dev`",
+            "{} is not a node data directory; for `aspen dev`, use a path such as .aspen/node-1",
             data.display()
         );
         return Err(Failure::NotFound { message });
     }
     let replayed = aspen_node::replay(data, shard, index);
     let replayed = replayed.map_err(|error| Failure::Refused { message: error.to_string() })?;
-    replayed.iter().try_for_each(|replayed| match options.json {
-        true => say(&replayed_json(replayed, shard, index).to_string()),
-        false => say_replayed(replayed, shard, index),
+    replayed.iter().try_for_each(|replayed| {
+        if options.json {
+            print_line(&replayed_json(replayed, shard, index).to_string())
+        } else {
+            print_replayed(replayed, shard, index)
+        }
     })
 }
 
-fn say_replayed(replayed: &ReplayReport, shard: ShardId, index: u64) -> Result<(), Failure> {
+fn print_replayed(replayed: &ReplayReport, shard: ShardId, index: u64) -> Result<(), Failure> {
     let ReplayReport { entry, outcome, call, .. } = replayed;
-    say(&format!("entry   {shard}/{index} of {} by {}", print_time(entry.stamp), entry.caller))?;
+    print_line(&format!(
+        "entry   {shard}/{index} at {} by {}",
+        print_time(entry.stamp),
+        entry.caller
+    ))?;
     match made(replayed) {
         Some(Call { component, function, args, key, .. }) => {
-            say(&format!("call    {component} {function}({}) at {key}", vals(args)))?;
+            print_line(&format!("call    {component} {function}({}) at {key}", vals(args)))?;
         }
-        None => say(&format!("does    {}", entry.command))?,
+        None => print_line(&format!("command {}", entry.command))?,
     }
     if let Some((_, caller)) = &replayed.scheduled {
-        say(&format!("for     a schedule of {caller}"))?;
+        print_line(&format!("source  a schedule created by {caller}"))?;
     }
     if let Some((component, did, fuel)) = call {
-        say(&format!("ran     {component}"))?;
-        say_did(did)?;
-        say(&format!("fuel    {}", fuel.get()))?;
+        print_line(&format!("ran     {component}"))?;
+        print_effects(did)?;
+        print_line(&format!("fuel    {}", fuel.get()))?;
     }
-    say(&match outcome {
+    print_line(&match outcome {
         Outcome::Returned { values, .. } => format!("result  {}", vals(values)),
         Outcome::Aborted { error, .. } => format!("error   {}", vals(error)),
         Outcome::Faulted { fault, .. } => format!("fault   {}", fault.explained(log(replayed))),
@@ -102,7 +108,7 @@ fn replayed_json(replayed: &ReplayReport, shard: ShardId, index: u64) -> Json {
         _ => (None, None),
     };
     let ran = call.as_ref().map(|(component, did, fuel): &(ComponentHash, DryRun, Fuel)| {
-        let mut ran = did_json(did);
+        let mut ran = effects_json(did);
         ran["component"] = json!(component.to_string());
         ran["fuel"] = json!(fuel.get());
         ran

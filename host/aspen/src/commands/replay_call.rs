@@ -1,4 +1,4 @@
-//! `aspen dry-run`: replays past calls against another component without side effects.
+//! `aspen function replay`: replays past calls against another component without side effects.
 
 use std::collections::BTreeSet;
 
@@ -10,26 +10,26 @@ use clap::Args;
 use futures::stream::{StreamExt, TryStreamExt, iter};
 use serde_json::{Value as Json, json};
 
-use crate::commands::dry_run::{did_json, say_did};
+use crate::commands::dry_run::{effects_json, print_effects};
 use crate::commands::names;
 use crate::commands::values::past;
 use crate::failure::Failure;
-use crate::print::{say, vals};
+use crate::print::{print_line, vals};
 
 const DRY_RUN_HELP: &str = "\
+Calls are read from the change log, which records those that wrote data and have at most 256
+bytes of arguments. Each is replayed with its original state, caller and timestamp, but with
+a new random seed and the caller's current roles. Scheduled and cross-shard calls are skipped.
+
 Examples:
-  aspen upload new.wasm --name bank-next                   beside the component that serves
-  aspen dry-run bank --component bank-next --since 10m     what would it have done in the last ten \
-    minutes?
-  aspen alias bank bank-next                               only then let it serve
+  # Upload the new version under a separate alias
+  aspen upload new.wasm --name bank-next
+  # Replay the last ten minutes of calls against it
+  aspen function replay bank --component bank-next --since 10m
+  # Promote it
+  aspen function alias bank bank-next";
 
-The change log has calls that wrote something, with arguments of up to 256 bytes: `aspen \
-    retention` shows for how long. Each
-runs on the keys as they were before it, by its caller and at its time, with another seed and the \
-    roles of now. Runs of
-schedules and calls across shards are left out.";
-
-/// `aspen dry-run`
+/// `aspen function replay`
 #[derive(Debug, Args)]
 #[command(after_help = DRY_RUN_HELP)]
 pub struct DryRun {
@@ -51,7 +51,7 @@ pub struct DryRun {
 }
 
 /// Number of calls replayed concurrently.
-const CALLS_AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 
 /// A call and its results from both components.
 type CallComparison = (ChangeSet, DryRunReply, DryRunReply);
@@ -70,7 +70,7 @@ struct Differences {
 
 /// Counts of calls in the change log that were skipped, by reason.
 #[derive(Default)]
-struct LeftOut {
+struct Skipped {
     without_arguments: u64,
     scheduled: u64,
     beyond_limit: u64,
@@ -79,13 +79,13 @@ struct LeftOut {
 /// Replays calls and reports the differences.
 pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
     let component = names::hash_of(client, &options.component).await?;
-    let (calls, left_out) = calls(client, options).await?;
-    let LeftOut { without_arguments, scheduled, beyond_limit } = left_out;
+    let (calls, skipped) = calls(client, options).await?;
+    let Skipped { without_arguments, scheduled, beyond_limit } = skipped;
     let replay_call = |set: ChangeSet| async move {
-        let (was, now) = client.replay_call(set.shard, set.revision, component).await?;
+        let (was, now) = client.functions().replay(set.shard, set.revision, component).await?;
         Ok::<_, Failure>((set, was, now))
     };
-    let ran = iter(calls).map(replay_call).buffered(CALLS_AT_ONCE);
+    let ran = iter(calls).map(replay_call).buffered(CONCURRENCY);
     let add = async |differences: Differences, ran| Ok(differences.add(ran));
     let found = ran.try_fold(Differences::default(), add).await?;
     let Differences { calls, results, writes, fuel, fuel_was, fuel_now, first } = found;
@@ -93,9 +93,12 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
         let first = first.map(|(set, was, now)| {
             let (shard, revision) = (set.shard.get(), set.revision.get());
             let (was, now) = (reply_json(&was), reply_json(&now));
-            json!({ "shard": shard, "revision": revision, "call": call_text(&set), "was": was, "now": now })
+            json!({
+                "shard": shard, "revision": revision, "call": call_text(&set),
+                "was": was, "now": now,
+            })
         });
-        return say(&json!({
+        return print_line(&json!({
             "calls": calls, "other_results": results, "other_writes": writes, "other_fuel": fuel,
             "fuel_was": fuel_was, "fuel_now": fuel_now, "without_arguments": without_arguments,
             "scheduled": scheduled, "beyond_limit": beyond_limit, "first": first,
@@ -103,63 +106,68 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
         .to_string());
     }
     let ratio = fuel_now as f64 / fuel_was.max(1) as f64;
-    say(&format!(
-        "{calls} calls: {results} with another result, {writes} with other writes, {fuel} with \
-         other fuel; {ratio:.2} of the fuel"
+    print_line(&format!(
+        "{calls} calls: {results} with a different result, {writes} with different writes, \
+         {fuel} with different fuel usage; fuel ratio {ratio:.2}"
     ))?;
     for (count, reason) in [
-        (without_arguments, "have larger arguments, which are not kept"),
-        (scheduled, "are runs of schedules, whose arguments are not kept"),
-        (beyond_limit, "are beyond --limit"),
+        (without_arguments, "whose arguments were too large to retain"),
+        (scheduled, "made by schedules"),
+        (beyond_limit, "beyond --limit"),
     ] {
         if count > 0 {
-            say(&format!("{count} more calls {reason}"))?;
+            print_line(&format!("skipped {count} calls {reason}"))?;
         }
     }
     let Some((set, was, now)) = first else { return Ok(()) };
-    say(&format!("\nfirst: {} at {} of {}", call_text(&set), set.revision, set.shard))?;
-    for (component, reply) in [("then", &was), ("now", &now)] {
-        say(&format!("{component}:"))?;
-        say_did(&reply.did)?;
-        say(&format!("result  {}", result(reply)))?;
+    print_line(&format!(
+        "\nfirst difference: {} at {} on {}",
+        call_text(&set),
+        set.revision,
+        set.shard
+    ))?;
+    for (component, reply) in [("original", &was), ("replayed", &now)] {
+        print_line(&format!("{component}:"))?;
+        print_effects(&reply.effects)?;
+        print_line(&format!("result  {}", result(reply)))?;
     }
     Ok(())
 }
 
 /// Returns an alias's latest replayable calls in time order, and counts of the skipped ones.
-async fn calls(client: &Client, options: &DryRun) -> Result<(Vec<ChangeSet>, LeftOut), Failure> {
-    let alias = client.history(&options.name).await?;
+async fn calls(client: &Client, options: &DryRun) -> Result<(Vec<ChangeSet>, Skipped), Failure> {
+    let alias = client.functions().history(&options.name).await?;
     let components: BTreeSet<ComponentHash> = alias.components().copied().collect();
     let from = options.since.map_or(WatchFrom::Start, |ms| WatchFrom::Time(Timestamp::new(ms)));
-    let watch = WatchOptions { from, keys_only: true, before: false };
+    let watch = WatchOptions::default().from(from).keys_only(true);
     let mut watch = client.watch(KeyRange::all(), watch).await?;
-    let mark = client.mark(KeyRange::all()).await?;
-    let (mut calls, mut left_out) = (vec![], LeftOut::default());
-    while let Some(set) = watch.next_until(&mark).await? {
+    let mark = client.watermark(KeyRange::all()).await?;
+    let (mut calls, mut skipped) = (vec![], Skipped::default());
+    while let Some(set) = watch.recv_until(&mark).await? {
         match &set.cause {
             Cause::CallWithArguments { component, .. } if components.contains(component) => {
                 calls.push(ChangeSet { changes: vec![], ..set });
             }
             Cause::Call { component, .. } if components.contains(component) => {
-                left_out.without_arguments += 1;
+                skipped.without_arguments += 1;
             }
             Cause::Schedule { component, .. } if components.contains(component) => {
-                left_out.scheduled += 1;
+                skipped.scheduled += 1;
             }
             _ => {}
         }
     }
     calls.sort_by_key(|set| set.time);
     let latest = calls.split_off(calls.len().saturating_sub(options.limit));
-    left_out.beyond_limit = calls.len() as u64;
-    Ok((latest, left_out))
+    skipped.beyond_limit = calls.len() as u64;
+    Ok((latest, skipped))
 }
 
 impl Differences {
     fn add(mut self, (set, was, now): CallComparison) -> Differences {
         let fuel = |reply: &DryRunReply| reply.reply.as_ref().map_or(0, |reply| reply.fuel.get());
         let (other_result, other_writes) =
-            (result(&was) != result(&now), was.did.writes != now.did.writes);
+            (result(&was) != result(&now), was.effects.writes != now.effects.writes);
         self.calls += 1;
         self.results += u64::from(other_result);
         self.writes += u64::from(other_writes);
@@ -181,7 +189,7 @@ fn result(reply: &DryRunReply) -> String {
 }
 
 fn reply_json(reply: &DryRunReply) -> Json {
-    let mut did = did_json(&reply.did);
+    let mut did = effects_json(&reply.effects);
     did["result"] = json!(result(reply));
     did
 }

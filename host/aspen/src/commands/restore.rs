@@ -1,5 +1,5 @@
-//! `aspen restore` and `aspen unpause`: create a cluster from a backup, and resume its schedules
-//! and consumers.
+//! `aspen backup restore` and `aspen cluster unpause`: create a cluster from a backup, and resume
+//! its schedules and consumers.
 
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
@@ -12,31 +12,32 @@ use aspen_node::ShardedRaftNode;
 use clap::Args;
 use serde_json::json;
 
-use crate::backup::{Files, Restorable};
 use crate::commands::backup::{BACKUP_HELP, refused, secret_keys};
 use crate::commands::backup_bar::Bar;
-use crate::commands::import::disk_fails;
+use crate::commands::import::wait_for_disk_failure;
 use crate::commands::serving::{self, compile_apart, keep_files_private};
 use crate::commands::values::past;
 use crate::failure::Failure;
-use crate::join::init_filled;
 use crate::print::{bytes_json, emit};
+use aspen_backup::{Files, Restorable};
+use aspen_server::join::init_filled;
 
 const UNPAUSE_HELP: &str = "\
-A backup has no change log. So a consumer that was behind at the moment of the backup never \
-    receives the changes up to that
-moment. The command prints the keys that these changes wrote, and leaves such a consumer paused. \
-    Removed keys leave no trace.
+A restored cluster has an empty change log, so a consumer that was lagging at backup time has
+missed changes. This command lists the affected keys and leaves such consumers paused.
+Deleted keys cannot be listed.
 
 Examples:
-  aspen unpause                            schedules, and consumers that missed no changes
-  aspen unpause --skip --json > missed     all consumers; deal with the printed keys yourself";
+  # Resume all schedules, and the consumers that missed no changes
+  aspen cluster unpause
+  # Resume everything and save the missed keys for manual processing
+  aspen cluster unpause --skip --json > missed";
 
-/// `aspen restore`
+/// `aspen backup restore`
 #[derive(Debug, Args)]
 #[command(after_help = BACKUP_HELP)]
 pub struct Restore {
-    /// The directory of the backup.
+    /// The backup directory.
     pub directory: PathBuf,
     /// The directory of the new cluster's first node. Others join it with `aspen node --join`.
     #[arg(long)]
@@ -45,7 +46,7 @@ pub struct Restore {
     /// [default: the latest]
     #[arg(long, value_name = "TIME", value_parser = past)]
     pub to: Option<u64>,
-    /// The file with the secret key of an encrypted backup.
+    /// Secret key file for an encrypted backup.
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
     /// Number of shards in the new cluster (1 to 256). Changing it gives all keys new revisions
@@ -55,8 +56,8 @@ pub struct Restore {
     /// Replicas per shard (1, 3 or 5), limited by the node count.
     #[arg(long, default_value_t = REPLICATION_FACTOR_DEFAULT)]
     pub replicas: u8,
-    /// Pause schedules until `aspen unpause`; use this when testing a backup. Consumers are always
-    /// paused, as are schedules in a cluster with an access list.
+    /// Pause schedules until `aspen cluster unpause`; use this when testing a backup. Consumers are
+    /// always paused, as are schedules in a cluster with an access list.
     #[arg(long)]
     pub paused: bool,
     /// Print time, keys and bytes as JSON.
@@ -64,7 +65,7 @@ pub struct Restore {
     pub json: bool,
 }
 
-/// `aspen unpause`
+/// `aspen cluster unpause`
 #[derive(Debug, Args)]
 #[command(after_help = UNPAUSE_HELP)]
 pub struct Unpause {
@@ -92,7 +93,7 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
         (restore_point.differences().to_vec(), restore_point.policy().clone());
     if restore_point.components() > 0 && !json {
         eprintln!(
-            "components to compile: {}; a large one takes a minute",
+            "compiling {} components; large ones can take a minute each",
             restore_point.components()
         );
     }
@@ -101,8 +102,10 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     let fill = async |node: &ShardedRaftNode| {
         tokio_real::select! {
             biased;
-            failure = disk_fails(node) => Err(failure),
-            hash = restore_point.restore(node, paused, |size| bar.add(size)) => hash.map_err(refused),
+            failure = wait_for_disk_failure(node) => Err(failure),
+            hash = restore_point.restore(node, paused, |size| bar.add(size)) => {
+                hash.map_err(refused)
+            }
         }
     };
     let hash = init_filled(data, shards.unwrap_or(before), *replicas, fill)
@@ -111,14 +114,15 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     bar.end("restored", *json, bar.done(), Some(hash), &[(time, time)], &differences)?;
     if shards.is_some_and(|shards| shards != before) {
         eprintln!(
-            "the backup has {before} shards: revisions, ids of leases and the records hash are new"
+            "the backup has {before} shards; resharding changed the revisions, lease IDs and \
+             records hash"
         );
     }
     if !json {
         eprintln!("start the cluster: aspen node --data {}", data.display());
         print_credentials(&policy);
         eprintln!(
-            "{}consumers wait for `aspen unpause`",
+            "{}consumers are paused until you run `aspen cluster unpause`",
             if paused { "schedules and " } else { "" }
         );
     }
@@ -128,11 +132,12 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
 /// Prints the commands that issue new credentials, with the limits that the principals had.
 fn print_credentials(policy: &Policy) {
     if policy.principals.is_empty() {
-        return eprintln!("its ticket may do everything");
+        return eprintln!("access control is disabled: the new ticket has full access");
     }
     eprintln!(
-        "the access policy is restored, and the new ticket is its administrator, founder; other \
-         principals need new credentials; review `aspen schedules` before you resume them"
+        "the access policy was restored; the new ticket belongs to the administrator `founder`, \
+         and other principals need new credentials; review `aspen function schedules` before you \
+         resume them"
     );
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     for (name, PrincipalPolicy { roles, until, budget }) in &policy.principals {
@@ -143,7 +148,7 @@ fn print_credentials(policy: &Policy) {
             let mut options: Vec<_> = roles.iter().map(|role| format!("--role {role}")).collect();
             options.extend(budget.map(|units| format!("--budget {units}")));
             options.extend(left.map(|seconds| format!("--expires {seconds}s")));
-            eprintln!("  aspen access add {name} {}", options.join(" "));
+            eprintln!("  aspen auth add {name} {}", options.join(" "));
         }
     }
 }
@@ -157,9 +162,9 @@ pub async fn unpause(client: &Client, options: &Unpause) -> Result<(), Failure> 
             &json!({ kind: name, "paused": false }),
         )
     };
-    let schedules = client.unpause_schedules().await?;
+    let schedules = client.functions().unpause_schedules().await?;
     schedules.iter().try_for_each(|name| continues("schedule", name.as_str()))?;
-    let (consumers, mut left) = (client.paused_consumers().await?, vec![]);
+    let (consumers, mut left) = (client.admin().paused_consumers().await?, vec![]);
     if schedules.is_empty() && consumers.is_empty() {
         eprintln!("aspen: nothing is paused");
     }
@@ -177,7 +182,7 @@ pub async fn unpause(client: &Client, options: &Unpause) -> Result<(), Failure> 
         );
     }
     let message = format!(
-        "still paused: {}; deal with the missed keys, then run `aspen unpause --skip`",
+        "still paused: {}; process the missed keys, then run `aspen cluster unpause --skip`",
         left.join(", ")
     );
     if left.is_empty() { Ok(()) } else { Err(Failure::Refused { message }) }
@@ -194,7 +199,8 @@ async fn print_missed(
         if printed.is_ok() {
             let json = json!({ "consumer": name, "missed": bytes_json(key.as_bytes()) });
             printed =
-                emit(as_json, &format!("consumer {name} may not know {key}"), &json).map(|()| true);
+                emit(as_json, &format!("consumer {name} may have missed a change to {key}"), &json)
+                    .map(|()| true);
         }
     });
     missed.await?;

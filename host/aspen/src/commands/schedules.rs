@@ -1,4 +1,4 @@
-//! `aspen schedule`, `schedules` and `unschedule`: scheduled function calls.
+//! `aspen function schedule`, `schedules` and `unschedule`: scheduled function calls.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use clap::Args;
 use serde_json::{Value as Json, json};
 
 use crate::commands::calls::parse;
-use crate::commands::names::meant;
-use crate::commands::values::{duration, key, moment};
+use crate::commands::names::suggestion;
+use crate::commands::values::{duration, key, timestamp};
 use crate::failure::Failure;
-use crate::print::{bytes_json, emit, say, time as print_time, vals};
+use crate::print::{bytes_json, emit, print_line, time as print_time, vals};
 use crate::txn_print::print_ms;
 
-/// `aspen schedule`
+/// `aspen function schedule`
 #[derive(Debug, Args)]
 pub struct Schedule {
     /// The schedule's name. Replaces any schedule with this name on the key's shard.
@@ -23,7 +23,7 @@ pub struct Schedule {
     pub component: String,
     /// The name of a function that the component exports.
     pub function: String,
-    /// Its arguments, as for `aspen call`.
+    /// The function arguments, as for `aspen call`.
     #[arg(allow_negative_numbers = true)]
     pub args: Vec<String>,
     /// Routing key. The function runs on this key's shard and can access only that shard.
@@ -36,14 +36,14 @@ pub struct Schedule {
     #[arg(long = "in", value_name = "TIME", value_parser = duration, conflicts_with = "at")]
     pub after: Option<Duration>,
     /// Time of the first call, such as 2030-01-31T08:00:00Z; runs immediately if in the past.
-    #[arg(long, value_name = "MOMENT", value_parser = moment)]
+    #[arg(long, value_name = "TIME", value_parser = timestamp)]
     pub at: Option<u64>,
     /// Print as JSON.
     #[arg(long)]
     pub json: bool,
 }
 
-/// `aspen schedules`
+/// `aspen function schedules`
 #[derive(Debug, Args)]
 pub struct Schedules {
     /// Print as JSON.
@@ -51,7 +51,7 @@ pub struct Schedules {
     pub json: bool,
 }
 
-/// `aspen unschedule`
+/// `aspen function unschedule`
 #[derive(Debug, Args)]
 pub struct Unschedule {
     /// The schedule's name.
@@ -74,14 +74,16 @@ pub async fn schedule(client: &Client, options: &Schedule) -> Result<(), Failure
         (Some(at), _, _) => FirstRun::At(Timestamp::new(*at)),
         (None, Some(after), _) | (None, None, Some(after)) => FirstRun::After(millis(*after)),
         (None, None, None) => {
-            let message = "say when: --every 10m, --in 30s or --at 2030-01-01T00:00:00Z".into();
+            let message =
+                "a start time is required: use --every 10m, --in 30s or --at 2030-01-01T00:00:00Z"
+                    .into();
             return Err(Failure::Usage { message });
         }
     };
-    let due = client.schedule(name, call, first, *every).await?;
+    let due = client.functions().schedule(name, call, first, *every).await?;
     let again = every.map(|every| format!(", then every {}", print_ms(millis(every))));
     let (at, again) = (print_time(due), again.unwrap_or_default());
-    let text = format!("{name} calls {component} {function} at {at}{again}");
+    let text = format!("schedule {name} will call {component} {function} at {at}{again}");
     emit(*json, &text, &json!({ "name": name, "due_ms": due.get() }))
 }
 
@@ -91,12 +93,12 @@ fn millis(time: Duration) -> u64 {
 
 /// Lists the schedules.
 pub async fn list(client: &Client, options: &Schedules) -> Result<(), Failure> {
-    let schedules = client.schedules().await?;
+    let schedules = client.functions().schedules().await?;
     if options.json {
         let mut lines = schedules.iter().map(|(name, schedule)| schedule_json(name, schedule));
-        return lines.try_for_each(|line| say(&line.to_string()));
+        return lines.try_for_each(|line| print_line(&line.to_string()));
     }
-    schedules.iter().try_for_each(|(name, schedule)| say(&row(name, schedule)))
+    schedules.iter().try_for_each(|(name, schedule)| print_line(&row(name, schedule)))
 }
 
 fn row(name: &Name, schedule: &aspen_client::Schedule) -> String {
@@ -109,7 +111,11 @@ fn row(name: &Name, schedule: &aspen_client::Schedule) -> String {
         format!(", last {ended}{why} {}", print_time(last.time))
     });
     let args = arguments(&call.args);
-    let due = if schedule.is_paused() { "after `aspen unpause`".into() } else { print_time(*due) };
+    let due = if schedule.is_paused() {
+        "after `aspen cluster unpause`".into()
+    } else {
+        print_time(*due)
+    };
     let last = last.unwrap_or_default();
     format!(
         "{name}: {component} {function}({args}) at {key}, {every}, next {due}, {runs} runs{last}"
@@ -150,25 +156,26 @@ fn schedule_json(name: &Name, schedule: &aspen_client::Schedule) -> Json {
 /// Removes a schedule.
 pub async fn unschedule(client: &Client, options: &Unschedule) -> Result<(), Failure> {
     let Unschedule { name, key, json } = options;
-    let not_found =
-        |meant: &str| Failure::NotFound { message: format!("schedule {name}: not found{meant}") };
+    let not_found = |suggestion: &str| Failure::NotFound {
+        message: format!("schedule {name} does not exist{suggestion}"),
+    };
     let key = match key {
         Some(key) => key.as_bytes().to_vec(),
         None => {
-            let all = client.schedules().await?;
+            let all = client.functions().schedules().await?;
             let mut found = all.iter().filter(|(known, _)| known.as_str() == name.as_str());
             let known = all.iter().map(|(known, _)| known.as_str());
-            let (_, one) = found.next().ok_or_else(|| not_found(&meant(name, known)))?;
+            let (_, one) = found.next().ok_or_else(|| not_found(&suggestion(name, known)))?;
             if found.next().is_some() {
                 let message =
-                    format!("several shards have a schedule {name}: say which with --key");
+                    format!("schedule {name} exists on several shards: select one with --key");
                 return Err(Failure::Usage { message });
             }
             one.call.key.as_bytes().to_vec()
         }
     };
-    if !client.unschedule(name, key).await? {
-        return Err(not_found(" on the shard of --key"));
+    if !client.functions().unschedule(name, key).await? {
+        return Err(not_found(" on the shard selected by --key"));
     }
-    emit(*json, &format!("{name} is not scheduled any more"), &json!({ "name": name }))
+    emit(*json, &format!("removed schedule {name}"), &json!({ "name": name }))
 }

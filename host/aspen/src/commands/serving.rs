@@ -3,11 +3,10 @@
 use std::io::Write;
 use std::path::PathBuf;
 
-use aspen_client::RequestError;
 use aspen_functions::CompileCheck;
 
 use crate::failure::Failure;
-use crate::server::{self, ServerError};
+use aspen_server::server::{self, ServerError};
 
 /// Compiles uploads in a child process of this binary. On Linux, this works even if the binary has
 /// been replaced.
@@ -16,7 +15,9 @@ pub fn compile_apart() {
     let program = if linux.exists() { Ok(linux) } else { std::env::current_exe() };
     match program {
         Ok(program) => server::compile_apart(CompileCheck::new(program, "compile-check")),
-        Err(error) => tracing::warn!(%error, "uploads are compiled in this process"),
+        Err(error) => {
+            tracing::warn!(%error, "cannot locate the binary; compiling uploads in-process")
+        }
     }
 }
 
@@ -28,11 +29,10 @@ pub fn keep_files_private() {
 
 /// Converts a server error and its causes into a failure.
 pub fn refused(error: ServerError) -> Failure {
-    let message = aspen_client::text_of(&error);
+    let message = aspen_core::error_text::text_of(&error);
     match error {
-        ServerError::Connect { .. }
-        | ServerError::Join { source: RequestError::Unreachable { .. } } => {
-            Failure::NotReached { message }
+        ServerError::Connect { source, .. } | ServerError::Join { source } => {
+            Failure::new(source.kind(), message)
         }
         _ => Failure::Refused { message },
     }

@@ -1,4 +1,4 @@
-//! `aspen sign` and the signature file format.
+//! `aspen function sign` and the signature file format.
 //!
 //! The file is JSON with `name` and the hex fields `component` (SHA-256), `publisher` (public key)
 //! and `signature`. Out of scope: verification, which the nodes perform.
@@ -18,26 +18,28 @@ use crate::print::emit;
 
 const SIGN_HELP: &str = "\
 Examples:
-  aspen access new-key release.key                          the publisher: prints the public key
-  aspen access role release sign:shop                       an administrator: shop demands a \
-    signature from now on
-  aspen access add ci --role release --key PUBLIC_KEY
-  aspen sign shop.wasm --name shop --key-file release.key   the publisher: writes shop.wasm.sig
+  # Publisher: generate a key pair and print the public key
+  aspen auth new-key release.key
+  # Administrator: require signatures for `shop` and trust that key
+  aspen auth role release sign:shop
+  aspen auth add ci --role release --key PUBLIC_KEY
+  # Publisher: sign the component and upload it
+  aspen function sign shop.wasm --name shop --key-file release.key
   aspen upload shop.wasm --name shop --signature shop.wasm.sig";
 
-/// `aspen sign`
+/// `aspen function sign`
 #[derive(Debug, Args)]
 #[command(after_help = SIGN_HELP)]
 pub struct Sign {
-    /// The component's file.
+    /// Path to the component.
     pub file: PathBuf,
     /// The alias under which the component may run.
     #[arg(long, value_parser = name)]
     pub name: Name,
-    /// The publisher's secret key, from `aspen access new-key`.
+    /// The publisher's secret key, from `aspen auth new-key`.
     #[arg(long, value_name = "FILE")]
     pub key_file: PathBuf,
-    /// The file for the signature [default: the component's, with .sig added]
+    /// Output file [default: the component path with .sig appended]
     #[arg(long, value_name = "FILE")]
     pub output: Option<PathBuf>,
     /// Print as JSON.
@@ -48,7 +50,8 @@ pub struct Sign {
 /// The option shared by commands that point an alias to a component.
 #[derive(Debug, Args)]
 pub struct SignatureOption {
-    /// A signature from `aspen sign`, if the alias requires one. The cluster stores the signature.
+    /// A signature from `aspen function sign`, if the alias requires one. The cluster stores the
+    /// signature.
     #[arg(long, value_name = "FILE")]
     pub signature: Option<PathBuf>,
 }
@@ -75,10 +78,14 @@ pub fn run(options: &Sign) -> Result<(), Failure> {
     });
     let output = output.clone().unwrap_or_else(|| file.with_added_extension("sig"));
     if std::fs::read(&output).is_ok_and(|old| !old.is_empty() && parse(&old).is_none()) {
-        return Err(refused(&output, "the file exists, and is not a signature"));
+        return Err(refused(&output, "the file exists and is not a signature"));
     }
     std::fs::write(&output, format!("{content}\n")).map_err(|error| refused(&output, error))?;
-    emit(*json, &format!("{}: sha256:{component} may run as {name}", output.display()), &content)
+    emit(
+        *json,
+        &format!("{}: signed sha256:{component} for alias {name}", output.display()),
+        &content,
+    )
 }
 
 impl SignatureOption {
@@ -91,14 +98,15 @@ impl SignatureOption {
     ) -> Result<(), Failure> {
         let Some(path) = &self.signature else { return Ok(()) };
         let found = parse(&read_file(path)?);
-        let (signed, signature) = found.ok_or_else(|| refused(path, "no file of `aspen sign`"))?;
+        let (signed, signature) =
+            found.ok_or_else(|| refused(path, "not a valid signature file"))?;
         if signed != name {
-            return Err(refused(path, format!("signed for the name {signed}, not for {name}")));
+            return Err(refused(path, format!("signed for alias {signed}, not for {name}")));
         }
         if signature.component != component {
             return Err(refused(path, "signed for another component: sign after each build"));
         }
-        Ok(client.add_signature(name, signature).await?)
+        Ok(client.admin().add_signature(name, signature).await?)
     }
 }
 

@@ -1,11 +1,11 @@
 //! `aspen status`: prints any problems, then one line per node and one per shard.
 //!
 //! ```text
-//! n2 (127.0.0.1:4002) does not answer: ...
+//! n2 (127.0.0.1:4002) is unreachable: ...
 //!
-//! node   leads  replicas  applied/s       size
-//! n1         3         8        120     1.2 MB
-//! n2    does not answer
+//! node  state        leaders  replicas  applied/s     size
+//! n1    up                 3         8        120  1.2 MiB
+//! n2    unreachable
 //!
 //! shard  leader  term    applied  applied/s       size      keys  digest            replicas
 //! s0     n1      1            41          0      65 kB        12  0f3a...           n1 n2 n3
@@ -25,19 +25,19 @@ use std::time::Duration;
 
 use aspen_client::{ChangeLogStatus, Client, PeerAddr, Profiles};
 use aspen_core::ids::{NodeId, ShardId};
-use aspen_core::protocol::{ClusterInfo, NodeStatus, ReplicaStatus};
+use aspen_protocol::{ClusterInfo, NodeStatus, ReplicaStatus};
 use clap::Args;
 use serde_json::{Value as Json, json};
 use tokio_real::time::{sleep, timeout};
 
-use crate::commands::connect::{answers, one_look};
+use crate::commands::connect::{answers, poll_once};
 use crate::commands::disk_use;
-use crate::commands::metrics::must_be_free;
+use crate::commands::metrics::check_metrics_file;
 use crate::commands::values::interval;
 use crate::failure::Failure;
-use crate::health::{CHECKS, Check, Diagnosis, Observation};
-use crate::metrics::{replace_file, text_of_checks};
-use crate::print::{say, size, time};
+use crate::print::{Table, print_line, size, time};
+use aspen_server::health::{CHECKS, Check, Diagnosis, Observation};
+use aspen_server::metrics::{replace_file, text_of_checks};
 
 /// `aspen status`
 #[derive(Debug, Args)]
@@ -49,7 +49,8 @@ pub struct Status {
     #[arg(long)]
     pub json: bool,
     /// Refresh every 2 s, or at the given interval, until Ctrl-C.
-    #[arg(long, value_name = "TIME", value_parser = interval, num_args = 0..=1, default_missing_value = "2s")]
+    #[arg(long, value_name = "TIME", value_parser = interval, num_args = 0..=1)]
+    #[arg(default_missing_value = "2s")]
     pub watch: Option<Duration>,
     /// With --json, print each node's disk usage instead.
     #[arg(long, requires = "json")]
@@ -67,26 +68,26 @@ const HORIZON_WAIT: Duration = Duration::from_secs(4);
 
 /// Prints the status once or repeatedly.
 pub async fn run(client: &Client, options: &Status) -> Result<(), Failure> {
-    options.metrics_file.as_deref().map(must_be_free).transpose()?;
-    let Some(every) = options.watch else { return look(client, options).await };
+    options.metrics_file.as_deref().map(check_metrics_file).transpose()?;
+    let Some(every) = options.watch else { return sample(client, options).await };
     loop {
         if std::io::stdout().is_terminal() {
             // Clears the screen: ECMA-48, CUP and ED.
             print!("\x1b[H\x1b[2J");
         }
-        match one_look(look(client, options)).await {
+        match poll_once(sample(client, options)).await {
             // The cluster may come back.
-            Err(Failure::NotReached { message }) => say(&format!("aspen: {message}"))?,
+            Err(Failure::NotReached { message }) => print_line(&format!("aspen: {message}"))?,
             // The problems are printed.
             Err(Failure::Refused { message }) if message.is_empty() => {}
-            looked => looked?,
+            sampled => sampled?,
         }
         sleep(every).await;
     }
 }
 
 /// Queries every node and prints the responses. Prints any problems and then fails.
-async fn look(client: &Client, options: &Status) -> Result<(), Failure> {
+async fn sample(client: &Client, options: &Status) -> Result<(), Failure> {
     if options.disk {
         return disk_use::print_json(client).await;
     }
@@ -95,28 +96,26 @@ async fn look(client: &Client, options: &Status) -> Result<(), Failure> {
         write_metrics(file, observed.as_ref().ok().map(Observation::diagnosis).as_ref());
     }
     let observation = observed?;
-    let (diagnosis, info, asked) =
+    let (diagnosis, info, responses) =
         (observation.diagnosis(), &observation.info, &observation.answers);
     let logs = change_logs(client, &diagnosis).await;
-    match options.json {
-        true => {
-            let json = |answer| answer_json(info, &logs, answer);
-            say(&json!(asked.iter().flat_map(json).collect::<Vec<_>>()).to_string())?;
-            diagnosis.problems().iter().for_each(|problem| eprintln!("aspen: {problem}"));
+    if options.json {
+        let json = |answer| answer_json(info, &logs, answer);
+        print_line(&json!(responses.iter().flat_map(json).collect::<Vec<_>>()).to_string())?;
+        diagnosis.problems().iter().for_each(|problem| eprintln!("aspen: {problem}"));
+    } else {
+        print(&diagnosis, options.shards)?;
+        if !logs.is_empty() {
+            print_horizon(&logs)?;
         }
-        false => {
-            print(&diagnosis, options.shards)?;
-            if !logs.is_empty() {
-                print_horizon(&logs)?;
-            }
-            let named = |at: &PeerAddr| asked.iter().find(|(address, _)| address == at);
-            disk_use::print(client, |at| Some(named(at)?.1.as_ref().ok()?.node)).await?;
-        }
+        let named = |at: &PeerAddr| responses.iter().find(|(address, _)| address == at);
+        disk_use::print(client, |at| Some(named(at)?.1.as_ref().ok()?.node)).await?;
     }
-    match diagnosis.problems().is_empty() {
-        true => Ok(()),
+    if diagnosis.problems().is_empty() {
+        Ok(())
+    } else {
         // The output says what is wrong.
-        false => Err(Failure::Refused { message: String::new() }),
+        Err(Failure::Refused { message: String::new() })
     }
 }
 
@@ -142,36 +141,42 @@ fn print(diagnosis: &Diagnosis<'_>, all_shards: bool) -> Result<(), Failure> {
     let nodes = &diagnosis.nodes;
     let problems = diagnosis.problems();
     if problems.is_empty() {
-        say(&diagnosis.all_is_well())?;
+        print_line(&diagnosis.healthy_summary())?;
     }
-    problems.iter().try_for_each(|problem| say(problem))?;
-    say("\nnode   leads  replicas  applied/s       size")?;
-    let mut lines: Vec<(NodeId, String)> =
-        nodes.iter().map(|node| (node.node, node_line(node))).collect();
-    let silent = |node: NodeId| (node, format!("{:<5} does not answer", node.to_string()));
-    lines.extend(diagnosis.silent().into_iter().map(silent));
-    lines.sort();
-    lines.iter().try_for_each(|(_, line)| say(line))?;
+    problems.iter().try_for_each(|problem| print_line(problem))?;
+    let mut table = Table::new("node, state, >leaders, >replicas, >applied/s, >size");
+    let mut rows: Vec<_> = nodes.iter().map(|node| (node.node, Some(node))).collect();
+    rows.extend(diagnosis.silent().into_iter().map(|node| (node, None)));
+    rows.sort_by_key(|(node, _)| *node);
+    for (node, status) in rows {
+        match status {
+            Some(status) => add_node(&mut table, status),
+            None => table.row(&[&node, &"unreachable"]),
+        }
+    }
+    print_line(&format!("\n{table}"))?;
     let (shards, idle) = (diagnosis.shards(), diagnosis.without_leader());
     let is_shown =
         |shard: &ShardId| all_shards || shards.len() <= SHARDS_SHOWN || idle.contains(shard);
     let shown: Vec<ShardId> = shards.keys().copied().filter(is_shown).collect();
-    if !shown.is_empty() {
-        say(
-            "\nshard  leader  term    applied  applied/s       size      keys  digest            \
-             replicas",
-        )?;
-    }
+    let mut table =
+        Table::new("shard, leader, term, >applied, >applied/s, >size, >keys, digest, replicas");
     for shard in &shown {
         match shards[shard] {
-            Some((_, status)) => say(&shard_line(status, !idle.contains(shard)))?,
-            None => say(&format!("{:<6} none    no replica answers", shard.to_string()))?,
+            Some((_, status)) => add_shard(&mut table, status, !idle.contains(shard)),
+            None => table.row(&[shard, &"none"]),
         }
     }
-    if shown.len() < shards.len() {
-        say(&format!("{} shards have a leader; --shards lists them", shards.len() - shown.len()))?;
+    if !shown.is_empty() {
+        print_line(&format!("\n{table}"))?;
     }
-    old_profiles(&Profiles::of(nodes)).map_or(Ok(()), |line| say(&format!("\n{line}")))
+    if shown.len() < shards.len() {
+        print_line(&format!(
+            "{} shards with a leader are not shown; use --shards to list them",
+            shards.len() - shown.len()
+        ))?;
+    }
+    old_profiles(&Profiles::of(nodes)).map_or(Ok(()), |line| print_line(&format!("\n{line}")))
 }
 
 /// Queries the leaders for the extent of their change logs. Returns nothing if there is a problem
@@ -183,17 +188,21 @@ async fn change_logs(
     if !diagnosis.problems().is_empty() {
         return vec![];
     }
-    let Ok(Ok(logs)) = timeout(HORIZON_WAIT, client.change_logs()).await else { return vec![] };
+    let Ok(Ok(logs)) = timeout(HORIZON_WAIT, client.admin().change_logs()).await else {
+        return vec![];
+    };
     logs
 }
 
 /// Prints the earliest time for which all shards retain changes.
 fn print_horizon(logs: &[(ShardId, ChangeLogStatus)]) -> Result<(), Failure> {
     let pruned = logs.iter().filter(|(_, log)| log.horizon.get() > 0);
-    let since = pruned.map(|(_, log)| log.horizon_time).max().map_or("the beginning".into(), time);
-    match logs.iter().all(|(_, log)| log.retention.is_on()) {
-        true => say(&format!("\nchanges are kept since {since}")),
-        false => say("\nchanges are not kept: see aspen retention"),
+    let since =
+        pruned.map(|(_, log)| log.horizon_time).max().map_or("cluster creation".into(), time);
+    if logs.iter().all(|(_, log)| log.retention.is_on()) {
+        print_line(&format!("\nhistory is available since {since}"))
+    } else {
+        print_line("\nthe change log is disabled: see `aspen cluster retention`")
     }
 }
 
@@ -204,43 +213,29 @@ pub fn old_profiles(profiles: &Profiles) -> Option<String> {
     let present: Vec<String> = present.iter().map(ToString::to_string).collect();
     let present = present.join(" and ");
     Some(format!(
-        "functions run with {present}; all nodes know {}: see aspen cluster upgrade",
+        "the cluster uses {present}, but all nodes support {}: run `aspen cluster upgrade`",
         newest?
     ))
 }
 
-fn node_line(status: &NodeStatus) -> String {
+fn add_node(table: &mut Table, status: &NodeStatus) {
     let sum = |of: fn(&ReplicaStatus) -> u64| status.shards.iter().map(of).sum::<u64>();
     let leads = status.shards.iter().filter(|shard| shard.leader == Some(status.node)).count();
     let failed = status.shards.iter().filter(|shard| shard.failed.is_some()).count();
-    let failed = if failed > 0 { format!("  {failed} FAILED") } else { String::new() };
-    format!(
-        "{:<5} {leads:>6} {:>9} {:>10} {:>10}{failed}",
-        status.node.to_string(),
-        status.shards.len(),
-        sum(|shard| shard.rate),
-        size(sum(|shard| shard.bytes)),
-    )
+    let state = if failed > 0 { format!("{failed} FAILED") } else { "up".into() };
+    let (rate, bytes) = (sum(|shard| shard.rate), sum(|shard| shard.bytes));
+    table.row(&[&status.node, &state, &leads, &status.shards.len(), &rate, &size(bytes)]);
 }
 
-fn shard_line(shard: &ReplicaStatus, is_led: bool) -> String {
-    let replica = |(node, votes): &(NodeId, bool)| match votes {
-        true => node.to_string(),
-        false => format!("{node}(learner)"),
+fn add_shard(table: &mut Table, shard: &ReplicaStatus, is_led: bool) {
+    let replica = |(node, votes): &(NodeId, bool)| {
+        if *votes { node.to_string() } else { format!("{node}(learner)") }
     };
     let replicas: Vec<String> = shard.replicas.iter().map(replica).collect();
-    format!(
-        "{:<6} {:<7} {:<6} {:>8} {:>10} {:>10} {:>9}  {}  {}",
-        shard.shard.to_string(),
-        shard.leader.filter(|_| is_led).map_or("none".into(), |leader| leader.to_string()),
-        shard.term,
-        shard.applied.get(),
-        shard.rate,
-        size(shard.bytes),
-        shard.keys,
-        shard.digest,
-        replicas.join(" "),
-    )
+    let leader = shard.leader.filter(|_| is_led).map_or("none".into(), |it| it.to_string());
+    let ReplicaStatus { shard, term, applied, rate, bytes, keys, digest, .. } = shard;
+    let (applied, replicas) = (applied.get(), replicas.join(" "));
+    table.row(&[shard, &leader, term, &applied, rate, &size(*bytes), keys, digest, &replicas]);
 }
 
 fn answer_json<E: ToString>(
@@ -269,10 +264,12 @@ fn replica_json(
     logs: &[(ShardId, ChangeLogStatus)],
 ) -> Json {
     let log = logs.iter().find(|(id, log)| *id == shard.shard && log.retention.is_on());
-    let role = match shard.leader == Some(node) {
-        _ if shard.failed.is_some() => "failed",
-        true => "leader",
-        false => "follower",
+    let role = if shard.failed.is_some() {
+        "failed"
+    } else if shard.leader == Some(node) {
+        "leader"
+    } else {
+        "follower"
     };
     let replica = |(node, votes): &(NodeId, bool)| json!({ "node": node.get(), "voter": votes });
     json!({

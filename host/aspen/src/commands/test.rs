@@ -18,8 +18,8 @@ use tokio::process::Command;
 use super::build::{self, Build};
 use super::serving::stop_signal;
 use crate::failure::Failure;
-use crate::print::say;
-use crate::test_engine::{TestCall, TestEngine};
+use crate::print::{Table, print_line};
+use aspen_toolchain::test_engine::{TestCall, TestEngine};
 
 /// `aspen test`
 #[derive(Debug, Args)]
@@ -30,7 +30,7 @@ pub struct Test {
     /// List every call with its fuel, before the summary for each function.
     #[arg(long)]
     pub calls: bool,
-    /// Cargo's directory for the component and the tests, as in `aspen build`.
+    /// Cargo target directory for the component and the tests, as in `aspen build`.
     #[arg(long, env = "ASPEN_TARGET_DIR", hide_env_values = true, value_name = "DIR")]
     pub target_dir: Option<PathBuf>,
     /// Arguments for the test runner (cargo test, unittest or node --test), such as a filter.
@@ -73,7 +73,7 @@ pub async fn run(options: &Test) -> Result<(), Failure> {
         () = stop => return Err(Failure::Refused { message: "interrupted".into() }),
         status = runner.status() => status.map_err(|error| failed("start the tests", &error))?,
     };
-    say(&report(&engine.calls(), *calls))?;
+    print_line(&report(&engine.calls(), *calls))?;
     if status.success() {
         Ok(())
     } else {
@@ -84,7 +84,8 @@ pub async fn run(options: &Test) -> Result<(), Failure> {
 fn runner(dir: &Path) -> Result<Command, Failure> {
     let Some((_, program, args)) = RUNNERS.iter().find(|(file, ..)| dir.join(file).is_file())
     else {
-        let message = format!("{} is not a project: `aspen new NAME` makes one", dir.display());
+        let message =
+            format!("{} is not a project: create one with `aspen new NAME`", dir.display());
         return Err(Failure::Refused { message });
     };
     let dir = dir.canonicalize().map_err(|error| failed("open the project", &error))?;
@@ -116,23 +117,22 @@ fn report(calls: &[TestCall], lists_calls: bool) -> String {
         return "no test called the component".into();
     }
     let shown = |fuel: Option<u64>, none: &str| fuel.map_or(none.into(), |fuel| fuel.to_string());
-    let mut lines = vec![];
+    let mut listing = Table::new(">fuel, call");
     let mut functions = BTreeMap::<&str, Vec<Option<u64>>>::new();
     for TestCall { function, args, fuel } in calls {
         functions.entry(function).or_default().push(*fuel);
         if lists_calls {
-            lines.push(format!("{:>10}  {function}({args})", shown(*fuel, "fault")));
+            listing.row(&[&shown(*fuel, "fault"), &format!("{function}({args})")]);
         }
     }
-    let width = functions.keys().map(|name| name.len()).fold("function".len(), usize::max);
-    lines.push(format!("{:width$}  calls  faults   min fuel   max fuel", "function"));
+    let mut table = Table::new("function, >calls, >faults, >min fuel, >max fuel");
     for (name, fuels) in functions {
         let (calls, faults) = (fuels.len(), fuels.iter().filter(|fuel| fuel.is_none()).count());
         let used = || fuels.iter().flatten().copied();
         let (min, max) = (shown(used().min(), "-"), shown(used().max(), "-"));
-        lines.push(format!("{name:width$}  {calls:5}  {faults:6}  {min:>9}  {max:>9}"));
+        table.row(&[&name, &calls, &faults, &min, &max]);
     }
-    lines.join("\n")
+    if lists_calls { format!("{listing}\n\n{table}") } else { table.to_string() }
 }
 
 fn failed(action: &str, error: &dyn std::fmt::Display) -> Failure {

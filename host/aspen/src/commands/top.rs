@@ -10,7 +10,7 @@ mod screen;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use aspen_client::{CallNote, Client, LogPosition};
+use aspen_client::{CallNote, Client, ErrorKind, LogPosition};
 use clap::Args;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
 use tokio_real::signal::unix::{SignalKind, signal};
@@ -18,9 +18,9 @@ use tokio_real::sync::mpsc;
 use tokio_real::time::{sleep, timeout};
 use tokio_real::{self as tokio};
 
-use crate::commands::connect::{answers, one_look};
+use crate::commands::connect::{answers, poll_once};
 use crate::commands::top::screen::Screen;
-use crate::commands::top::summary::{Look, Summary};
+use crate::commands::top::summary::{Sample, Summary};
 use crate::commands::values::interval;
 use crate::failure::Failure;
 
@@ -39,16 +39,16 @@ const FIRST_WAIT: Duration = Duration::from_millis(300);
 const LOG_WAIT: Duration = Duration::from_secs(1);
 
 /// Calls whose log lines are shown.
-const NOTES_MAX: usize = 200;
+const CALLS_MAX: usize = 200;
 
 /// Displays the cluster until the user quits.
 pub async fn run(client: &Client, options: &Top) -> Result<(), Failure> {
     if !std::io::stdout().is_terminal() || !std::io::stdin().is_terminal() {
-        let message =
-            "this needs a terminal: `aspen status --watch` and `aspen metrics` print lines";
+        let message = "this command requires a terminal; use `aspen status --watch` or \
+                       `aspen cluster metrics` instead";
         return Err(Failure::Usage { message: message.into() });
     }
-    let first = look(client).await?;
+    let first = sample(client).await?;
     let no_terminal = |error: std::io::Error| Failure::Refused { message: error.to_string() };
     let mut ended = signal(SignalKind::terminate()).map_err(no_terminal)?;
     let mut terminal = ratatui::try_init().map_err(no_terminal)?;
@@ -61,10 +61,11 @@ pub async fn run(client: &Client, options: &Top) -> Result<(), Failure> {
 }
 
 /// Samples all nodes.
-async fn look(client: &Client) -> Result<Look, Failure> {
-    let (info, asked) = (client.cluster().await?, answers(client.metrics().await)?);
-    let nodes = asked.into_iter().filter_map(|(_, node)| node.ok()).collect();
-    Ok(Look { at: Instant::now(), info, nodes, notes: vec![] })
+async fn sample(client: &Client) -> Result<Sample, Failure> {
+    let (info, responses) =
+        (client.admin().cluster().await?, answers(client.admin().metrics().await)?);
+    let nodes = responses.into_iter().filter_map(|(_, node)| node.ok()).collect();
+    Ok(Sample { at: Instant::now(), info, nodes, notes: vec![] })
 }
 
 /// The latest calls that logged or faulted.
@@ -78,23 +79,23 @@ struct CallLog {
 impl CallLog {
     /// Fetches new calls. A client without permission tries only once, because each denial is
     /// audited.
-    async fn read_on(&mut self, client: &Client) {
+    async fn fetch_more(&mut self, client: &Client) {
         if self.is_denied {
             return;
         }
-        match timeout(LOG_WAIT, client.logs(None, &mut self.position)).await {
+        match timeout(LOG_WAIT, client.functions().logs(None, &mut self.position)).await {
             Ok(Ok(notes)) => self.notes.extend(notes),
-            Ok(Err(error)) => self.is_denied = error.is_denied(),
+            Ok(Err(error)) => self.is_denied = error.kind() == ErrorKind::PermissionDenied,
             Err(_) => {}
         }
-        self.notes.drain(..self.notes.len().saturating_sub(NOTES_MAX));
+        self.notes.drain(..self.notes.len().saturating_sub(CALLS_MAX));
     }
 }
 
 async fn show(
     client: &Client,
     every: Duration,
-    mut before: Look,
+    mut before: Sample,
     terminal: &mut ratatui::DefaultTerminal,
 ) -> std::io::Result<()> {
     let (pressed, mut keys) = mpsc::unbounded_channel();
@@ -106,27 +107,28 @@ async fn show(
             }
         }
     });
-    let (reported, mut looks) = mpsc::channel(1);
-    let asks = async {
+    let (reported, mut samples) = mpsc::channel(1);
+    let poller = async {
         sleep(FIRST_WAIT).await;
         let mut log = CallLog::default();
         loop {
-            let (looked, ()) = tokio::join!(one_look(look(client)), log.read_on(client));
+            let (sampled, ()) = tokio::join!(poll_once(sample(client)), log.fetch_more(client));
             // The receiver lives as long as this.
-            let _ =
-                reported.send(looked.map(|look| Look { notes: log.notes.clone(), ..look })).await;
+            let _ = reported
+                .send(sampled.map(|sample| Sample { notes: log.notes.clone(), ..sample }))
+                .await;
             sleep(every).await;
         }
     };
-    tokio::pin!(asks);
+    tokio::pin!(poller);
     let (mut summary, mut screen) = (None::<Summary>, Screen::default());
     loop {
         terminal.draw(|frame| screen.draw(frame, summary.as_ref()))?;
         tokio::select! {
-            Some(look) = looks.recv() => match look {
-                Ok(look) => {
-                    summary = Some(Summary::between(&before, &look));
-                    before = look;
+            Some(sample) = samples.recv() => match sample {
+                Ok(sample) => {
+                    summary = Some(Summary::between(&before, &sample));
+                    before = sample;
                 }
                 // The cluster may recover, so keep showing its last metrics.
                 Err(failure) => summary.get_or_insert_default().headline = failure.message().into(),
@@ -135,13 +137,15 @@ async fn show(
                 Event::Key(key) if key.kind == KeyEventKind::Release => {}
                 Event::Key(key) => match key.code {
                     KeyCode::Char('q') | KeyCode::Esc => return Ok(()),
-                    KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => return Ok(()),
+                    KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => {
+                        return Ok(());
+                    }
                     code => screen.press(code, summary.as_ref()),
                 },
                 // Other events, such as a resize, only need a redraw.
                 _ => {}
             },
-            () = &mut asks => {}
+            () = &mut poller => {}
         }
     }
 }

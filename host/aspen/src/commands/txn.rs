@@ -4,15 +4,14 @@ use std::io::Read;
 use std::path::PathBuf;
 
 use aspen_client::{
-    Client, Commit, ConflictError, Operation, OperationResult, Revision, Transact, WriteError,
-    WriteOp,
+    Client, Commit, ConflictError, Operation, OperationResult, Revision, Transact, WriteOp,
 };
 use aspen_core::limits::{TXN_BYTES_MAX, TXN_OPS_MAX};
 use clap::Args;
 use serde_json::{Value as Json, json};
 
 use crate::failure::Failure;
-use crate::print::{bytes_json, record_json, say};
+use crate::print::{bytes_json, print_line, record_json};
 use crate::txn_print::{operations_done, print_committed, print_conflict, print_results};
 use crate::txn_text::parse;
 
@@ -33,8 +32,8 @@ pub struct Txn {
 
 const TXN_HELP: &str = "\
 Statements:
-  read KEY version N | mod N | since N | absent    expectations: all must hold
-  unchanged PREFIX since N                         no such key written or removed after revision N
+  read KEY version N | mod N | since N | absent    conditions; all must hold
+  unchanged PREFIX since N                         no key in the range changed after revision N
   unchanged FROM..TO since N
   if KEY value|version|create|mod|lease =|!=|<|> X
   set KEY VALUE [ttl 30s | lease S:N | keep]       operations, in order
@@ -42,17 +41,18 @@ Statements:
   delete KEY
   expire KEY never | keep | ttl 30s | lease S:N
   grant ttl 30s
-  keepalive S:N                                    lease N of shard S, as grant printed it
+  keepalive S:N                                    lease N of shard S, as printed by grant
   revoke S:N
-  else                                             operations done if an expectation fails;
-                                                   without it that is a conflict (exit code 5)
-An absent key has version, create, mod and lease 0 and no value: both value = X and value != X fail.
-Keys and values with blanks stand in double quotes: \"two words\". A backslash begins an escape, \
-    also
-outside quotes, as `scan` prints keys: \\x00 is a byte, \\\\ a backslash.
+  else                                             operations to run if a condition fails
 
-Example: buy the last one, if it is still there and nobody changed the price.
-  aspen txn 'if stock/42 value = 1' 'read price/42 mod 7' 'set stock/42 0' 'set order/9 42 ttl 1h'";
+Without `else`, a failed condition is a conflict (exit code 5).
+For an absent key, version, create, mod and lease are 0, and every value comparison fails.
+Use double quotes around keys and values that contain spaces. Escapes work with or without
+quotes: \\x00 is a byte and \\\\ is a backslash.
+
+Example:
+  # Buy the last item if it is still in stock and its price has not changed
+  aspen txn 'if stock/42 value = 1' 'read price/42 mod 7' 'set stock/42 0' 'set order/9 42'";
 
 /// Maximum input size: the largest transaction with every byte as `\xNN`, plus keywords.
 const TEXT_BYTES_MAX: usize = 4 * TXN_BYTES_MAX + 256 * TXN_OPS_MAX;
@@ -61,12 +61,12 @@ const TEXT_BYTES_MAX: usize = 4 * TXN_BYTES_MAX + 256 * TXN_OPS_MAX;
 pub async fn run(client: &Client, options: &Txn) -> Result<(), Failure> {
     let transact =
         parse(&read(options)?).map_err(|error| Failure::Usage { message: error.to_string() })?;
-    match client.write(transact.clone()).await {
+    match client.commit(transact.clone()).await {
         Ok(committed) => print_done(&transact, &committed, options.json),
-        Err(WriteError::Conflict { revision, conflicts }) => {
-            refuse(revision, &conflicts, options.json)
-        }
-        Err(error) => Err(error.into()),
+        Err(error) => match error.revision() {
+            Some(revision) => refuse(revision, error.conflicts(), options.json),
+            None => Err(error.into()),
+        },
     }
 }
 
@@ -84,7 +84,7 @@ fn read(options: &Txn) -> Result<String, Failure> {
     };
     let message = match read {
         Ok(_) if text.len() <= TEXT_BYTES_MAX => return Ok(text),
-        Ok(_) => format!("the statements are more than {TEXT_BYTES_MAX} bytes"),
+        Ok(_) => format!("the input exceeds the limit of {TEXT_BYTES_MAX} bytes"),
         Err(error) => format!("cannot read the statements: {error}"),
     };
     Err(Failure::Usage { message })
@@ -93,17 +93,19 @@ fn read(options: &Txn) -> Result<String, Failure> {
 fn print_done(transact: &Transact, committed: &Commit, as_json: bool) -> Result<(), Failure> {
     let Commit { revision, time, succeeded, results } = committed;
     if !as_json {
-        print_results(transact, *succeeded, results).try_for_each(|line| say(&line))?;
-        return say(&print_committed(transact, *succeeded, revision.get()));
+        print_results(transact, *succeeded, results).try_for_each(|line| print_line(&line))?;
+        return print_line(&print_committed(transact, *succeeded, revision.get()));
     }
     let done = operations_done(transact, *succeeded).iter().zip(results);
     let results: Vec<Json> =
         done.map(|(operation, result)| result_json(operation, result)).collect();
-    say(&json!({
-        "committed": true, "succeeded": succeeded, "revision": revision.get(),
-        "time_ms": time.get(), "results": results,
-    })
-    .to_string())
+    print_line(
+        &json!({
+            "committed": true, "succeeded": succeeded, "revision": revision.get(),
+            "time_ms": time.get(), "results": results,
+        })
+        .to_string(),
+    )
 }
 
 fn refuse(revision: Revision, conflicts: &[ConflictError], as_json: bool) -> Result<(), Failure> {
@@ -113,8 +115,10 @@ fn refuse(revision: Revision, conflicts: &[ConflictError], as_json: bool) -> Res
         return Err(Failure::Conflict { message: first + &lines.collect::<String>() });
     }
     let conflicts: Vec<Json> = conflicts.iter().map(conflict_json).collect();
-    say(&json!({ "committed": false, "revision": revision.get(), "conflicts": conflicts })
-        .to_string())?;
+    print_line(
+        &json!({ "committed": false, "revision": revision.get(), "conflicts": conflicts })
+            .to_string(),
+    )?;
     Err(Failure::Conflict { message: first })
 }
 

@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use aspen_client::{At, Name, Revision, Timestamp};
+use aspen_client::{Name, ReadAt, Revision, Timestamp};
 use aspen_core::key::{Key, KeyRange, unescape};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -27,7 +27,7 @@ pub fn prefix(text: &str) -> Result<KeyRange, String> {
 
 /// Parses a duration such as `500ms`, `30s`, `5m`, `2h` or `1d`; the default unit is seconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let ms = parse_ms(text).ok_or("expected a time such as 500ms, 30s, 5m, 2h or 1d")?;
+    let ms = parse_ms(text).ok_or("expected a duration such as 500ms, 30s, 1h30m or 7d")?;
     Ok(Duration::from_millis(ms))
 }
 
@@ -35,13 +35,13 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 pub fn timeout(text: &str) -> Result<Duration, String> {
     let timeout = duration(text)?;
     let is_good = (Duration::from_millis(1)..=DAY).contains(&timeout);
-    is_good.then_some(timeout).ok_or_else(|| "expected a time of 1ms to 1d".into())
+    is_good.then_some(timeout).ok_or_else(|| "expected a duration between 1ms and 1d".into())
 }
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Parses an RFC 3339 timestamp into milliseconds since 1970.
-pub fn moment(text: &str) -> Result<u64, String> {
+pub fn timestamp(text: &str) -> Result<u64, String> {
     let parsed = OffsetDateTime::parse(text, &Rfc3339).ok();
     let ms = parsed.and_then(|time| u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok());
     ms.ok_or_else(|| "expected a timestamp such as 2030-01-31T08:00:00Z".into())
@@ -49,16 +49,7 @@ pub fn moment(text: &str) -> Result<u64, String> {
 
 /// Parses a size such as `64MiB` or `1GiB`; the default unit is bytes.
 pub fn bytes(text: &str) -> Result<u64, String> {
-    let unit = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(unit);
-    let shift = match unit {
-        "" | "B" => Some(0),
-        "KiB" => Some(10),
-        "MiB" => Some(20),
-        "GiB" => Some(30),
-        _ => None,
-    };
-    let bytes = shift.and_then(|shift| number.parse::<u64>().ok()?.checked_mul(1 << shift));
+    let bytes = text.parse().ok().map(|bytesize::ByteSize(bytes)| bytes);
     bytes.ok_or_else(|| "expected a size such as 512KiB, 64MiB or 1GiB".into())
 }
 
@@ -78,7 +69,7 @@ pub fn rate(text: &str) -> Result<u64, String> {
 pub fn interval(text: &str) -> Result<Duration, String> {
     let is_enough = |time: &Duration| *time >= Duration::from_millis(100);
     let interval = duration(text).ok().filter(is_enough);
-    interval.ok_or_else(|| "expected a time of 100ms or more, such as 5s, 10m or 1d".into())
+    interval.ok_or_else(|| "expected a duration of at least 100ms, such as 5s, 10m or 1d".into())
 }
 
 /// Returns the time by this machine's clock.
@@ -90,30 +81,32 @@ pub fn now() -> Timestamp {
 /// Parses a past time, either relative (`10m`) or RFC 3339, into milliseconds since 1970.
 pub fn past(text: &str) -> Result<u64, String> {
     let ago = || now().get().checked_sub(parse_ms(text)?);
-    let ms = moment(text).ok().or_else(ago);
-    ms.ok_or_else(|| "expected 10m (so long ago) or 2030-01-31T08:00:00Z".into())
+    let ms = timestamp(text).ok().or_else(ago);
+    ms.ok_or_else(|| {
+        "expected an age such as 10m or a timestamp such as 2030-01-31T08:00:00Z".into()
+    })
 }
 
 /// Parses a point in a key's history: a shard revision such as `r42`, or a time as in [`past`].
-pub fn at(text: &str) -> Result<At, String> {
+pub fn at(text: &str) -> Result<ReadAt, String> {
     match text.strip_prefix('r').and_then(|number| number.parse().ok()) {
-        Some(revision) => Ok(At::Revision(Revision::new(revision))),
+        Some(revision) => Ok(ReadAt::Revision(Revision::new(revision))),
         None => past(text)
-            .map(|ms| At::Time(Timestamp::new(ms)))
-            .map_err(|error| format!("{error}, or r42 (a revision)")),
+            .map(|ms| ReadAt::Time(Timestamp::new(ms)))
+            .map_err(|error| format!("{error}, or a revision such as r42")),
     }
 }
 
 /// Reads the number of a node, written `3` or `n3`.
 pub fn node_number(text: &str) -> Result<u64, String> {
     let number = text.strip_prefix('n').unwrap_or(text).parse();
-    number.map_err(|_| format!("{text:?} is not a node: write 3 or n3"))
+    number.map_err(|_| format!("{text:?} is not a node ID such as 3 or n3"))
 }
 
 /// Reads the number of a shard, written `3` or `s3`.
 pub fn shard_number(text: &str) -> Result<u16, String> {
     let number = text.strip_prefix('s').unwrap_or(text).parse();
-    number.map_err(|_| format!("{text:?} is not a shard: write 3 or s3"))
+    number.map_err(|_| format!("{text:?} is not a shard ID such as 3 or s3"))
 }
 
 /// A limit, or `None` for unlimited.
@@ -142,4 +135,22 @@ pub fn name(text: &str) -> Result<Name, String> {
 pub fn read_file(file: &Path) -> Result<Vec<u8>, Failure> {
     let unread = |error| format!("cannot read {}: {error}", file.display());
     std::fs::read(file).map_err(|error| Failure::Usage { message: unread(error) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::print::size;
+    use crate::txn_print::print_ms;
+
+    #[test]
+    fn printed_durations_and_sizes_are_valid_arguments() {
+        for (text, ms) in [("0s", 0), ("1h30m", 5_400_000), ("90d1ms", 7_776_000_001)] {
+            assert_eq!(duration(text), Ok(Duration::from_millis(ms)));
+            assert_eq!(print_ms(ms), text);
+        }
+        for count in [0, 27, 1_536, 64 << 20] {
+            assert_eq!(bytes(&size(count)), Ok(count));
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! `aspen verify`: comparing the whole state of all replicas.
+//! `aspen cluster verify`: comparing the whole state of all replicas.
 //!
 //! ```text
 //! shard   entry       keys       size  hash              replicas
@@ -17,13 +17,13 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value as Json, json};
 
-use crate::backup::RecordsHash;
 use crate::commands::backup_bar::Bar;
 use crate::commands::values::{past, shard_number};
 use crate::failure::Failure;
-use crate::print::{say, size};
+use crate::print::{Table, print_line, size};
+use aspen_backup::RecordsHash;
 
-/// `aspen verify`
+/// `aspen cluster verify`
 #[derive(Debug, Args)]
 pub struct Verify {
     /// Verify this shard only [default: all, one after the other]
@@ -49,20 +49,18 @@ pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
     if options.records {
         return records(client, options).await;
     }
-    let shards = client.cluster().await?.shards;
+    let shards = client.admin().cluster().await?.shards;
     let router = ShardRouter::new(shards)
         .map_err(|error| Failure::Refused { message: error.to_string() })?;
     let shards: Vec<ShardId> = match options.shard {
         Some(shard) if shard >= shards => {
-            let message = format!("there is no shard {shard}: the cluster has {shards}");
+            let message = format!("shard {shard} does not exist; the cluster has {shards} shards");
             return Err(Failure::NotFound { message });
         }
         Some(shard) => vec![ShardId::new(shard)],
         None => router.all().collect(),
     };
-    if !options.json {
-        say("shard   entry       keys       size  hash              replicas")?;
-    }
+    let mut table = Table::new("shard, >entry, >keys, >size, hash, replicas");
     // On standard error, and only on a terminal.
     let bar = ProgressBar::no_length();
     let style = ProgressStyle::with_template("{msg} {bar:40} {pos}/{len} keys {per_sec}");
@@ -70,22 +68,24 @@ pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
     let mut all = vec![];
     for shard in shards {
         bar.set_message(shard.to_string());
-        let reported = client.verify_shard(shard, |progress| {
+        let reported = client.admin().verify_shard(shard, |progress| {
             bar.set_length(progress.of);
             bar.set_position(progress.keys);
         });
-        let verified = reported.await?;
+        let verified = reported.await;
+        // Show the shards that were verified before the failure.
+        let verified = verified.inspect_err(|_| drop(bar.suspend(|| table.print())))?;
         if !options.json {
-            let lines = lines(&verified);
-            bar.suspend(|| lines.iter().try_for_each(|line| say(line)))?;
+            add_rows(&mut table, &verified);
         }
         all.push(verified);
     }
     bar.finish_and_clear();
+    table.print()?;
     if options.json {
-        say(&json!(all.iter().map(to_json).collect::<Vec<_>>()).to_string())?;
+        print_line(&json!(all.iter().map(to_json).collect::<Vec<_>>()).to_string())?;
     }
-    judge(&all)
+    check_results(&all)
 }
 
 /// Prints the records hash.
@@ -93,32 +93,32 @@ async fn records(client: &Client, options: &Verify) -> Result<(), Failure> {
     let bar = Bar::new("read");
     let time = match options.at {
         Some(at) => Timestamp::new(at),
-        None => client.mark(KeyRange::all()).await?.time,
+        None => client.watermark(KeyRange::all()).await?.time,
     };
     let hash = RecordsHash::of_cluster(client, Some(time), |size| bar.add(size)).await?;
     bar.end("read", options.json, bar.done(), Some(hash), &[(time, time)], &[])
 }
 
 /// Fails if a replica differs, is corrupt or is unreachable.
-fn judge(all: &[ShardVerification]) -> Result<(), Failure> {
+fn check_results(all: &[ShardVerification]) -> Result<(), Failure> {
     let mut bad: Vec<String> = all.iter().filter_map(difference).collect();
-    let mut unasked = vec![];
+    let mut unreachable = vec![];
     let replicas = all.iter().flat_map(|it| it.replicas.iter().map(move |replica| (it, replica)));
     for (verified, replica) in replicas {
         let Err(error) = &replica.found else { continue };
-        let line = format!("{} on {} is not verified: {error}", verified.shard, replica.node);
+        let line = format!("{} on {} could not be verified: {error}", verified.shard, replica.node);
         match error {
             VerificationError::ReplicaFailed { .. } => {
-                bad.push(format!("{line}\nrestart {}: what is corrupt is rebuilt", replica.node));
+                bad.push(format!("{line}\nrestart {} to rebuild the corrupt state", replica.node));
             }
-            _ => unasked.push(line),
+            _ => unreachable.push(line),
         }
     }
-    match (bad.is_empty(), unasked.is_empty()) {
+    match (bad.is_empty(), unreachable.is_empty()) {
         (true, true) => Ok(()),
-        (true, false) => Err(Failure::NotReached { message: unasked.join("\n") }),
+        (true, false) => Err(Failure::NotReached { message: unreachable.join("\n") }),
         (false, _) => {
-            bad.append(&mut unasked);
+            bad.append(&mut unreachable);
             Err(Failure::Refused { message: bad.join("\n") })
         }
     }
@@ -133,10 +133,9 @@ fn difference(verified: &ShardVerification) -> Option<String> {
     let (who, at) = (names(&differing), verified.index.get());
     Some(match verified.majority() {
         Some(_) => format!(
-            "{shard} on {who} differs from the majority as of entry {at}\n\
-             stop {who}, remove the directory shard-{} in its data directory, but no log.redb, and \
-             start it again: the state is rebuilt from the log, or comes from another replica; \
-             then verify again",
+            "{shard} on {who} differs from the majority as of entry {at}\nstop {who}, remove \
+             the directory shard-{} from its data directory (keep log.redb), restart it and \
+             verify again; the state will be rebuilt from the log or from another replica",
             shard.get()
         ),
         None => format!(
@@ -149,9 +148,9 @@ fn names(nodes: &[NodeId]) -> String {
     nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ")
 }
 
-/// Returns a line for each hash.
-fn lines(verified: &ShardVerification) -> Vec<String> {
-    let (differing, mut lines) = (verified.differing(), vec![]);
+/// Adds a row for each distinct hash.
+fn add_rows(table: &mut Table, verified: &ShardVerification) {
+    let differing = verified.differing();
     let mut left: Vec<&ReplicaVerification> = verified.replicas.iter().collect();
     while let Some(hash) = left.iter().find_map(|replica| replica.found.as_ref().ok()) {
         let same =
@@ -159,18 +158,11 @@ fn lines(verified: &ShardVerification) -> Vec<String> {
         let (group, rest): (Vec<_>, Vec<_>) = left.into_iter().partition(same);
         let nodes: Vec<NodeId> = group.iter().map(|replica| replica.node).collect();
         let differs = if nodes.iter().any(|it| differing.contains(it)) { " DIFFERS" } else { "" };
-        lines.push(format!(
-            "{:<6} {:>6} {:>10} {:>10}  {}  {}{differs}",
-            verified.shard.to_string(),
-            verified.index.get(),
-            hash.keys,
-            size(hash.bytes),
-            &hash.to_string()[..DIGITS],
-            names(&nodes),
-        ));
+        let (digits, nodes) = (&hash.to_string()[..DIGITS], names(&nodes) + differs);
+        let index = verified.index.get();
+        table.row(&[&verified.shard, &index, &hash.keys, &size(hash.bytes), &digits, &nodes]);
         left = rest;
     }
-    lines
 }
 
 fn to_json(verified: &ShardVerification) -> Json {

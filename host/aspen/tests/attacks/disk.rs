@@ -49,7 +49,11 @@ async fn process_cluster_node_on_a_full_disk_halts_and_catches_up_with_space() {
         }
     };
     let bank = padded(&component("bank"), COMPONENT_BYTES);
-    let hash = client.upload_with("bank", bank, fill_once).await.expect("the others have room");
+    let hash = client
+        .functions()
+        .upload_with("bank", bank, fill_once)
+        .await
+        .expect("the other nodes have disk space");
     let reason = write_until_halted(&client).await;
     println!("the node says: {reason}");
     // Either the log or the state may fail first.
@@ -71,7 +75,7 @@ async fn process_cluster_node_on_a_full_disk_halts_and_catches_up_with_space() {
     nodes.restart(VICTIM);
     nodes.ready(VICTIM);
     load.acknowledged(ACKNOWLEDGED).await;
-    assert_eq!(client.describe("bank").await.unwrap().component, hash);
+    assert_eq!(client.functions().describe("bank").await.unwrap().component, hash);
     client.call("bank", "touch", "a", &[]).await.unwrap();
     client.close().await;
     let history = load.finish().await;
@@ -98,13 +102,13 @@ async fn write_until_halted(client: &Client) -> String {
     let (value, end) = ("v".repeat(VALUE_BYTES), Instant::now() + PATIENCE);
     loop {
         client.put("big", &value).await.expect("the others serve");
-        for (_, status) in client.status().await {
+        for (_, status) in client.admin().status().await {
             let Ok(status) = status else { continue };
             if let Some(reason) = status.shards[0].failed.clone() {
                 assert_eq!(status.node.get() as usize - 1, VICTIM, "{reason}");
                 return reason;
             }
         }
-        assert!(Instant::now() < end, "the node goes on without a disk");
+        assert!(Instant::now() < end, "the node kept running without a disk");
     }
 }

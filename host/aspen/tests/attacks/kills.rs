@@ -58,7 +58,7 @@ const KILL_EVERY_BYTES: u64 = 3 << 20;
 #[tokio::test(flavor = "multi_thread")]
 async fn process_upload_in_parts_continues_though_every_node_is_killed() {
     let nodes = Nodes::start().await;
-    let options = Options { limit: PATIENCE, ..Options::default() };
+    let options = Options::default().timeout(PATIENCE);
     let client = Client::connect_with(&nodes.ticket(), options).await.unwrap();
     let state = RefCell::new((nodes, 0));
     let kill = |progress: UploadProgress| {
@@ -74,10 +74,10 @@ async fn process_upload_in_parts_continues_though_every_node_is_killed() {
     let size = 4 * KILL_EVERY_BYTES as usize;
     let bank = component("bank");
     let padding = size - bank.len() - 8;
-    let hash = client.upload_with("bank", padded(&bank, padding), kill).await.unwrap();
+    let hash = client.functions().upload_with("bank", padded(&bank, padding), kill).await.unwrap();
     let (nodes, kills) = state.into_inner();
     assert!(kills >= NODES, "{kills} kills");
-    let described = client.describe("bank").await.unwrap();
+    let described = client.functions().describe("bank").await.unwrap();
     assert_eq!((described.component, described.bytes), (hash, size as u64));
     client.call("bank", "touch", "a", &[]).await.unwrap();
     nodes.must_be_equal().await;

@@ -140,7 +140,7 @@ impl Nodes {
         for node in nodes {
             let errors = self.errors(*node);
             let process = self.nodes[*node].process.as_mut().expect("it runs");
-            assert!(process.runs(), "node {node} ended by itself: {errors}");
+            assert!(process.runs(), "node {node} exited unexpectedly: {errors}");
             process.child.kill().unwrap();
         }
         for node in nodes {
@@ -153,7 +153,7 @@ impl Nodes {
         self.signal(node, "INT");
         let end = Instant::now() + PATIENCE;
         while self.nodes[node].process.as_mut().is_some_and(Process::runs) {
-            assert!(Instant::now() < end, "node {node} does not end: {}", self.errors(node));
+            assert!(Instant::now() < end, "node {node} did not exit: {}", self.errors(node));
             std::thread::sleep(Duration::from_millis(20));
         }
         self.nodes[node].process = None;
@@ -201,14 +201,14 @@ impl Nodes {
 
     /// Returns a client that detects unresponsive nodes quickly.
     pub async fn client(&self) -> Client {
-        let options = Options { limit: PATIENCE, attempt: Duration::from_secs(1) };
+        let options = Options::default().timeout(PATIENCE).attempt_timeout(Duration::from_secs(1));
         Client::connect_with(&self.ticket(), options).await.unwrap()
     }
 
     async fn all_vote(&self) {
         let (client, end) = (self.client().await, Instant::now() + PATIENCE);
         loop {
-            let placement = client.cluster().await.unwrap().placement;
+            let placement = client.admin().cluster().await.unwrap().placement;
             let is_there =
                 |shard: &aspen_core::placement::Replicas| shard.now.len() == self.nodes.len();
             if placement.nodes.len() == self.nodes.len() && placement.shards.iter().all(is_there) {
@@ -224,7 +224,7 @@ impl Nodes {
         let end = Instant::now() + PATIENCE;
         loop {
             let mut latest = (0, None);
-            let all = client.status().await;
+            let all = client.admin().status().await;
             for (_, status) in &all {
                 let Ok(status) = status else { continue };
                 let number = status.node.get() as usize - 1;

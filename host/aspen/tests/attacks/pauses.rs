@@ -45,7 +45,7 @@ impl Victims {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn process_cluster_paused_nodes_answer_nothing_stale_when_they_wake() {
+async fn process_cluster_paused_nodes_serve_no_stale_reads() {
     let nodes = Nodes::start().await;
     let load = Load::start(nodes.ticket(), CLIENTS, Duration::from_millis(5)).await;
     let (client, mut choices) = (nodes.client().await, Choices::new(18));

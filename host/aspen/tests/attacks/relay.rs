@@ -185,10 +185,8 @@ impl Net {
             return vec![];
         }
         let copies = if self.choices.below(100) < doubled { 2 } else { 1 };
-        let mut delay = || match self.choices.below(100) < delayed {
-            true => 1 + self.choices.below(delay_ms),
-            false => 0,
-        };
+        let mut delay =
+            || if self.choices.below(100) < delayed { 1 + self.choices.below(delay_ms) } else { 0 };
         (0..copies).map(|_| delay()).collect()
     }
 }

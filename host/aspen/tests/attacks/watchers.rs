@@ -6,7 +6,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
-use aspen_client::{Client, KeyRange, RequestError, Retention, WatchFrom, WatchOptions};
+use aspen_client::{Client, ErrorKind, KeyRange, Retention, WatchFrom, WatchOptions};
 use serde_json::Value as Json;
 use tokio::task::{JoinSet, block_in_place};
 use tokio_real as tokio;
@@ -95,34 +95,37 @@ async fn process_watchers_that_are_killed_or_slow_miss_nothing_while_nodes_are_k
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn process_retention_that_changes_under_load_ends_a_watch_or_leaves_it_whole() {
+async fn process_retention_change_under_load_causes_no_gaps_in_a_watch() {
     let nodes = Nodes::start().await;
     let client = Client::connect(&nodes.ticket().to_string()).await.unwrap();
     client.put("hot", "").await.unwrap();
     let (load, hour) = (heat(&client), Retention::default());
     for _ in 0..3 {
-        let (items, mut watch) = client.watch_from_scan(KeyRange::all()).await.unwrap();
+        let (items, mut watch) = client.scan_and_watch(KeyRange::all()).await.unwrap();
         let mut version = items[0].record.version;
         for count in 0.. {
             match count {
-                20 => client.retain(Retention { ms: 2 * hour.ms, ..hour }).await.unwrap(),
-                100 => client.retain(Retention { ms: 0, ..hour }).await.unwrap(),
+                20 => client
+                    .admin()
+                    .set_retention(Retention { ms: 2 * hour.ms, ..hour })
+                    .await
+                    .unwrap(),
+                100 => client.admin().set_retention(Retention { ms: 0, ..hour }).await.unwrap(),
                 _ => {}
             }
-            assert!(count < 20_000, "the watch goes on without a change log");
+            assert!(count < 20_000, "the watch continued without a change log");
             version = version.next();
-            match tokio::time::timeout(PATIENCE, watch.next()).await.unwrap() {
+            match tokio::time::timeout(PATIENCE, watch.recv()).await.unwrap() {
                 Ok(set) => assert_eq!(set.changes[0].after.as_ref().unwrap().version, version),
-                Err(RequestError::Compacted { .. }) if count >= 100 => break,
+                Err(error) if error.kind() == ErrorKind::Compacted && count >= 100 => break,
                 Err(error) => panic!("{error}"),
             }
         }
         client.put("hot", "in no change log").await.unwrap();
-        client.retain(hour).await.unwrap();
-        let options =
-            WatchOptions { from: WatchFrom::Token(watch.token()), ..WatchOptions::default() };
+        client.admin().set_retention(hour).await.unwrap();
+        let options = WatchOptions::default().from(WatchFrom::Token(watch.token()));
         let again = client.watch(KeyRange::all(), options).await;
-        assert!(matches!(again, Err(RequestError::Compacted { horizon: Some(_), .. })));
+        assert!(again.as_ref().is_err_and(|error| error.horizon().is_some()));
     }
     drop(load);
     nodes.must_be_equal().await;

@@ -19,45 +19,46 @@ fn process_principal_calls_one_function_and_does_nothing_else() {
     std::fs::write(&bank, guests::component("bank")).unwrap();
     node.ok(&["upload", path(&bank), "--name", "bank"]);
     node.ok(&["call", "bank", "open", "--key", "account/ada", "ada", "100"]);
-    let begins = node.ok(&["access"]);
-    assert!(begins.starts_with("every ticket of this cluster may do everything"), "{begins}");
-    node.ok(&["access", "role", "till", "call:bank:balance", "read:catalog/*"]);
-    let till = node.ok(&["access", "add", "till-1", "--role", "till"]);
+    let begins = node.ok(&["auth"]);
+    assert!(
+        begins.starts_with("access control is disabled: all tickets have full access"),
+        "{begins}"
+    );
+    node.ok(&["auth", "role", "till", "call:bank:balance", "read:catalog/*"]);
+    let till = node.ok(&["auth", "add", "till-1", "--role", "till"]);
 
     let balance = ["call", "bank", "balance", "--key", "account/ada", "ada"];
     assert_eq!(with(&till, &balance), (0, "100".into(), String::new()));
     assert_eq!(with(&till, &["scan", "catalog/"]), (0, String::new(), String::new()));
     let denied = |args: &[&str], needs: &str| {
         let (code, output, errors) = with(&till, args);
-        let want = format!(
-            "aspen: access denied: this takes the permission {needs}, ask an administrator"
-        );
-        assert_eq!((code, &output[..], errors), (1, "", want), "{args:?}");
+        let want = format!("aspen: access denied: this request requires the permission {needs}");
+        assert_eq!((code, &output[..], errors), (9, "", want), "{args:?}");
     };
     denied(&["call", "bank", "open", "--key", "account/ben", "ben", "1"], "call:bank:open");
     denied(&["get", "account/ada"], "read:account/ada");
     denied(&["scan"], "read");
     denied(&["watch", "account/", "--timeout", "1s"], "read:account/*");
     denied(&["put", "catalog/1", "x"], "write:catalog/1");
-    denied(&["remove", "bank"], "deploy:bank");
-    denied(&["access", "role", "till", "admin"], "admin");
+    denied(&["function", "remove", "bank"], "deploy:bank");
+    denied(&["auth", "role", "till", "admin"], "admin");
     denied(&["call", "other", "f", "--key", "k"], "call:other:f");
     denied(&["status"], "observe");
-    denied(&["metrics"], "observe");
-    denied(&["access", "usage"], "observe");
-    denied(&["access", "log"], "admin");
-    denied(&["access", "who", "read"], "admin");
+    denied(&["cluster", "metrics"], "observe");
+    denied(&["auth", "usage"], "observe");
+    denied(&["auth", "log"], "admin");
+    denied(&["auth", "who", "read"], "admin");
     denied(&["cluster", "upgrade"], "observe");
-    denied(&["stats", "bank"], "observe");
+    denied(&["function", "stats", "bank"], "observe");
     denied(&["upload", path(&bank), "--name", "other"], "deploy:other");
-    let own = with(&till, &["access", "--json"]).1;
+    let own = with(&till, &["auth", "--json"]).1;
     assert!(own.contains("till-1") && !own.contains("founder"), "{own}");
 
-    assert_eq!(node.ok(&["access", "who", "call:bank:balance"]), "founder\ntill-1");
-    node.ok(&["access", "remove", "till-1"]);
+    assert_eq!(node.ok(&["auth", "who", "call:bank:balance"]), "founder\ntill-1");
+    node.ok(&["auth", "remove", "till-1"]);
     let (code, _, errors) = with(&till, &balance);
-    assert!(code == 1 && errors.contains("is not a client of this cluster"), "{code} {errors}");
-    let log = node.ok(&["access", "log"]);
+    assert!(code == 9 && errors.contains("is not a client of this cluster"), "{code} {errors}");
+    let log = node.ok(&["auth", "log"]);
     assert!(log.ends_with("by founder: principal till-1 removed"), "{log}");
 }
 
@@ -70,51 +71,63 @@ fn process_function_touches_only_the_keys_in_its_key_scope() {
     let open = |name: &str| {
         node.run(&["call", "bank", "open", "--key", &format!("account/{name}"), name, "100"])
     };
-    node.ok(&["access", "scope", "ban*", "account/{t}*", "statistics/*"]);
+    node.ok(&["auth", "scope", "ban*", "account/{t}*", "statistics/*"]);
     assert_eq!(open("{t}ada").0, 0);
     let (code, _, errors) = open("ben");
-    let want = "aspen: the function failed: touched account/ben, outside its key scope: see `aspen \
-        access scope --help`";
+    let want = "aspen: the function failed: accessed account/ben, outside its key scope: see \
+        `aspen auth scope --help`";
     assert_eq!((code, &errors[..]), (7, want));
-    let transfer =
-        ["call", "bank", "transfer", "--key", "account/{t}ada", "{t}ada", "ben", "1", "--across"];
+    let transfer = [
+        "call",
+        "bank",
+        "transfer",
+        "--key",
+        "account/{t}ada",
+        "{t}ada",
+        "ben",
+        "1",
+        "--cross-shard",
+    ];
     let (code, _, errors) = node.run(&transfer);
-    assert!(code == 7 && errors.contains("touched account/ben"), "{code} {errors}");
+    assert!(code == 7 && errors.contains("accessed account/ben"), "{code} {errors}");
     let query = node.run(&["query", "bank", "balance", "--key", "account/ben", "ben"]);
-    assert!(query.0 == 7 && query.2.contains("touched account/ben"), "{query:?}");
-    let listed = node.ok(&["access"]);
-    assert!(listed.ends_with("ban*       account/{t}* statistics/*"), "{listed}");
-    node.ok(&["access", "scope", "ban*", "--everything"]);
+    assert!(query.0 == 7 && query.2.contains("accessed account/ben"), "{query:?}");
+    let listed = node.ok(&["auth"]);
+    assert!(listed.ends_with("ban*   account/{t}* statistics/*"), "{listed}");
+    node.ok(&["auth", "scope", "ban*", "--everything"]);
     assert_eq!(open("ben").0, 0);
 }
 
 #[test]
-fn process_client_keeps_its_secret_and_its_time_ends() {
+fn process_client_keeps_its_secret_and_expires() {
     let node = Node::start(1);
-    node.ok(&["access", "role", "reader", "read"]);
+    node.ok(&["auth", "role", "reader", "read"]);
     let file = node.dir.with_file_name("client.key");
-    let key = node.ok(&["access", "new-key", path(&file)]);
-    let refused = node.run(&["access", "new-key", path(&file)]);
-    assert!(refused.0 == 1 && refused.2.contains("a key is never replaced"), "{refused:?}");
-    let public = node.ok(&["access", "add", "reader", "--role", "reader", "--key", &key]);
+    let key = node.ok(&["auth", "new-key", path(&file)]);
+    let refused = node.run(&["auth", "new-key", path(&file)]);
+    assert!(refused.0 == 1 && refused.2.contains("refusing to overwrite"), "{refused:?}");
+    let public = node.ok(&["auth", "add", "reader", "--role", "reader", "--key", &key]);
     let (code, _, errors) = with(&public, &["scan"]);
-    assert!(code != 0 && errors.contains("carries no secret key"), "{errors}");
-    let ticket = node.ok(&["access", "complete", &public, "--key-file", path(&file)]);
-    let again = node.run(&["access", "complete", &ticket, "--key-file", path(&file)]);
-    assert!(again.0 == 1 && again.2.contains("has a secret already"), "{again:?}");
+    assert!(code != 0 && errors.contains("has no secret key"), "{errors}");
+    let ticket = node.ok(&["auth", "complete", &public, "--key-file", path(&file)]);
+    let again = node.run(&["auth", "complete", &ticket, "--key-file", path(&file)]);
+    assert!(again.0 == 1 && again.2.contains("already contains a secret"), "{again:?}");
     assert_eq!(with(&ticket, &["scan"]).0, 0);
 
-    let again = node.run(&["access", "add", "other", "--role", "reader", "--key", &key]);
-    assert!(again.0 == 1 && again.2.contains("that key is principal reader already"), "{again:?}");
-    let unknown = node.run(&["access", "remove", "nobody"]);
-    assert_eq!((unknown.0, &unknown.2[..]), (4, "aspen: not found: principal nobody"));
-    let unknown = node.run(&["access", "add", "x", "--role", "none"]);
-    assert!(unknown.0 == 4 && unknown.2.contains("aspen access role none"), "{unknown:?}");
-    let bad = node.run(&["access", "role", "x", "eat:cake"]);
-    assert!(bad.0 == 2 && bad.2.contains("such as read:orders/*"), "{bad:?}");
+    let again = node.run(&["auth", "add", "other", "--role", "reader", "--key", &key]);
+    assert!(
+        again.0 == 1 && again.2.contains("key already belongs to principal reader"),
+        "{again:?}"
+    );
+    let unknown = node.run(&["auth", "remove", "nobody"]);
+    assert_eq!((unknown.0, &unknown.2[..]), (4, "aspen: principal nobody does not exist"));
+    let unknown = node.run(&["auth", "add", "x", "--role", "none"]);
+    assert!(unknown.0 == 4 && unknown.2.contains("aspen auth role none"), "{unknown:?}");
+    let bad = node.run(&["auth", "role", "x", "eat:cake"]);
+    assert!(bad.0 == 2 && bad.2.contains("for example read:orders/*"), "{bad:?}");
 
     let file = node.dir.with_file_name("written.ticket");
-    let add = ["access", "add", "written", "--role", "reader", "--ticket", path(&file)];
+    let add = ["auth", "add", "written", "--role", "reader", "--ticket", path(&file)];
     assert_eq!(node.ok(&add), "");
     assert_eq!(with(path(&file), &["scan"]).0, 0);
     #[cfg(unix)]
@@ -122,18 +135,18 @@ fn process_client_keeps_its_secret_and_its_time_ends() {
         let mode = std::os::unix::fs::MetadataExt::mode(&std::fs::metadata(&file).unwrap());
         assert_eq!(mode & 0o777, 0o600, "a secret is its owner's");
     }
-    let add = node.run(&["access", "add", "other", "--role", "reader", "--ticket", path(&file)]);
+    let add = node.run(&["auth", "add", "other", "--role", "reader", "--ticket", path(&file)]);
     assert!(add.0 == 1 && add.2.contains("exists"), "{add:?}");
 
-    assert_eq!(node.run(&["access", "change", "reader"]).0, 2);
-    let none = node.run(&["access", "scope", "none", "--everything"]);
-    assert_eq!((none.0, &none.2[..]), (4, "aspen: not found: key scope of none"));
-    node.ok(&["access", "change", "reader", "--budget", "900"]);
-    node.ok(&["access", "change", "reader", "--expires", "1ms"]);
-    let kept = node.ok(&["access", "--json"]);
+    assert_eq!(node.run(&["auth", "change", "reader"]).0, 2);
+    let none = node.run(&["auth", "scope", "none", "--everything"]);
+    assert_eq!((none.0, &none.2[..]), (4, "aspen: key scope for none does not exist"));
+    node.ok(&["auth", "change", "reader", "--budget", "900"]);
+    node.ok(&["auth", "change", "reader", "--expires", "1ms"]);
+    let kept = node.ok(&["auth", "--json"]);
     assert!(kept.contains(r#""budget":900"#), "{kept}");
     let (code, _, errors) = with(&ticket, &["scan"]);
-    assert!(code == 1 && errors.contains("has no permission any more"), "{code} {errors}");
+    assert!(code == 9 && errors.contains("has expired or been revoked"), "{code} {errors}");
 }
 
 #[test]
@@ -147,21 +160,21 @@ fn process_operator_with_the_disk_rescues_a_cluster_without_administrator() {
         assert_eq!(code, 0, "{args:?}: {errors}");
         output
     };
-    let own = run(&dir, &["access", "remove", "founder"]);
+    let own = run(&dir, &["auth", "remove", "founder"]);
     assert_eq!(own.0, 4, "there is no list yet: {own:?}");
-    let admin = ok(&dir, &["access", "add", "second", "--role", "admin"]);
-    let own = run(&dir, &["access", "remove", "founder"]);
-    assert!(own.0 == 1 && own.2.contains("let another administrator do it"), "{own:?}");
-    ok(Path::new(&admin), &["access", "remove", "founder"]);
+    let admin = ok(&dir, &["auth", "add", "second", "--role", "admin"]);
+    let own = run(&dir, &["auth", "remove", "founder"]);
+    assert!(own.0 == 1 && own.2.contains("another administrator must do so"), "{own:?}");
+    ok(Path::new(&admin), &["auth", "remove", "founder"]);
     assert!(run(&dir, &["get", "a"]).0 != 0, "the directory's ticket is a stranger's");
-    let busy = run(&dir, &["access", "rescue", path(&dir)]);
+    let busy = run(&dir, &["auth", "rescue", path(&dir)]);
     assert!(busy.0 == 1 && busy.2.contains("in use"), "{busy:?}");
     server.interrupt();
 
-    let rescue = ok(&dir, &["access", "rescue", path(&dir)]);
+    let rescue = ok(&dir, &["auth", "rescue", path(&dir)]);
     let server = start();
-    let new = ok(Path::new(&rescue), &["access", "add", "third", "--role", "admin"]);
-    ok(Path::new(&new), &["access", "remove", "second"]);
+    let new = ok(Path::new(&rescue), &["auth", "add", "third", "--role", "admin"]);
+    ok(Path::new(&new), &["auth", "remove", "second"]);
     server.interrupt();
     let server = start();
     assert!(run(Path::new(&rescue), &["get", "a"]).0 != 0, "the rescue is over");

@@ -70,7 +70,7 @@ fn process_address_for_others_may_be_a_name() {
     let dirs = directories(directory.path(), 2);
     let init = ["node", "--data", path(&dirs[0]), "--init", "--listen", "0.0.0.0:0"];
     let refused = Server::try_start(&init).err().unwrap();
-    assert!(refused.contains("say with --advertise"), "{refused}");
+    assert!(refused.contains("use --advertise"), "{refused}");
     assert!(!dirs[0].exists(), "a refused start leaves nothing");
     let first = Server::start(&[&init[..], &["--advertise", "localhost"]].concat());
     let join =
@@ -112,7 +112,7 @@ fn process_address_may_change_on_one_node_and_on_all() {
 }
 
 #[test]
-fn process_address_of_most_nodes_may_change_at_once_if_one_stays() {
+fn process_address_changes_need_only_one_stable_node() {
     let directory = tempfile::tempdir().unwrap();
     let dirs = directories(directory.path(), 3);
     drop(cluster(&dirs, &["127.0.0.1:0"; 3]));
@@ -150,7 +150,7 @@ fn process_address_of_a_copy_does_not_replace_that_of_the_node() {
     let _first = Server::start(&["node", "--data", data]);
     let copy = ["node", "--data", path(&dirs[1]), "--listen", "127.0.0.2:0"];
     let refused = Server::try_start(&copy).err().unwrap();
-    assert!(refused.contains("another process runs as node n1"), "{refused}");
+    assert!(refused.contains("another process is running as node n1"), "{refused}");
 }
 
 #[test]

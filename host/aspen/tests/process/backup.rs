@@ -1,4 +1,4 @@
-//! `aspen backup` and `aspen restore`: all data is restored, and corrupt or partial data is
+//! `aspen backup` and `aspen backup restore`: all data is restored, and corrupt or partial data is
 //! rejected.
 
 use std::hash::{BuildHasher, RandomState};
@@ -34,7 +34,7 @@ pub fn read_by_python(args: &[&str]) -> String {
 
 /// Restores a backup and starts its node.
 pub fn restored(backup: &Path, data: &Path, options: &[&str]) -> Server {
-    let args = [&["restore", path(backup), "--data", path(data)], options].concat();
+    let args = [&["backup", "restore", path(backup), "--data", path(data)], options].concat();
     let reported = ok(data, &args);
     assert!(reported.starts_with("restored: "), "{reported}");
     Server::start(&["node", "--data", path(data)])
@@ -45,16 +45,16 @@ fn upload_names(node: &Node) -> String {
     let bank = component("bank");
     let [now, before, canary] = [0, 10, 20].map(|size| padded(&bank, size));
     node.with_client(async |client| {
-        client.upload("bank", now.clone()).await.unwrap();
-        let first = client.upload("other", before).await.unwrap();
-        client.upload("other", now.clone()).await.unwrap();
+        client.functions().upload("bank", now.clone()).await.unwrap();
+        let first = client.functions().upload("other", before).await.unwrap();
+        client.functions().upload("other", now.clone()).await.unwrap();
         // This canary is not in any history.
-        let canary = client.upload("gone", canary).await.unwrap();
-        client.canary("other", Some((canary, 5))).await.unwrap();
-        client.remove_name("gone").await.unwrap();
+        let canary = client.functions().upload("gone", canary).await.unwrap();
+        client.functions().canary("other", Some((canary, 5))).await.unwrap();
+        client.functions().remove_alias("gone").await.unwrap();
         // Restore uses this alias internally. Its canary is in another alias's history.
-        client.upload("restore", now).await.unwrap();
-        client.canary("restore", Some((first, 70))).await.unwrap();
+        client.functions().upload("restore", now).await.unwrap();
+        client.functions().canary("restore", Some((first, 70))).await.unwrap();
         first.to_string()
     })
 }
@@ -63,12 +63,12 @@ fn upload_names(node: &Node) -> String {
 fn names(dir: &Path) -> Vec<String> {
     let parse = |line: &str| line.parse::<serde_json::Value>().unwrap();
     let describe = |info: serde_json::Value| {
-        let history = ok(dir, &["history", info["name"].as_str().unwrap(), "--json"]);
+        let history = ok(dir, &["function", "history", info["name"].as_str().unwrap(), "--json"]);
         let history: Vec<_> =
             history.lines().map(|line| parse(line)["component"].clone()).collect();
         format!("{} {} {history:?}", info["name"], info["canary"])
     };
-    ok(dir, &["functions", "--json"]).lines().map(parse).map(describe).collect()
+    ok(dir, &["function", "list", "--json"]).lines().map(parse).map(describe).collect()
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn process_backup_brings_everything_back() {
     let first = upload_names(&node);
     let open = ["bank", "open", "ada", "7", "--key", "account/ada"];
     node.ok(&[&["call"], &open[..]].concat());
-    node.ok(&[&["schedule", "later", "--in", "5h"], &open[..]].concat());
+    node.ok(&[&["function", "schedule", "later", "--in", "5h"], &open[..]].concat());
 
     let backup = at("backup");
     let reported = node.ok(&["backup", path(&backup)]);
@@ -97,7 +97,7 @@ fn process_backup_brings_everything_back() {
     let again = node.run(&["backup", path(&backup)]);
     assert!(again.0 == 1 && again.2.contains("is not empty"), "{again:?}");
     let checked = ok(directory.path(), &["backup", "check", path(&backup)]);
-    assert!(checked.starts_with("good: 33 keys, "), "{checked}");
+    assert!(checked.starts_with("valid: 33 keys, "), "{checked}");
 
     // An independent reader of the format finds the same records.
     assert_eq!(read_by_python(&[path(&backup)]), records(&node.dir));
@@ -108,11 +108,11 @@ fn process_backup_brings_everything_back() {
     let shown = ok(&same, &["lease", "show", lease]);
     assert!(shown.contains("of 2h left, 1 keys") && shown.contains("held"), "{shown}");
     assert_eq!(names(&same), names(&node.dir));
-    let back = ok(&same, &["rollback", "other"]);
+    let back = ok(&same, &["function", "rollback", "other"]);
     assert!(back.starts_with(&format!("other is now sha256:{first},")), "{back}");
     assert_eq!(ok(&same, &["call", "bank", "balance", "ada", "--key", "account/ada"]), "7");
-    assert!(ok(&same, &["schedules"]).contains("later"));
-    ok(&same, &["verify"]);
+    assert!(ok(&same, &["function", "schedules"]).contains("later"));
+    ok(&same, &["cluster", "verify"]);
     let version = |dir: &Path| {
         let written = ok(dir, &["put", "k1", "after", "--json"]);
         written.parse::<serde_json::Value>().unwrap()["version"].take()
@@ -127,22 +127,22 @@ fn process_backup_brings_everything_back() {
     assert_eq!(values(&other), values(&same));
     assert!(ok(&other, &["get", "k2", "--json"]).contains(r#""version":2"#));
     assert!(ok(&other, &["get", "held", "--json"]).contains(r#""lease":""#));
-    assert!(ok(&other, &["schedules"]).contains("next after `aspen unpause`"));
-    ok(&other, &["verify"]);
+    assert!(ok(&other, &["function", "schedules"]).contains("next after `aspen cluster unpause`"));
+    ok(&other, &["cluster", "verify"]);
 }
 
 #[test]
 fn process_backup_as_a_stream_has_records_and_settings() {
     let node = Node::start(3);
     (0..9).for_each(|number| drop(node.does(&format!("put k{number} v"))));
-    node.does("quota k* --keys 900");
-    node.does("retention --time 7h");
+    node.does("auth quota k* --keys 900");
+    node.does("cluster retention --time 7h");
     let [bank, archive, spool, backup, data] =
         ["bank.wasm", "backup.tar", "spool", "backup", "new"].map(|name| node.file(name));
     std::fs::write(&bank, component("bank")).unwrap();
     node.does(&format!("upload {bank} --name bank"));
-    node.does("access scope bank account/*");
-    node.does("schedule later --in 5h bank open ada 7 --key account/ada");
+    node.does("auth scope bank account/*");
+    node.does("function schedule later --in 5h bank open ada 7 --key account/ada");
     [&spool, &backup].iter().for_each(|directory| std::fs::create_dir(directory).unwrap());
     for (file, is_saved) in [("/dev/full", false), (&archive, true)] {
         let mut command = aspen(&node.dir);
@@ -151,16 +151,16 @@ fn process_backup_as_a_stream_has_records_and_settings() {
         assert_eq!(done.status.success(), is_saved, "{done:?}");
         assert_eq!(std::fs::read_dir(&spool).unwrap().count(), 0);
     }
-    node.fails(&format!("backup check {archive}"), 1, "unpack the archive first");
-    node.fails("backup - --json", 2, "no --json");
+    node.fails(&format!("backup check {archive}"), 1, "extract the archive first");
+    node.fails("backup - --json", 2, "cannot be combined with --json");
     let tar = Command::new("tar").args(["xvf", &archive, "-C", &backup]).output().unwrap();
     assert!(tar.status.success() && tar.stdout.ends_with(b"manifest.json\n"), "{tar:?}");
 
     let data = Path::new(&data);
     let _server = restored(Path::new(&backup), data, &["--shards", "1"]);
     assert_eq!(ok(data, &["scan"]), node.does("scan"));
-    assert_eq!(ok(data, &["quota"]), "k*  9 of 900 keys, 27 B; fullest shard 1%");
-    assert!(ok(data, &["retention"]).contains("7h"));
+    assert_eq!(ok(data, &["auth", "quota"]), "k*  9 of 900 keys, 27 B; fullest shard 1%");
+    assert!(ok(data, &["cluster", "retention"]).contains("7h"));
     ok(data, &["backup", &node.file("again")]);
     let manifest = std::fs::read_to_string(node.file("again/manifest.json")).unwrap();
     assert!(manifest.contains("account/*") && manifest.contains("founder"), "{manifest}");
@@ -170,9 +170,10 @@ pub fn copy(from: &Path, to: &Path) {
     std::fs::create_dir(to).unwrap();
     for file in from.read_dir().unwrap() {
         let file = file.unwrap();
-        match file.path().is_dir() {
-            true => copy(&file.path(), &to.join(file.file_name())),
-            false => drop(std::fs::copy(file.path(), to.join(file.file_name())).unwrap()),
+        if file.path().is_dir() {
+            copy(&file.path(), &to.join(file.file_name()))
+        } else {
+            std::fs::copy(file.path(), to.join(file.file_name())).unwrap();
         }
     }
 }
@@ -206,13 +207,18 @@ fn process_backup_that_is_corrupt_is_named_and_makes_no_cluster() {
         let (code, output, errors) = run(&bad, &["backup", "check", path(&bad)]);
         assert!(code == 1 && output.is_empty() && errors.contains(file), "{name}: {errors}");
         let data = directory.path().join(format!("{name}-node"));
-        let (code, _, errors) = run(&bad, &["restore", path(&bad), "--data", path(&data)]);
+        let (code, _, errors) =
+            run(&bad, &["backup", "restore", path(&bad), "--data", path(&data)]);
         assert!(code == 1 && errors.contains(file), "{name}: {errors}");
         let started = Server::try_start(&["node", "--data", path(&data)]).err().unwrap();
         // A file of the wrong size is found before the restore begins.
         let has_size = bad.join(file).metadata().map(|it| it.len()).ok()
             == Some(first.join(file).metadata().unwrap().len());
-        let refusal = if has_size { "was not restored to the end" } else { "holds no Aspen node" };
+        let refusal = if has_size {
+            "contains an incomplete restore"
+        } else {
+            "does not contain an Aspen node"
+        };
         assert!(started.contains(refusal), "{name}: {started}");
     }
     std::fs::remove_file(first.join("manifest.json")).unwrap();
@@ -231,39 +237,39 @@ fn process_import_writes_what_scan_printed() {
     node.ok(&["put", r"\xff\x00", "bytes"]);
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("keys.json");
-    std::fs::write(&file, node.ok(&["export"])).unwrap();
+    std::fs::write(&file, node.ok(&["data", "export"])).unwrap();
     other.ok(&["put", "k7", "stays"]);
-    let reported = other.ok(&["import", path(&file), "--if-absent"]);
+    let reported = other.ok(&["data", "import", path(&file), "--if-absent"]);
     assert_eq!(reported, "300 keys written, 1 existed");
     assert_eq!(other.ok(&["get", "k7"]), "stays");
-    assert_eq!(other.ok(&["import", path(&file)]), "301 keys written");
+    assert_eq!(other.ok(&["data", "import", path(&file)]), "301 keys written");
     let values = |node: &Node| node.ok(&["scan", "--limit", "0"]);
     assert_eq!(values(&other), values(&node));
 
     // CSV preserves quotes, commas and newlines within values.
     let table = directory.path().join("keys.csv");
     let (code, _, errors) = node.run(&["scan", "--csv", "--limit", "0"]);
-    assert!(code == 1 && errors.contains("is not text"), "{errors}");
+    assert!(code == 1 && errors.contains("is not valid UTF-8"), "{errors}");
     node.ok(&["delete", r"\xff\x00"]);
     other.ok(&["delete", r"\xff\x00"]);
-    std::fs::write(&table, node.ok(&["export", "--csv"])).unwrap();
+    std::fs::write(&table, node.ok(&["data", "export", "--csv"])).unwrap();
     node.ok(&["put", "k1", "changed"]);
-    assert_eq!(node.ok(&["import", path(&table)]), "300 keys written");
+    assert_eq!(node.ok(&["data", "import", path(&table)]), "300 keys written");
     assert_eq!(values(&other), values(&node));
     std::fs::write(&table, "key,worth\na,1\n").unwrap();
-    let (code, _, errors) = node.run(&["import", path(&table)]);
-    assert!(code == 1 && errors.contains("names no column `value`"), "{errors}");
+    let (code, _, errors) = node.run(&["data", "import", path(&table)]);
+    assert!(code == 1 && errors.contains("has no column `value`"), "{errors}");
 
     std::fs::write(&file, "{\"key\": \"a\", \"value\": \"1\"}\n{\"key\": \"b\", \"value\": 2}\n")
         .unwrap();
-    let (code, _, errors) = other.run(&["import", path(&file)]);
+    let (code, _, errors) = other.run(&["data", "import", path(&file)]);
     assert!(code == 1 && errors.contains("keys.json: line 2: "), "{errors}");
-    assert!(errors.contains("`value` is neither a text nor"), "{errors}");
+    assert!(errors.contains("`value` must be a string or"), "{errors}");
 }
 
 /// Some TTLs have almost run out at backup time, and expire as soon as the clock advances.
 #[test]
-fn process_backup_with_keys_that_are_about_to_end_is_restored() {
+fn process_backup_with_expiring_keys_is_restored() {
     let node = Node::start(2);
     node.ok(&["put", "stays", "1"]);
     for part in 0..4 {
@@ -284,7 +290,7 @@ fn process_backup_with_keys_that_are_about_to_end_is_restored() {
 
 /// On a full disk, backup and restore fail cleanly. The backup resumes once space is freed.
 #[test]
-fn process_backup_on_a_full_disk_says_so_and_continues_with_space() {
+fn process_backup_reports_a_full_disk_and_resumes() {
     let node = Node::start(4);
     let ticket = std::fs::read_to_string(node.dir.join("ticket")).unwrap();
     tokio_real::runtime::Runtime::new().unwrap().block_on(fill(&ticket));
@@ -305,22 +311,23 @@ fn process_backup_on_a_full_disk_says_so_and_continues_with_space() {
     assert!(node.ok(&["backup", path(&backup)]).starts_with("saved: 10000 keys, "));
 
     let data = disk.path().join("node");
-    let (code, _, errors) = run(disk.path(), &["restore", path(&backup), "--data", path(&data)]);
+    let (code, _, errors) =
+        run(disk.path(), &["backup", "restore", path(&backup), "--data", path(&data)]);
     assert!(code == 1 && errors.contains("No space left"), "{errors}");
     let (code, _, errors) = run(disk.path(), &["node", "--data", path(&data)]);
     assert!(code == 1, "a partial restore must not serve: {errors}");
     disk.resize(256);
-    ok(disk.path(), &["restore", path(&backup), "--data", path(&data)]);
+    ok(disk.path(), &["backup", "restore", path(&backup), "--data", path(&data)]);
     std::fs::remove_dir_all(&data).unwrap();
     disk.resize(2);
-    std::fs::write(node.file("keys.json"), node.run(&["export"]).1).unwrap();
+    std::fs::write(node.file("keys.json"), node.run(&["data", "export"]).1).unwrap();
     node.fails(
-        &format!("import {} --shards 1 --data {}", node.file("keys.json"), path(&data)),
+        &format!("data import {} --shards 1 --data {}", node.file("keys.json"), path(&data)),
         1,
         "free disk space",
     );
     ok(directory.path(), &["backup", "check", path(&backup)]);
-    node.ok(&["verify"]);
+    node.ok(&["cluster", "verify"]);
 }
 
 /// Writes 10,000 keys.
@@ -329,7 +336,7 @@ async fn fill(ticket: &str) {
     for part in 0..40 {
         let keys = (0..250).map(|number| format!("{{{}}}/{part}/{number}", part % 8));
         let all = keys.fold(TransactionBuilder::new(), |all, key| all.write(key, vec![b'x'; 900]));
-        client.write(all.build().unwrap()).await.unwrap();
+        client.commit(all.build().unwrap()).await.unwrap();
     }
     client.close().await;
 }
@@ -359,7 +366,7 @@ fn kill_until_complete(dir: &Path, args: &[&str], is_complete: impl Fn() -> bool
             return;
         }
     }
-    panic!("{args:?} never ends");
+    panic!("{args:?} did not exit");
 }
 
 /// Sends Ctrl-C to a slow backup as soon as it has begun. Returns its output and its errors.
@@ -380,7 +387,7 @@ fn interrupt(command: &mut Command, has_begun: impl Fn() -> bool) -> (String, St
 
 /// Interrupts a backup, then kills the backup and its restore at random until each completes.
 #[test]
-fn process_backup_that_was_killed_continues_as_of_the_same_moment() {
+fn process_backup_resumes_at_the_same_timestamp_after_a_kill() {
     let node = Node::start(4);
     let ticket = std::fs::read_to_string(node.dir.join("ticket")).unwrap();
     tokio_real::runtime::Runtime::new().unwrap().block_on(fill(&ticket));
@@ -392,7 +399,7 @@ fn process_backup_that_was_killed_continues_as_of_the_same_moment() {
         || spool.read_dir().unwrap().any(|it| it.unwrap().path().join("begun.json").exists());
     let (archive, errors) =
         interrupt(aspen(&node.dir).args(["backup", "-"]).env("TMPDIR", &spool), is_spooled);
-    assert!(errors.contains("interrupted: there is no backup"), "{errors}");
+    assert!(errors.contains("interrupted: no backup was created"), "{errors}");
     assert!(!archive.contains("manifest.json"));
     assert_eq!(spool.read_dir().unwrap().count(), 0);
 
@@ -404,22 +411,22 @@ fn process_backup_that_was_killed_continues_as_of_the_same_moment() {
     node.ok(&["put", "late", "x"]);
     kill_until_complete(&node.dir, &make, || backup.join("manifest.json").exists());
     let checked = ok(directory.path(), &["backup", "check", path(&backup)]);
-    assert!(checked.starts_with("good: 10000 keys, "), "{checked}");
+    assert!(checked.starts_with("valid: 10000 keys, "), "{checked}");
 
     std::fs::write(data.join("letter"), "dear").unwrap();
-    let restore = ["restore", path(&backup), "--data", path(&data)];
+    let restore = ["backup", "restore", path(&backup), "--data", path(&data)];
     let start = ["node", "--data", path(&data)];
     kill_until_complete(&data, &restore, || {
         // A node that starts must have everything: that is checked below.
         let Err(errors) = Server::try_start(&start) else { return true };
         let is_node = data.join("node.json").exists();
-        assert!(!is_node || errors.contains("run `aspen restore` again"), "{errors}");
+        assert!(!is_node || errors.contains("rerun `aspen backup restore`"), "{errors}");
         false
     });
     let server = Server::start(&start);
-    assert!(ok(&data, &["verify", "--records"]).starts_with("read: 10000 keys, "));
+    assert!(ok(&data, &["cluster", "verify", "--records"]).starts_with("read: 10000 keys, "));
     assert!(data.join("letter").exists());
     server.kill();
     let (code, _, errors) = run(&data, &restore);
-    assert!(code == 1 && data.join("log.redb").exists(), "a complete node stays: {errors}");
+    assert!(code == 1 && data.join("log.redb").exists(), "a complete node is kept: {errors}");
 }

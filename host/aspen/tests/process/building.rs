@@ -129,7 +129,7 @@ fn process_function_may_have_any_name_and_draws_from_the_entry() {
     let component = source.join("numbers.wasm");
     assert_eq!(run(&dir, &["upload", path(&component), "--name", "numbers"]).0, 0);
     let refused = run(&dir, &["upload", path(&source.join("src/lib.rs")), "--name", "numbers"]);
-    assert!(refused.2.contains("lib.rs: this is not a WebAssembly component"), "{refused:?}");
+    assert!(refused.2.contains("lib.rs: file is not a WebAssembly component"), "{refused:?}");
     let call = |function: &str, args: &[&str]| {
         run(&dir, &[&["call", "numbers", function, "--key", "k"], args].concat()).1
     };
@@ -168,7 +168,7 @@ chrono = "=0.4.46"
     std::fs::write(directory.path().join("Cargo.toml"), manifest).unwrap();
     std::fs::write(directory.path().join("src/lib.rs"), code).unwrap();
     let (code, _, errors) = aspen_in(directory.path(), &["build"]);
-    let refusal = "wasm-bindgen calls JavaScript, which a function cannot";
+    let refusal = "wasm-bindgen calls JavaScript, which is not available";
     assert!(code == 1 && errors.contains(refusal) && errors.contains("chrono > "), "{errors}");
 }
 
@@ -183,9 +183,9 @@ fn process_build_says_why_there_is_nothing_to_build() {
     std::fs::write(directory.path().join("core.wasm"), "\0asm\x01\0\0\0").unwrap();
     std::fs::write(directory.path().join("text.rs"), "fn main() {}").unwrap();
     check("nonexist", "nonexist does not exist");
-    check("empty", "empty is not a function: name a directory with a Cargo.toml");
-    check("core.wasm", "it has no world");
-    check("text.rs", "it is not a WebAssembly module");
+    check("empty", "empty is not a function project; specify a Cargo package");
+    check("core.wasm", "has no WIT world");
+    check("text.rs", "file is not a WebAssembly module");
 }
 
 /// The function's script names a component that exists already, so nothing is compiled.
@@ -205,13 +205,13 @@ fn process_build_warns_of_names_that_differ_by_hyphens() {
     std::fs::write(sdk.join("build.py"), "print('twins.wasm')").unwrap();
     std::fs::write(directory.path().join("twins.wasm"), wat::parse_str(text).unwrap()).unwrap();
     let (code, _, errors) = aspen_in(directory.path(), &["build", "twins"]);
-    let want = "aspen: warning: functions foo-bar and foobar differ by hyphens alone";
+    let want = "aspen: warning: functions foo-bar and foobar differ only in hyphens";
     assert!(code == 0 && errors.contains(want), "{code} {errors}");
 }
 
 /// A generic SDK function can panic, and its panic location ends up in the calling crate.
 #[test]
-fn process_build_gives_the_same_component_in_every_directory() {
+fn process_build_is_reproducible_in_any_directory() {
     let built = ["one", "another/directory"].map(|name| {
         let directory = tempfile::tempdir().unwrap();
         let dir = directory.path().join(name);
@@ -254,7 +254,7 @@ fn process_build_names_the_function_with_a_type_that_aspen_has_not() {
         assert!(code == 1 && last.contains(&refusal), "{errors}");
     };
     let fixed = "fn pick(x: [u8; 4]) -> u32 { x[0].into() }";
-    check("func(x: list<u8, 4>) -> u32", fixed, "it uses a list of fixed length: use a tuple");
+    check("func(x: list<u8, 4>) -> u32", fixed, "it uses a fixed-length list: use a tuple");
     let later = "async fn pick(x: u32) -> u32 { x }";
-    check("async func(x: u32) -> u32", later, "it is asynchronous: leave out `async`");
+    check("async func(x: u32) -> u32", later, "it is asynchronous: remove `async`");
 }

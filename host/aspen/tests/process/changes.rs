@@ -23,21 +23,25 @@ fn process_watch_reports_changes_and_continues_with_its_token() {
     node.ok(&["put", "other", "x"]);
     let (code, output, note) = node.run(&["watch", "a", "--from", "start", "--commits", "2"]);
     assert_eq!((code, timeless(&output)), (0, vec!["s0 r1 put a\t1", "s0 r2 put a\t2"]));
-    let token =
-        note.strip_prefix("(--from resumes from here: ").and_then(|it| it.strip_suffix(')'));
+    let token = note.strip_prefix("(to resume, use --from ").and_then(|it| it.strip_suffix(')'));
     let token = token.expect(&note);
     let (_, output, _) = node.run(&["watch", "--from", token, "--commits", "1", "--before"]);
     assert_eq!(timeless(&output), ["s0 r3 delete a (was 2)"]);
     assert_eq!(node.run(&["watch", "--from", "r2", "--commits", "1", "--prev"]).1, output);
-    node.fails("watch --from r99", 1, "was never at r99");
-    node.fails("watch --from 2999-01-01T00:00:00Z", 1, "that timestamp is in the future");
-    node.fails(&format!("watch a --from {token}"), 2, "the token brings its prefix");
+    node.fails("watch --from r99", 2, "has not reached r99");
+    node.fails("watch --from 2999-01-01T00:00:00Z", 2, "the timestamp is in the future");
+    node.fails(
+        &format!("watch a --from {token}"),
+        2,
+        "a prefix cannot be combined with a resume token",
+    );
     let args = ["watch", "b/", "--from", "1h", "--commits", "1", "--json", "--keys-only"];
     let line = node.ok(&args);
     for part in [
         r#""cause":{"caller":""#,
         r#""kind":"transaction"}"#,
-        r#""changes":[{"after":{"create_revision":2,"lease":null,"mod_revision":2,"value":null,"version":1},"key":"b/x"}]"#,
+        "\"changes\":[{\"after\":{\"create_revision\":2,\"lease\":null,\
+         \"mod_revision\":2,\"value\":null,\"version\":1},\"key\":\"b/x\"}]",
         r#""revision":2,"#,
         r#""next":"watch1-"#,
     ] {
@@ -46,7 +50,7 @@ fn process_watch_reports_changes_and_continues_with_its_token() {
     let corrupt = node.run(&["watch", "--from", &token[..token.len() - 1]]);
     assert!(corrupt.0 == 2 && corrupt.2.contains("the token is corrupt"), "{corrupt:?}");
     let unknown = node.run(&["watch", "--from", "yesterday"]);
-    assert!(unknown.0 == 2 && unknown.2.contains("`start`, or a token"), "{unknown:?}");
+    assert!(unknown.0 == 2 && unknown.2.contains("`start` and resume tokens"), "{unknown:?}");
 }
 
 #[test]
@@ -55,10 +59,10 @@ fn process_watch_reports_cuts_of_all_shards() {
     node.ok(&["txn", "set a 1", "set b 1", "set c 1"]);
     node.ok(&["put", "a", "2"]);
     let (code, _, errors) = node.run(&["watch", "--from", "r1"]);
-    assert!(code != 0 && errors.contains("give a time"), "{errors}");
+    assert!(code != 0 && errors.contains("specify a timestamp"), "{errors}");
     let (code, output, _) = node.run(&["watch", "--cuts", "--from", "start", "--timeout", "2s"]);
     let lines = timeless(&output);
-    assert_eq!((code, lines.last()), (0, Some(&"everything up to here")), "{output}");
+    assert_eq!((code, lines.last()), (0, Some(&"watermark")), "{output}");
     let puts = lines.iter().filter_map(|line| line.split_once(" put ")).map(|(_, put)| put);
     let mut puts: Vec<&str> = puts.collect();
     assert_eq!(puts.pop(), Some("a\t2"), "{output}");
@@ -67,7 +71,7 @@ fn process_watch_reports_cuts_of_all_shards() {
 }
 
 #[test]
-fn process_watch_ends_with_an_interrupt_and_reports_where_to_continue() {
+fn process_watch_reports_where_to_resume_when_interrupted() {
     let node = Node::start(3);
     let mut command = aspen(&node.dir);
     command.args(["watch", "--from", "start"]).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -82,7 +86,7 @@ fn process_watch_ends_with_an_interrupt_and_reports_where_to_continue() {
     assert!(interrupt.unwrap().success());
     let (code, _, errors) = reported(watch.wait_with_output().unwrap());
     assert_eq!(code, 0, "{errors}");
-    let token = errors.strip_prefix("(--from resumes from here: ").expect(&errors);
+    let token = errors.strip_prefix("(to resume, use --from ").expect(&errors);
     node.ok(&["put", "d", "1"]);
     let args = ["watch", "--from", token.trim_end_matches(')'), "--commits", "1"];
     let (_, output, _) = node.run(&args);
@@ -96,11 +100,11 @@ fn process_history_of_a_key_is_read_until_it_is_forgotten() {
     node.ok(&["put", "a", "2", "--ttl", "1h"]);
     node.ok(&["txn", "expire a never"]);
     node.ok(&["delete", "a"]);
-    let versions = node.ok(&["versions", "a"]);
+    let versions = node.ok(&["data", "versions", "a"]);
     let want = [
         "s0 r1 version 1: 1, by client ",
         "s0 r2 version 2: 2, by client ",
-        "s0 r3 version 3: the same value, which stays, by client ",
+        "s0 r3 version 3: value unchanged, TTL removed, by client ",
         "s0 r4 removed, by client ",
     ];
     let versions = timeless(&versions);
@@ -114,11 +118,11 @@ fn process_history_of_a_key_is_read_until_it_is_forgotten() {
     assert_eq!(node.run(&["get", "a", "--at", "r0"]).0, 4);
     assert_eq!(node.run(&["get", "a"]).0, 4);
     let (code, _, errors) = node.run(&["get", "a", "--at", "r99"]);
-    assert!(code == 1 && errors.contains("s0 is at r4"), "{errors}");
+    assert!(code == 2 && errors.contains("s0 is at r4"), "{errors}");
     let (code, _, errors) = node.run(&["get", "a", "--at", "2999-01-01T00:00:00Z"]);
-    assert!(code == 1 && errors.contains("is in the future"), "{errors}");
-    node.fails("scan --at r99", 1, "s0 is at r4, and was never at r99");
-    assert_eq!(node.run(&["versions", "never"]).0, 4);
+    assert!(code == 2 && errors.contains("is in the future"), "{errors}");
+    node.fails("scan --at r99", 2, "s0 is at r4 and has not reached r99");
+    assert_eq!(node.run(&["data", "versions", "never"]).0, 4);
     drops_history(&node);
 }
 
@@ -128,32 +132,36 @@ fn drops_history(node: &Node) {
         let status = node.does("status --json").parse::<Json>().unwrap();
         (status[0]["horizon"].as_u64(), status[0]["horizon_ms"].as_u64())
     };
-    assert!(node.does("status").contains("changes are kept since the beginning"));
+    assert!(node.does("status").contains("history is available since cluster creation"));
     assert_eq!(horizon().0, Some(0));
-    let kept = node.ok(&["retention"]);
-    assert!(kept.starts_with("s0  keeps 1h and at most 67 MB"), "{kept}");
-    assert_eq!(node.ok(&["retention", "--time", "0"]), "s0  keeps no changes");
-    assert!(node.does("status").contains("changes are not kept"));
+    let kept = node.ok(&["cluster", "retention"]);
+    assert!(kept.starts_with("s0  retention 1h, limit 64.0 MiB"), "{kept}");
+    assert_eq!(node.ok(&["cluster", "retention", "--time", "0"]), "s0  change log disabled");
+    assert!(node.does("status").contains("the change log is disabled"));
     assert_eq!(horizon(), (None, None));
-    let off = "aspen: the change log is off: `aspen retention --time 1h` turns it on";
-    for line in ["get a --at r1", "scan --at r1", "versions a", "watch", "watch --cuts"] {
-        node.fails(line, 1, off);
+    let off =
+        "aspen: the change log is disabled; enable it with `aspen cluster retention --time 1h`";
+    for line in ["get a --at r1", "scan --at r1", "data versions a", "watch", "watch --cuts"] {
+        node.fails(line, 11, off);
     }
-    assert_eq!(node.ok(&["retention", "--time", "0", "--size", "0"]), "s0  keeps no changes");
-    let on = node.ok(&["retention", "--time", "1h"]);
-    assert!(on.starts_with("s0  keeps 1h and at most 67 MB"), "{on}");
-    node.ok(&["retention", "--time", "2h", "--size", "1GiB"]);
+    assert_eq!(
+        node.ok(&["cluster", "retention", "--time", "0", "--size", "0"]),
+        "s0  change log disabled"
+    );
+    let on = node.ok(&["cluster", "retention", "--time", "1h"]);
+    assert!(on.starts_with("s0  retention 1h, limit 64.0 MiB"), "{on}");
+    node.ok(&["cluster", "retention", "--time", "2h", "--size", "1GiB"]);
     for line in ["get a --at r1", "scan --at r1", "scan --at 1h", "watch --cuts --from 1h"] {
-        node.fails(line, 1, "changes up to r4 are not kept any more");
+        node.fails(line, 11, "changes up to r4 are no longer retained");
     }
     assert!(matches!(horizon(), (Some(4), Some(1..))), "{:?}", horizon());
-    assert!(node.does("status").contains("changes are kept since 20"));
-    let json = node.ok(&["retention", "--json"]);
+    assert!(node.does("status").contains("history is available since 20"));
+    let json = node.ok(&["cluster", "retention", "--json"]);
     assert!(json.contains(r#""retention_bytes":1073741824,"retention_ms":7200000"#), "{json}");
 }
 
 #[test]
-fn process_watch_reports_the_end_of_the_largest_lease_as_one_commit() {
+fn process_watch_reports_deletion_of_the_largest_lease_as_one_commit() {
     let node = Node::start(1);
     let lease = node.does("lease grant 1h --key k --json").parse::<Json>().unwrap();
     let lease = lease["lease"].as_str().unwrap();

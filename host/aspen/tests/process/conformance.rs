@@ -2,7 +2,8 @@
 //! killed.
 //!
 //! Each step is an operation with its arguments and expected result in JSON; `*` matches any
-//! result. `fails` gives the error name, which is the same in all languages.
+//! result. `fails` returns the error kind. `checkpoint` saves the revision and time of a key's last
+//! change, which later steps use for historical reads, range expectations and new consumers.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,22 +11,24 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aspen_bindings::{CallKind, Failure};
 use aspen_client::{
-    Client, KeyRange, Lease, Options, ScanOptions, Ticket, Val, Watch, WatchOptions,
+    ChangeSet, Client, ClientTransaction, Consumer, ConsumerOptions, Error, ErrorKind, FirstRun,
+    Item, KeyRange, Lease, Options, ReadAt, Record, Revision, ScanOptions, ScanToken,
+    ScheduledCall, Ticket, Timestamp, Val, Watch, WatchFrom, WatchOptions,
 };
 use aspen_tests::guests;
+use futures::TryStreamExt;
 use serde_json::{Value as Json, json};
 use tokio_real as tokio;
 
 use crate::javascript::{TOOLS, has_node};
-use crate::python::{PACKAGE, has_python, put_together};
+use crate::python::{PACKAGE, assemble, has_python};
 use crate::server::{Server, path, reported, run};
 
 const CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/clients/cases.json");
 
 /// Key prefixes used by the cases. Each language starts from the same state.
-const PREFIXES: [&str; 2] = ["c", "account/c"];
+const PREFIXES: [&str; 3] = ["c", "{c", "account/c"];
 
 #[test]
 fn process_clients_of_all_languages_agree_while_nodes_are_killed() {
@@ -45,10 +48,10 @@ fn process_clients_of_all_languages_agree_while_nodes_are_killed() {
     assert_eq!(run(first, &["upload", path(&bank), "--name", "bank"]).0, 0);
     // The ticket of the last node to join lists all nodes.
     let ticket = dirs[2].join("ticket");
-    let ends = Arc::new(AtomicBool::new(false));
+    let stop = Arc::new(AtomicBool::new(false));
     let kills = std::thread::spawn({
-        let (dirs, ends) = (dirs.clone(), ends.clone());
-        move || kill_in_turn(&dirs, servers, &ends)
+        let (dirs, stop) = (dirs.clone(), stop.clone());
+        move || kill_in_turn(&dirs, servers, &stop)
     });
     let check = |run_cases: &dyn Fn()| {
         run_cases();
@@ -59,7 +62,7 @@ fn process_clients_of_all_languages_agree_while_nodes_are_killed() {
     check(&|| rust(&ticket));
     std::fs::create_dir_all(TOOLS).unwrap();
     let packages = tempfile::tempdir_in(TOOLS).unwrap();
-    put_together(packages.path());
+    assemble(packages.path());
     let other = |program: &str, args: &[&str]| {
         let mut command = Command::new(program);
         command.args(args).env("PYTHONPATH", packages.path()).env("ASPEN_CASES", CASES);
@@ -74,20 +77,19 @@ fn process_clients_of_all_languages_agree_while_nodes_are_killed() {
         let script = packages.path().join("node_modules/aspen/tests/conformance.mjs");
         check(&|| other("node", &[path(&script)]));
     }
-    ends.store(true, Ordering::Relaxed);
+    stop.store(true, Ordering::Relaxed);
     let kills = kills.join().unwrap();
     println!("{kills} nodes killed");
     assert!(kills > 0);
 }
 
 /// Kills and restarts each node in turn. Returns the number of kills.
-fn kill_in_turn(dirs: &[PathBuf; 3], mut servers: Vec<Server>, ends: &AtomicBool) -> usize {
+fn kill_in_turn(dirs: &[PathBuf; 3], mut servers: Vec<Server>, stop: &AtomicBool) -> usize {
     let mut kills = 0;
-    while !ends.load(Ordering::Relaxed) {
+    while !stop.load(Ordering::Relaxed) {
         // A shard elects its next leader within this time.
         std::thread::sleep(Duration::from_secs(2));
         let node = kills % dirs.len();
-        // Its place is taken by the new process.
         servers.remove(0).kill();
         servers.push(Server::start(&["node", "--data", path(&dirs[node])]));
         kills += 1;
@@ -98,7 +100,7 @@ fn kill_in_turn(dirs: &[PathBuf; 3], mut servers: Vec<Server>, ends: &AtomicBool
 #[tokio::main]
 async fn rust(ticket: &Path) {
     let ticket: Ticket = std::fs::read_to_string(ticket).unwrap().trim().parse().unwrap();
-    let options = Options { limit: Duration::from_secs(60), ..Options::default() };
+    let options = Options::default().timeout(Duration::from_secs(60));
     let client = Client::connect_with(&ticket, options).await.unwrap();
     run_cases(&client).await;
     client.close().await;
@@ -108,7 +110,7 @@ async fn rust(ticket: &Path) {
 async fn process_client_of_an_embedded_store_agrees_too() {
     let directory = tempfile::tempdir().unwrap();
     let store = aspen_node::open_sharded(directory.path(), 3).await.unwrap();
-    store.client().upload("bank", guests::component("bank")).await.unwrap();
+    store.client().functions().upload("bank", guests::component("bank")).await.unwrap();
     run_cases(&store.client()).await;
     store.close().await;
 }
@@ -117,11 +119,18 @@ async fn run_cases(client: &Client) {
     let cases: Vec<Json> = serde_json::from_slice(&std::fs::read(CASES).unwrap()).unwrap();
     assert!(!cases.is_empty());
     for case in &cases {
-        let mut steps = Steps { client: client.clone(), lease: None, watch: None };
+        let mut steps = Steps {
+            client: client.clone(),
+            lease: None,
+            watch: None,
+            consumer: None,
+            token: None,
+            checkpoint: None,
+        };
         for step in case["steps"].as_array().unwrap() {
             let found = steps.run(&step[0], &step[1]).await;
             let found = found.unwrap_or_else(|error| panic!("{}: {step}: {error:?}", case["name"]));
-            assert!(step[2] == "*" || found == step[2], "{}: {step} gave {found}", case["name"]);
+            assert!(step[2] == "*" || found == step[2], "{}: {step}: got {found}", case["name"]);
         }
     }
 }
@@ -130,6 +139,9 @@ struct Steps {
     client: Client,
     lease: Option<Lease>,
     watch: Option<Watch>,
+    consumer: Option<Consumer>,
+    token: Option<ScanToken>,
+    checkpoint: Option<(Revision, Timestamp)>,
 }
 
 fn text(json: &Json) -> &str {
@@ -150,78 +162,185 @@ fn val_json(val: Option<Val>) -> Json {
     }
 }
 
+fn value_json(record: Option<Record>) -> Json {
+    record.map(|record| json_of(record.value.as_bytes())).into()
+}
+
+fn items_json(items: Vec<Item>) -> Json {
+    let pair = |item: Item| json!([json_of(item.key.as_bytes()), value_json(Some(item.record))]);
+    items.into_iter().map(pair).collect()
+}
+
+fn changes_json(set: &ChangeSet) -> Json {
+    let changes = set.changes.iter().map(|change| {
+        let after = change.after.as_ref().and_then(|after| after.value.as_ref());
+        json!([json_of(change.key.as_bytes()), after.map(|it| json_of(it.as_bytes()))])
+    });
+    changes.collect()
+}
+
+/// Converts a prefix or a `[start, end]` pair.
+fn range(keys: &Json) -> KeyRange {
+    match (keys.as_str(), keys[1].as_str()) {
+        (Some(prefix), _) => KeyRange::prefix(prefix.to_owned()),
+        (None, Some(end)) => (text(&keys[0])..end).into(),
+        (None, None) => (text(&keys[0])..).into(),
+    }
+}
+
 impl Steps {
-    async fn run(&mut self, operation: &Json, args: &Json) -> Result<Json, Failure> {
-        let client = &self.client;
-        Ok(match text(operation) {
-            "get" => client
-                .get(text(&args[0]))
-                .await?
-                .map_or(Json::Null, |it| json_of(it.value.as_bytes())),
+    async fn run(&mut self, operation: &Json, args: &Json) -> Result<Json, Error> {
+        let (client, operation) = (&self.client, text(operation));
+        Ok(match operation {
+            // A read view is lost if its node is killed. An application must restart the read.
+            "get" | "getMany" | "scan" | "scanAndWatch" => match self.read(operation, args).await {
+                Err(error) if error.kind() == ErrorKind::FailedPrecondition => {
+                    self.read(operation, args).await?
+                }
+                other => other?,
+            },
+            "scanPage" | "resumeScan" | "resumeScanPage" => self.read(operation, args).await?,
             "put" => client.put(text(&args[0]), text(&args[1])).await?.version.get().into(),
             "delete" => (client.delete(text(&args[0])).await?.version.get() > 0).into(),
-            "deletePrefix" => client
-                .delete_range(KeyRange::prefix(text(&args[0]).to_owned()), |_| {})
-                .await?
-                .into(),
-            "scan" => self.scan(args).await?,
+            "deleteRange" => client.delete_range(range(&args[0]), |_| {}).await?.into(),
+            "commit" => self.build(&args[0]).commit().await.map(|_| Json::Null)?,
             "transact" => self.transact(&args[0]).await?,
             "grant" => {
                 let ttl = Duration::from_millis(args[1].as_u64().unwrap());
-                self.lease = Some(client.grant_lease(text(&args[0]), ttl).await?);
+                self.lease = Some(client.leases().grant(text(&args[0]), ttl).await?);
                 Json::Null
             }
             "putLeased" => {
-                let lease = self.lease.unwrap();
-                client
-                    .put_expiring(text(&args[0]), text(&args[1]), lease.into())
-                    .await?
-                    .version
-                    .get()
-                    .into()
+                let expiry = self.lease.unwrap().into();
+                let written = client.put_expiring(text(&args[0]), text(&args[1]), expiry).await?;
+                written.version.get().into()
             }
-            "keepAlive" => client.keep_alive(self.lease.unwrap()).await.map(|_| Json::Null)?,
-            "revoke" => client.revoke_lease(self.lease.unwrap()).await?.into(),
-            "call" if args[4] == true => self.call(CallKind::CrossShardCall, args).await?,
-            "call" => self.call(CallKind::Call, args).await?,
-            "query" => self.call(CallKind::Query(None), args).await?,
-            "watch" => {
-                let options = WatchOptions::default();
-                self.watch =
-                    Some(client.watch(KeyRange::prefix(text(&args[0]).to_owned()), options).await?);
-                Json::Null
+            "keepAlive" => {
+                client.leases().keep_alive(self.lease.unwrap()).await.map(|_| Json::Null)?
             }
-            "next" => {
-                let set = self.watch.as_mut().unwrap().next().await?;
-                let changes = set.changes.iter().map(|change| {
-                    let after = change.after.as_ref().and_then(|after| after.value.as_ref());
-                    json!([json_of(change.key.as_bytes()), after.map(|it| json_of(it.as_bytes()))])
+            "revoke" => client.leases().revoke(self.lease.unwrap()).await?.into(),
+            "call" | "callIf" | "query" | "schedule" => self.call(operation, args).await?,
+            "unschedule" => {
+                client.functions().unschedule(text(&args[0]), text(&args[1])).await?.into()
+            }
+            "schedules" => {
+                let rows = client.functions().schedules().await?.into_iter().map(|(name, it)| {
+                    let (name, component) = (name.to_string(), it.call.component.to_string());
+                    let key = json_of(it.call.key.as_bytes());
+                    json!([name, component, it.call.function, key, it.every_ms, it.runs])
                 });
-                changes.collect()
+                rows.collect()
+            }
+            "errorKinds" => {
+                let mut names: Vec<_> = ErrorKind::ALL.iter().map(|kind| kind.name()).collect();
+                names.sort_unstable();
+                names.into()
             }
             "fails" => {
                 let failed = Box::pin(self.run(&args[0][0], &args[0][1])).await.err();
-                failed.map(|failure| failure.name).into()
+                failed.map(|error| error.kind().name()).into()
             }
-            other => panic!("there is no operation {other}"),
+            _ => self.changes(operation, args).await?,
         })
     }
 
-    async fn scan(&self, args: &Json) -> Result<Json, Failure> {
-        let (limit, reverse) = (args[1].as_u64().unwrap() as usize, args[2] == true);
-        let options = ScanOptions { limit, reverse, ..ScanOptions::default() };
-        let mut scan =
-            self.client.scan_stream(KeyRange::prefix(text(&args[0]).to_owned()), options).await?;
-        let mut found = vec![];
-        while let Some(page) = scan.next_page().await? {
-            found.extend(page.iter().map(|item| {
-                json!([json_of(item.key.as_bytes()), json_of(item.record.value.as_bytes())])
-            }));
+    fn at(&self, name: &Json) -> ReadAt {
+        match name.as_str() {
+            None => ReadAt::Latest,
+            Some("snapshot") => ReadAt::Snapshot,
+            Some("stale") => ReadAt::Stale(Duration::from_secs(60)),
+            Some("future") => ReadAt::Revision(Revision::new(1 << 40)),
+            Some("revision") => ReadAt::Revision(self.checkpoint.unwrap().0),
+            Some("time") => ReadAt::Time(self.checkpoint.unwrap().1),
+            Some(other) => panic!("unknown read mode {other}"),
         }
-        Ok(found.into())
     }
 
-    async fn transact(&self, operations: &Json) -> Result<Json, Failure> {
+    async fn read(&mut self, operation: &str, args: &Json) -> Result<Json, Error> {
+        let client = &self.client;
+        let options = ScanOptions::default()
+            .limit(args[1]["limit"].as_u64().map(|limit| limit as usize))
+            .reverse(args[1]["reverse"] == true)
+            .at(self.at(&args[1]["at"]));
+        let token = || args[0].as_str().map_or_else(|| Ok(self.token.clone().unwrap()), str::parse);
+        Ok(match operation {
+            "get" => value_json(client.get_at(text(&args[0]), self.at(&args[1])).await?),
+            "getMany" => {
+                let keys = args[0].as_array().unwrap().iter().map(text);
+                let found = client.get_many(keys, self.at(&args[1])).await?;
+                found.records.into_iter().map(value_json).collect()
+            }
+            "scan" => items_json(client.scan(range(&args[0]), options).await?.try_collect().await?),
+            "resumeScan" => {
+                items_json(client.resume_scan(&token()?, options).await?.try_collect().await?)
+            }
+            "scanPage" => {
+                let page = client.scan_page(range(&args[0]), options).await?;
+                self.token = page.next;
+                json!([items_json(page.items), self.token.is_some()])
+            }
+            "resumeScanPage" => {
+                let page = client.resume_scan_page(&token()?, options).await?;
+                json!([items_json(page.items), page.next.is_some()])
+            }
+            _ => {
+                let (items, watch) = client.scan_and_watch(range(&args[0])).await?;
+                self.watch = Some(watch);
+                items_json(items)
+            }
+        })
+    }
+
+    async fn changes(&mut self, operation: &str, args: &Json) -> Result<Json, Error> {
+        let client = &self.client;
+        match operation {
+            "next" => return Ok(changes_json(&self.watch.as_mut().unwrap().recv().await?)),
+            "consume" => return Ok(changes_json(&self.consumer.as_mut().unwrap().recv().await?)),
+            "versions" | "checkpoint" => {
+                let (mut versions, mut all) = (client.versions(text(&args[0]))?, vec![]);
+                while let Some(page) = versions.next_page().await? {
+                    all.extend(page);
+                }
+                if let Some(count) = args[1].as_u64() {
+                    return Ok(all[all.len() - count as usize..]
+                        .iter()
+                        .map(changes_json)
+                        .collect());
+                }
+                self.checkpoint = all.last().map(|set| (set.revision, set.time));
+            }
+            "watch" => {
+                let token = args[1].as_str().map(str::parse).transpose()?;
+                let options =
+                    WatchOptions::default().from(token.map_or(WatchFrom::Now, WatchFrom::Token));
+                self.watch = Some(client.watch(range(&args[0]), options).await?);
+            }
+            "consumer" => {
+                let options = ConsumerOptions::default()
+                    .from(WatchFrom::Revision(self.checkpoint.unwrap().0));
+                self.consumer = Some(client.consumer(text(&args[0]), range(&args[1]), options)?);
+            }
+            "acknowledge" => {
+                let effects = self.build(&args[0]);
+                self.consumer.as_mut().unwrap().commit(effects).await?;
+            }
+            "closeConsumer" => self.consumer.take().unwrap().close().await,
+            other => panic!("unknown operation {other}"),
+        }
+        Ok(Json::Null)
+    }
+
+    fn build(&self, operations: &Json) -> ClientTransaction {
+        let add = |txn: ClientTransaction, step: &Json| match text(&step[0]) {
+            "expect" => txn.expect(text(&step[1]), step[2].as_u64().unwrap()),
+            "expectAbsent" => txn.expect_absent(text(&step[1])),
+            "expectUnchanged" => txn.expect_unchanged(range(&step[1]), self.checkpoint.unwrap().0),
+            _ => txn.put(text(&step[1]), text(&step[2])),
+        };
+        operations.as_array().unwrap().iter().fold(self.client.transaction(), add)
+    }
+
+    async fn transact(&self, operations: &Json) -> Result<Json, Error> {
         let runs = Arc::new(Mutex::new(0));
         let work = |transaction: aspen_client::Transaction| {
             let (runs, client, operations) =
@@ -237,7 +356,7 @@ impl Steps {
                             let found = transaction.get(key).await?;
                             read.push(found.map_or(Json::Null, |value| json_of(value.as_bytes())));
                         }
-                        "set" => transaction.set(key, text(&operation[2])),
+                        "put" => transaction.put(key, text(&operation[2])),
                         "delete" => transaction.delete(key),
                         _ if is_first => drop(client.put(key, text(&operation[2])).await.unwrap()),
                         _ => {}
@@ -250,20 +369,31 @@ impl Steps {
         Ok(json!({ "runs": *runs.lock().unwrap(), "read": read }))
     }
 
-    async fn call(&self, kind: CallKind, args: &Json) -> Result<Json, Failure> {
+    async fn call(&self, operation: &str, args: &Json) -> Result<Json, Error> {
         let val = |arg: &Json| match arg {
             Json::Number(number) => Val::U64(number.as_u64().unwrap()),
             other => Val::String(text(other).into()),
         };
         let vals: Vec<Val> = args[2].as_array().unwrap().iter().map(val).collect();
         let (component, function, key) = (text(&args[0]), text(&args[1]), text(&args[3]));
-        let called =
-            aspen_bindings::call(&self.client, kind, component, function, key.as_bytes(), &vals)
-                .await?;
-        // The packages raise this as an exception.
-        called
-            .value
-            .map(val_json)
-            .map_err(|error| Failure::new("FunctionError", format!("{error:?}")))
+        let (client, option) = (&self.client, &args[4]);
+        Ok(val_json(match operation {
+            "query" => client.query(component, function, key, &vals, self.at(option)).await?.value,
+            "callIf" => {
+                let expected = aspen_bindings::expectation(option.as_u64(), None);
+                let reads = vec![aspen_bindings::precondition(key.into(), expected)?];
+                client.call_if(component, function, key, &vals, reads).await?.value
+            }
+            "schedule" => {
+                let call = ScheduledCall::new(component, function, key, &vals)?;
+                let every = args[5].as_u64().map(Duration::from_millis);
+                client.functions().schedule(text(option), call, FirstRun::After(0), every).await?;
+                None
+            }
+            _ if option == true => {
+                client.call_cross_shard(component, function, key, &vals).await?.value
+            }
+            _ => client.call(component, function, key, &vals).await?.value,
+        }))
     }
 }

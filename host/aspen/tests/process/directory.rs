@@ -90,7 +90,7 @@ fn process_directory_refuses_what_its_node_cannot_follow() {
     let names_both = [&one, &other].iter().all(|dir| errors.contains(&cluster(dir)));
     assert!(code == 1 && names_both, "{errors}");
     let (code, errors) = refused(&["--data", path(&one), "--init"]);
-    assert!(code == 1 && errors.contains("holds an Aspen node already"), "{errors}");
+    assert!(code == 1 && errors.contains("already contains an Aspen node"), "{errors}");
 }
 
 #[test]
@@ -104,10 +104,10 @@ fn process_directory_of_a_refused_start_is_left_as_it_was() {
     let taken = taken.local_addr().unwrap().to_string();
     let join = ["--timeout", "1", "--join", path(&first)];
     for (args, code, expect) in [
-        (&[][..], 1, "holds no Aspen node"),
-        (&["--init", "--shards", "0"], 1, "a cluster has 1 to 256 shards"),
+        (&[][..], 1, "does not contain an Aspen node"),
+        (&["--init", "--shards", "0"], 1, "a cluster must have 1 to 256 shards"),
         (&["--init", "--listen", &taken], 1, "cannot bind"),
-        (&join, 3, "no answer from the cluster within 1s"),
+        (&join, 3, "request timed out after 1s"),
     ] {
         let (ended, errors) = refused(&[&data, args].concat());
         assert!(ended == code && errors.contains(expect), "{args:?}: {ended} {errors}");
@@ -138,7 +138,7 @@ fn process_directory_may_have_any_name() {
 }
 
 #[test]
-fn process_directory_is_for_its_owner_alone() {
+fn process_directory_is_private_to_its_owner() {
     fn check(path: &Path) {
         let kind = path.metadata().unwrap();
         let expect = if kind.is_dir() { 0o700 } else { 0o600 };

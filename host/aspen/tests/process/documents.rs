@@ -3,7 +3,7 @@
 //! A comment after `aspen get`, `call` or `query` gives the expected output, up to a colon and a
 //! space. Lines that build the binary are skipped. The Rust blocks are run by `tests/documents`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::server::{ASPEN, guests};
@@ -11,44 +11,74 @@ use crate::server::{ASPEN, guests};
 /// Prepended to every script to stop background processes on exit.
 pub const PRELUDE: &str = r#"set -e
 trap 'kill $(jobs -p) 2> /dev/null || true; wait' EXIT
-same() { [ "$1" = "$2" ] || { echo "the page says $2, the program $1"; exit 1; }; }
+same() { [ "$1" = "$2" ] || { echo "expected $2, got $1"; exit 1; }; }
 "#;
 
-/// A cluster for a page that expects one.
-const CLUSTER: &str = "aspen dev &\nuntil aspen status > /dev/null 2>&1; do sleep 1; done\n";
+/// Starts a cluster for a page that requires one.
+const CLUSTER: &str =
+    "aspen dev --nodes 3 &\nuntil aspen status > /dev/null 2>&1; do sleep 1; done\n";
 
-#[test]
-fn process_documents_readme_runs_as_printed() {
-    run("README.md", "");
+/// Defines one test per page, given the script that establishes the page's prerequisites.
+macro_rules! pages {
+    ($($name:ident: $page:literal, $setup:expr;)*) => {$(
+        #[test]
+        fn $name() {
+            run($page, $setup);
+        }
+    )*};
 }
 
-#[test]
-fn process_documents_functions_runs_as_printed() {
-    run("docs/functions.md", "");
+pages! {
+    readme: "README.md", "";
+    getting_started: "docs/getting-started.md", "";
+    command_line: "docs/guides/command-line.md", "";
+    testing_functions: "docs/guides/testing-functions.md", "";
+    deploy: "docs/operations/deploy.md", "";
+    retention: "docs/operations/retention.md", "";
+    calling_functions: "docs/guides/calling-functions.md", CLUSTER;
+    deleting_keys: "docs/guides/deleting-keys.md", CLUSTER;
+    from_etcd: "docs/guides/from-etcd.md", CLUSTER;
+    historical_reads: "docs/guides/historical-reads.md", CLUSTER;
+    audit: "docs/operations/audit.md", CLUSTER;
+    export_import: "docs/operations/export-import.md", CLUSTER;
+    quotas: "docs/operations/quotas.md", CLUSTER;
+    canaries: "docs/guides/canaries.md", &counter();
+    debugging_functions: "docs/guides/debugging-functions.md", &counter();
+    deploying_functions: "docs/guides/deploying-functions.md", &counter();
+    schedules: "docs/guides/schedules.md", &counter();
+    typed_clients: "docs/guides/typed-clients.md", &counter();
+    access_control: "docs/operations/access-control.md", &counter();
+    key_scopes: "docs/operations/key-scopes.md", &counter();
+    signing: "docs/operations/signing.md", &counter();
+    backup: "docs/operations/backup.md", &nodes(3, "");
+    point_in_time_recovery: "docs/operations/point-in-time-recovery.md", &nodes(3, "");
+    scaling: "docs/operations/scaling.md", &nodes(3, "");
 }
 
-#[test]
-fn process_documents_operations_runs_as_printed() {
-    run("docs/operations.md", "");
+/// Returns a script that starts a cluster, then uploads and calls `counter`.
+fn counter() -> String {
+    let page = read("docs/guides/calling-functions.md");
+    CLUSTER.to_string() + &script(page.split("\n## ").next().unwrap())
 }
 
-#[test]
-fn process_documents_from_etcd_runs_as_printed() {
-    run("docs/from-etcd.md", CLUSTER);
+pub fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-#[test]
-fn process_documents_security_runs_as_printed() {
-    run("docs/security.md", CLUSTER);
+pub fn read(file: &str) -> String {
+    std::fs::read_to_string(root().join(file)).unwrap()
 }
 
 /// Starts `$nodes` nodes with one key. `stop N` kills a node, and `follow` starts a backup.
 const DRILL: &str = r#"export ASPEN_CONNECT=n1
 stop() { kill -9 "${pid[$1]}"; wait "${pid[$1]}" || true; }
-start() { n=$1; shift; aspen node --data "n$n" --listen "127.0.0.1:400$n" "$@" > "out$n" & pid[$n]=$!
+start() { n=$1; shift
+    aspen node --data "n$n" --listen "127.0.0.1:400$n" "$@" > "out$n" & pid[$n]=$!
   until grep -qs ready "out$n"; do sleep 0.1; done; }
-saved() { before=$(date -u +%FT%T.%3NZ); until aspen backup check all --at "$before"; do sleep 0.2; done; }
-follow() { aspen backup follow all --every 200ms & pid[0]=$!; until aspen backup check all; do sleep 0.2; done; }
+saved() { before=$(date -u +%FT%T.%3NZ)
+    until aspen backup check all --at "$before"; do sleep 0.2; done; }
+follow() { aspen backup follow all --every 200ms & pid[0]=$!
+    until aspen backup check all; do sleep 0.2; done; }
 start 1 --init --shards 4
 for n in $(seq 2 "$nodes"); do start "$n" --join n1/ticket; done
 aspen cluster rebalance
@@ -56,69 +86,76 @@ aspen put important data
 until aspen status; do sleep 0.2; done
 "#;
 
-/// Causes a disaster, and follows its runbook.
-fn drill(page: &str, nodes: u8, disaster: &str) {
-    run(&format!("docs/runbooks/{page}.md"), &format!("nodes={nodes}\n{DRILL}{disaster}\n"));
+/// Returns a script that starts one process per node, then causes a disaster.
+fn nodes(count: u8, disaster: &str) -> String {
+    format!("nodes={count}\n{DRILL}{disaster}\n")
 }
 
 #[test]
 fn process_runbook_for_a_lost_node_runs_as_printed() {
-    drill("lost-node", 3, "stop 3");
+    run("docs/operations/runbooks/lost-node.md", &nodes(3, "stop 3"));
 }
 
 #[test]
 fn process_runbook_for_a_lost_quorum_runs_as_printed() {
-    drill("lost-quorum", 5, "for n in 5 4 3 2 1; do stop $n; done");
+    run(
+        "docs/operations/runbooks/lost-quorum.md",
+        &nodes(5, "for n in 5 4 3 2 1; do stop $n; done"),
+    );
 }
 
 #[test]
 fn process_runbook_for_a_restored_directory_runs_as_printed() {
-    let disaster = "stop 3; cp -a n3 older; rm out3; start 3; aspen put k v; aspen verify
+    let disaster = "stop 3; cp -a n3 older; rm out3; start 3; aspen put k v; aspen cluster verify
         stop 3; aspen put k w; rm -r n3; mv older n3";
-    drill("restored-directory", 3, disaster);
+    run("docs/operations/runbooks/restored-directory.md", &nodes(3, disaster));
 }
 
 #[test]
 fn process_runbook_for_an_accidental_change_runs_as_printed() {
-    drill("accidental-change", 1, "follow; saved; aspen delete --all");
+    run(
+        "docs/operations/runbooks/accidental-change.md",
+        &nodes(1, "follow; saved; aspen delete --all"),
+    );
 }
 
 #[test]
 fn process_runbook_for_a_corrupt_backup_runs_as_printed() {
     let disaster = "follow; saved; good=$before; aspen put k v; saved; stop 0; before=$good
         rm \"$(ls -t all/changes/*.changes.gz | head -1)\"";
-    drill("corrupt-backup", 1, disaster);
+    run("docs/operations/runbooks/corrupt-backup.md", &nodes(1, disaster));
 }
 
-/// The pages to run are listed manually, here and in `tests/documents/build.rs`.
+/// Pages with shell blocks are listed in this file; `tests/documents` runs the guides' Rust blocks.
 #[test]
 fn process_documents_with_blocks_are_all_run() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let rust = std::fs::read_to_string(root.join("tests/documents/build.rs")).unwrap();
-    let lists = [("```sh", include_str!("documents.rs")), ("```rust", rust.as_str())];
-    for file in root.join("docs").read_dir().unwrap() {
-        let page = format!("docs/{}", file.unwrap().file_name().to_string_lossy());
-        if !page.ends_with(".md") {
+    let mut paths = vec!["docs".to_string()];
+    while let Some(path) = paths.pop() {
+        for entry in root().join(&path).read_dir().into_iter().flatten() {
+            paths.push(format!("{path}/{}", entry.unwrap().file_name().to_string_lossy()));
+        }
+        // The SDK references contain signatures, which cannot be run.
+        if !path.ends_with(".md") || path.starts_with("docs/reference/sdk-") {
             continue;
         }
-        let text = std::fs::read_to_string(root.join(&page)).unwrap();
-        for (fence, list) in lists {
-            let has_block = text.lines().any(|line| line == fence);
-            assert!(
-                !has_block || list.contains(&format!("\"{page}\"")),
-                "{page}: {fence} is not run"
-            );
+        let is_listed = include_str!("documents.rs").contains(&format!("\"{path}\""));
+        let is_guide = Path::new(&path).parent() == Some(Path::new("docs/guides"));
+        for (fence, is_run) in [("```sh", is_listed), ("```rust", is_guide)] {
+            let has_block = read(&path).lines().any(|line| line == fence);
+            assert!(is_run || !has_block, "{path}: {fence} is not run");
         }
     }
 }
 
-/// Runs the shell blocks of a page, one after the other.
-fn run(page: &str, before: &str) {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let text = std::fs::read_to_string(root.join(page)).unwrap();
+/// Concatenates the shell blocks in `text`.
+fn script(text: &str) -> String {
     let blocks = text.split("\n```sh\n").skip(1).map(|rest| rest.split("\n```").next().unwrap());
-    let lines = blocks.flat_map(str::lines).filter(|line| !builds_the_program(line));
-    let script: String = lines.map(checked).collect();
+    blocks.flat_map(str::lines).filter(|line| !installs_aspen(line)).map(checked).collect()
+}
+
+/// Runs the script `before`, followed by the page's shell blocks.
+fn run(page: &str, before: &str) {
+    let script = script(&read(page));
     // Use a per-process loopback address (there are 16 million) so the documented ports are free.
     let id = std::process::id();
     let own = format!("127.{}.{}.{}", 1 + (id >> 16) % 254, (id >> 8) % 256, 1 + id % 254);
@@ -133,8 +170,8 @@ fn run(page: &str, before: &str) {
             bash.env_remove(name);
         }
     }
-    let programs = Path::new(ASPEN).parent().unwrap().display();
-    bash.env("PATH", format!("{programs}:{}", std::env::var("PATH").unwrap()));
+    let binaries = Path::new(ASPEN).parent().unwrap().display();
+    bash.env("PATH", format!("{binaries}:{}", std::env::var("PATH").unwrap()));
     // The functions of all pages need the same crates.
     bash.env("ASPEN_TARGET_DIR", guests()).env("CARGO_TARGET_DIR", guests());
     let output = bash.output().unwrap();
@@ -142,9 +179,9 @@ fn run(page: &str, before: &str) {
     assert!(output.status.success(), "{page}: {}\n{script}", String::from_utf8_lossy(&printed));
 }
 
-/// Matches `make`, `cargo build`, and adding the result to the search path.
-fn builds_the_program(line: &str) -> bool {
-    ["make ", "cargo build ", "export PATH="].iter().any(|start| line.starts_with(start))
+/// Matches `rustup`, `cargo build`, and adding the result to the search path.
+fn installs_aspen(line: &str) -> bool {
+    ["rustup ", "cargo build ", "export PATH="].iter().any(|start| line.starts_with(start))
 }
 
 /// A line of the script, with a comparison if the page says what the line prints.

@@ -29,29 +29,37 @@ fn followed(node: &Node, backup: &Path, options: &[&str]) -> Follower {
 fn process_restore_rewinds_names_schedules_and_settings_that_changed_while_nobody_followed() {
     let (node, root) = (Node::start(2), tempfile::tempdir().unwrap());
     let (backup, new) = (root.path().join("backup"), root.path().join("new"));
-    let upload = |name| node.with_client(async |it| drop(it.upload(name, component("bank")).await));
-    let schedule =
-        |name, of| node.ok(&["schedule", name, of, "touch", "--key", "k", "--every", "1h"]);
+    let upload = |name| {
+        node.with_client(async |it| drop(it.functions().upload(name, component("bank")).await))
+    };
+    let schedule = |name, of| {
+        node.ok(&["function", "schedule", name, of, "touch", "--key", "k", "--every", "1h"])
+    };
     upload("bank");
     schedule("billing", "bank");
-    node.ok(&["quota", "log/*", "--keys", "7"]);
+    node.ok(&["auth", "quota", "log/*", "--keys", "7"]);
     drop(followed(&node, &backup, &[]));
     let settings = |dir: &Path| {
-        let first_words = |command| {
-            let lines = ok(dir, &[command]);
+        let first_words = |command: &str| {
+            let lines = ok(dir, &command.split(' ').collect::<Vec<_>>());
             lines.lines().filter_map(|it| it.split(' ').next()).collect::<Vec<_>>().join(" ")
         };
-        let retention = ok(dir, &["retention"]).split(':').next().map(String::from);
-        (first_words("functions"), first_words("schedules"), ok(dir, &["quota"]), retention)
+        let retention = ok(dir, &["cluster", "retention"]).split(':').next().map(String::from);
+        (
+            first_words("function list"),
+            first_words("function schedules"),
+            ok(dir, &["auth", "quota"]),
+            retention,
+        )
     };
     let ((time, _), before) = (moment(&node), settings(&node.dir));
 
-    node.ok(&["unschedule", "billing"]);
-    node.ok(&["remove", "bank"]);
+    node.ok(&["function", "unschedule", "billing"]);
+    node.ok(&["function", "remove", "bank"]);
     upload("later");
     schedule("wipe", "later");
-    node.ok(&["quota", "log/*", "--keys", "8"]);
-    node.ok(&["retention", "--time", "2h"]);
+    node.ok(&["auth", "quota", "log/*", "--keys", "8"]);
+    node.ok(&["cluster", "retention", "--time", "2h"]);
     Follower::start(&node, &backup, &[]).until(moment(&node).0);
     let _server = restored(&backup, &new, &["--to", &text(time)]);
     assert_eq!(settings(&new), before);
@@ -62,8 +70,8 @@ fn process_restore_keeps_the_access_policy_and_issues_no_revision_or_lease_again
     let (node, root) = (Node::start(2), tempfile::tempdir().unwrap());
     let backup = root.path().join("backup");
     node.ok(&["put", "k", "saved"]);
-    node.ok(&["access", "role", "publisher", "sign:bank"]);
-    node.ok(&["access", "scope", "bank", "account/*"]);
+    node.ok(&["auth", "role", "publisher", "sign:bank"]);
+    node.ok(&["auth", "scope", "bank", "account/*"]);
     node.ok(&["backup", path(&backup)]);
     let issued = |dir: &Path| {
         let written: serde_json::Value =
@@ -71,8 +79,7 @@ fn process_restore_keeps_the_access_policy_and_issues_no_revision_or_lease_again
         (written["revision"].as_u64().unwrap(), ok(dir, &["lease", "grant", "10m", "--key", "k"]))
     };
     let policy = |dir: &Path| {
-        let list: serde_json::Value =
-            serde_json::from_str(&ok(dir, &["access", "--json"])).unwrap();
+        let list: serde_json::Value = serde_json::from_str(&ok(dir, &["auth", "--json"])).unwrap();
         assert!(list["roles"].to_string().contains("sign:bank"), "{list}");
         (list["roles"].clone(), list["key_scopes"].clone())
     };
@@ -92,13 +99,13 @@ fn process_deleted_prefix_of_large_values_can_be_read_as_of_before() {
     let node = Node::start(2);
     node.with_client(async |client| {
         let values = (0..200).map(|n| (format!("{{doc}}{n}"), vec![b'x'; 16 << 10]));
-        values.fold(client.transaction(), |it, (k, v)| it.write(k, v)).commit().await.unwrap();
+        values.fold(client.transaction(), |it, (k, v)| it.put(k, v)).commit().await.unwrap();
     });
     let (time, _) = moment(&node);
     let counted = node.ok(&["delete", "--prefix", "{doc}", "--dry-run"]);
-    assert!(counted.starts_with("200 keys would be removed, 3278 kB"), "{counted}");
+    assert!(counted.starts_with("200 keys would be removed, 3.1 MiB"), "{counted}");
     assert_eq!(node.ok(&["delete", "--prefix", "{doc}"]), "200 keys removed");
-    assert_eq!(node.ok(&["export", "{doc}", "--at", &text(time)]).lines().count(), 200);
+    assert_eq!(node.ok(&["data", "export", "{doc}", "--at", &text(time)]).lines().count(), 200);
 }
 
 #[test]
@@ -106,7 +113,7 @@ fn process_cluster_without_a_change_log_is_backed_up() {
     let (node, root) = (Node::start(2), tempfile::tempdir().unwrap());
     let (backup, new) = (root.path().join("backup"), root.path().join("new"));
     (0..9).for_each(|n| drop(node.ok(&["put", &format!("k{n}"), "v"])));
-    node.ok(&["retention", "--time", "0"]);
+    node.ok(&["cluster", "retention", "--time", "0"]);
     node.ok(&["backup", path(&backup)]);
     let _server = restored(&backup, &new, &[]);
     assert_eq!(records(&new), records(&node.dir));
@@ -141,8 +148,8 @@ fn process_backup_that_does_not_restore_fails_its_checks() {
         text(time)
     });
     drop(follower);
-    node.ok(&["doctor", "--backup", path(&backup)]);
-    refused(&other, &["doctor", "--backup", path(&backup)], "of another cluster");
+    node.ok(&["cluster", "doctor", "--backup", path(&backup)]);
+    refused(&other, &["cluster", "doctor", "--backup", path(&backup)], "of a different cluster");
 
     let last = (1..).find(|n| !backup.join(format!("changes/segment-{n}.json")).exists()).unwrap();
     let segment = format!("changes/segment-{}.json", last - 2);
@@ -153,7 +160,7 @@ fn process_backup_that_does_not_restore_fails_its_checks() {
     let removed = |file: &Path| std::fs::remove_file(file).unwrap();
     let faults = [
         (segment.as_str(), removed as fn(&Path), "is missing"),
-        (&segment, changed, "differs from its checksum"),
+        (&segment, changed, "checksum mismatch"),
         ("base-1/shard-0.1.records.gz", removed, "shard-0.1.records.gz"),
     ];
     for (number, (file, fault, reason)) in faults.into_iter().enumerate() {
@@ -161,14 +168,14 @@ fn process_backup_that_does_not_restore_fails_its_checks() {
         copy(&backup, &broken);
         fault(&broken.join(file));
         refused(&node, &["backup", "check", path(&broken)], reason);
-        refused(&node, &["doctor", "--backup", path(&broken)], "does not restore");
+        refused(&node, &["cluster", "doctor", "--backup", path(&broken)], "cannot be restored");
         let earlier = node.run(&["backup", "check", path(&broken), "--at", &times[0]]);
         assert_eq!(earlier.0 == 0, file == segment, "{earlier:?}");
     }
 }
 
 #[test]
-fn process_follower_replaces_a_lost_whole_backup_and_saves_the_last_changes_on_a_signal() {
+fn process_follower_replaces_a_lost_full_backup_and_flushes_on_a_signal() {
     let (node, root) = (Node::start(2), tempfile::tempdir().unwrap());
     let (backup, new) = (root.path().join("backup"), root.path().join("new"));
     let follower = Follower::start(&node, &backup, &[]);
@@ -191,17 +198,20 @@ fn process_status_names_a_consumer_that_has_expired() {
     node.with_client(async |client| {
         let mut mail =
             client.consumer("mail", KeyRange::all(), ConsumerOptions::default()).unwrap();
-        while client.consumers().await.unwrap().is_empty() {
-            let _ = tokio_real::time::timeout(Duration::from_secs(1), mail.next()).await;
+        while client.admin().consumers().await.unwrap().is_empty() {
+            let _ = tokio_real::time::timeout(Duration::from_secs(1), mail.recv()).await;
         }
         mail.close().await;
-        assert_eq!(client.consumers().await.unwrap()[0].1, ConsumerProgress::Current);
+        assert_eq!(client.admin().consumers().await.unwrap()[0].1, ConsumerProgress::Current);
         client.put("k", "v").await.unwrap();
-        assert!(matches!(client.consumers().await.unwrap()[0].1, ConsumerProgress::Behind(_)));
+        assert!(matches!(
+            client.admin().consumers().await.unwrap()[0].1,
+            ConsumerProgress::Behind(_)
+        ));
     });
     node.ok(&["status"]);
-    node.ok(&["retention", "--time", "0"]);
-    node.ok(&["retention", "--time", "1h"]);
+    node.ok(&["cluster", "retention", "--time", "0"]);
+    node.ok(&["cluster", "retention", "--time", "1h"]);
     refused(&node, &["status"], "consumer mail has expired");
     node.ok(&["delete", "{consumer/mail}cursor"]);
     node.ok(&["status"]);
@@ -213,14 +223,14 @@ fn process_import_reports_dropped_leases_and_refuses_an_export_that_failed() {
     let file = root.path().join("keys.json");
     node.ok(&["put", "kept", "v"]);
     node.ok(&["put", "brief", "v", "--ttl", "1h"]);
-    std::fs::write(&file, node.ok(&["export"])).unwrap();
-    let (code, _, warning) = run(&node.dir, &["import", path(&file)]);
+    std::fs::write(&file, node.ok(&["data", "export"])).unwrap();
+    let (code, _, warning) = run(&node.dir, &["data", "import", path(&file)]);
     assert!(code == 0 && warning.contains("1 keys had a lease"), "{warning}");
 
-    let (code, failed, _) = node.run(&["export", "--at", "2099-01-01T00:00:00Z"]);
+    let (code, failed, _) = node.run(&["data", "export", "--at", "2099-01-01T00:00:00Z"]);
     std::fs::write(&file, &failed).unwrap();
     assert_ne!(code, 0);
-    refused(&node, &["import", path(&file)], "the export failed here");
+    refused(&node, &["data", "import", path(&file)], "the export is incomplete");
 }
 
 #[test]
@@ -228,5 +238,5 @@ fn process_second_backup_into_one_directory_is_refused() {
     let (node, root) = (Node::start(1), tempfile::tempdir().unwrap());
     let first = std::fs::File::open(root.path()).unwrap();
     first.lock().unwrap();
-    refused(&node, &["backup", path(root.path())], "another `aspen backup` writes");
+    refused(&node, &["backup", path(root.path())], "another `aspen backup` process is writing");
 }

@@ -78,7 +78,7 @@ impl Follower {
                 return follower;
             }
         }
-        panic!("the second run makes no backup that can be restored");
+        panic!("the second run produced no restorable backup");
     }
 }
 
@@ -95,7 +95,7 @@ pub fn moment(node: &Node) -> (Timestamp, String) {
     let runtime = tokio_real::runtime::Runtime::new().unwrap();
     let time = runtime.block_on(async {
         let client = Client::connect(&ticket).await.unwrap();
-        let mark = client.mark(KeyRange::all()).await.unwrap();
+        let mark = client.watermark(KeyRange::all()).await.unwrap();
         client.close().await;
         mark.time
     });
@@ -117,7 +117,7 @@ fn write(node: &Node, round: usize, lease: &str) {
             let keys = (0..50).map(|number| format!("{{{part}}}/{}", (number * (round + 1)) % 90));
             let value = || vec![b'a' + round as u8; 100 * part];
             let all = keys.fold(TransactionBuilder::new(), |all, key| all.write(key, value()));
-            client.write(all.build().unwrap()).await.unwrap();
+            client.commit(all.build().unwrap()).await.unwrap();
         }
         client.close().await;
     });
@@ -157,7 +157,7 @@ fn process_backup_that_is_followed_has_every_point_in_time() {
     std::fs::write(&bank, component("bank")).unwrap();
     node.ok(&["upload", path(&bank), "--name", "bank"]);
     write(&node, 4, &lease);
-    let follower = Follower::start(&node, &backup, &["--whole-every", "2s"]);
+    let follower = Follower::start(&node, &backup, &["--full-every", "2s"]);
     moments.push(moment(&node));
     follower.whole();
     write(&node, 5, &lease);
@@ -168,7 +168,7 @@ fn process_backup_that_is_followed_has_every_point_in_time() {
     drop(follower);
 
     let checked = ok(directory.path(), &["backup", "check", path(&backup)]);
-    assert!(checked.contains("as of every moment from "), "{checked}");
+    assert!(checked.contains("as of any time from "), "{checked}");
     for (number, (time, then)) in moments.iter().enumerate() {
         assert_eq!(&read_by_python(&[path(&backup), &time.get().to_string()]), then, "{number}");
         let at = format!("--at {} --json", text(*time));
@@ -177,22 +177,22 @@ fn process_backup_that_is_followed_has_every_point_in_time() {
         };
         assert_eq!(
             hash(format!("backup check {} {at}", path(&backup))),
-            hash(format!("verify --records {at}"))
+            hash(format!("cluster verify --records {at}"))
         );
         let _server = restored(&backup, &data(number), &["--to", &text(*time)]);
         let (found, then) = (records(&data(number)), then.clone());
-        assert_eq!(lasting(&found), lasting(&then), "moment {number}");
-        let names = ok(&data(number), &["functions"]);
-        assert_eq!(names.contains("bank"), number > 2, "moment {number}: {names}");
+        assert_eq!(lasting(&found), lasting(&then), "restore point {number}");
+        let names = ok(&data(number), &["function", "list"]);
+        assert_eq!(names.contains("bank"), number > 2, "restore point {number}: {names}");
         let shown = ok(&data(number), &["lease", "show", &lease]);
         assert!(shown.contains("of 2h left, 1 keys"), "{shown}");
-        ok(&data(number), &["verify"]);
+        ok(&data(number), &["cluster", "verify"]);
     }
 }
 
 /// A TTL may start and expire between two lease listings. A restore to that interval preserves it.
 #[test]
-fn process_backup_that_is_followed_has_what_lived_for_a_moment() {
+fn process_backup_follow_captures_short_lived_objects() {
     let node = Node::start(1);
     let directory = tempfile::tempdir().unwrap();
     let (backup, data) = (directory.path().join("all"), directory.path().join("node"));
@@ -217,7 +217,7 @@ fn process_backup_that_is_followed_has_what_lived_for_a_moment() {
 
 /// The schedule list at the end of the segment omits a schedule that has already run.
 #[test]
-fn process_backup_that_is_followed_has_the_schedule_that_ran_after_the_moment() {
+fn process_backup_keeps_a_schedule_that_ran_after_the_restore_point() {
     let node = Node::start(1);
     let (bank, backup) = (node.file("bank.wasm"), node.file("all"));
     std::fs::write(&bank, component("bank")).unwrap();
@@ -225,21 +225,25 @@ fn process_backup_that_is_followed_has_the_schedule_that_ran_after_the_moment() 
     // Retry until a segment captures the schedule before it is due.
     let due = (1..).find_map(|seconds| {
         let made = node.does(&format!(
-            "schedule opening --in {seconds}s bank open ada 7 --key account/ada --json"
+            "function schedule opening --in {seconds}s bank open ada 7 --key account/ada --json"
         ));
         let due = made.parse::<Json>().unwrap()["due_ms"].as_u64().unwrap();
-        let follower = Follower::start(&node, Path::new(&backup), &["--whole-every", "100ms"]);
+        let follower = Follower::start(&node, Path::new(&backup), &["--full-every", "100ms"]);
         follower.whole();
         follower.until(moment(&node).0);
         drop(follower);
         (moment(&node).0.get() + 1 < due).then_some(due)
     });
-    while node.does("schedules").contains("opening") {}
+    while node.does("function schedules").contains("opening") {}
     Follower::start(&node, Path::new(&backup), &[]).until(moment(&node).0);
     let at =
         |time| Node::restore(&format!("{backup} --paused --to {}", text(Timestamp::new(time))));
-    assert!(at(due.unwrap() - 1).does("schedules").contains("opening"));
-    assert!(!Node::restore(&format!("{backup} --paused")).does("schedules").contains("opening"));
+    assert!(at(due.unwrap() - 1).does("function schedules").contains("opening"));
+    assert!(
+        !Node::restore(&format!("{backup} --paused"))
+            .does("function schedules")
+            .contains("opening")
+    );
 }
 
 fn refused(directory: &Path, args: &[&str], reason: &str) {
@@ -256,7 +260,11 @@ fn process_backup_that_is_followed_refuses_what_it_has_not() {
     let (before, _) = moment(&node);
     let follower = Follower::start(&node, &backup, &[]);
     follower.whole();
-    refused(&node.dir, &["backup", "follow", path(&backup)], "another `aspen backup` writes");
+    refused(
+        &node.dir,
+        &["backup", "follow", path(&backup)],
+        "another `aspen backup` process is writing",
+    );
     let mut times = vec![];
     for value in 0..3 {
         node.ok(&["put", "k", &value.to_string()]);
@@ -269,16 +277,16 @@ fn process_backup_that_is_followed_refuses_what_it_has_not() {
         let (backup, data) = (path(backup), path(&data));
         refused(
             directory.path(),
-            &["restore", backup, "--data", data, "--to", &text(time)],
+            &["backup", "restore", backup, "--data", data, "--to", &text(time)],
             reason,
         );
         assert!(!Path::new(data).exists(), "{reason}");
     };
-    restore(&backup, before, "it has every moment from");
-    restore(&backup, times[2].after(3_600_000), "it has every moment from");
+    restore(&backup, before, "it covers any time from");
+    restore(&backup, times[2].after(3_600_000), "it covers any time from");
 
     let other = Node::start(2);
-    refused(&other.dir, &["backup", "follow", path(&backup)], "is a backup of another cluster");
+    refused(&other.dir, &["backup", "follow", path(&backup)], "is a backup of a different cluster");
     refuses_foreign_files(&backup, &other);
     std::fs::create_dir(at("mine")).unwrap();
     std::fs::write(at("mine").join("letter"), "dear").unwrap();
@@ -298,7 +306,7 @@ fn process_backup_that_is_followed_refuses_what_it_has_not() {
         |file: &&PathBuf| std::fs::read_to_string(file).unwrap().contains(".changes.gz");
     let changed: Vec<&PathBuf> = found.iter().filter(has_change).collect();
     std::fs::remove_file(changed[1]).unwrap();
-    restore(&holed, times[2], "it has every moment from");
+    restore(&holed, times[2], "it covers any time from");
 
     let corrupt = at("corrupt");
     copy(&backup, &corrupt);
@@ -317,19 +325,14 @@ fn refuses_foreign_files(backup: &Path, other: &Node) {
     let begun = backup.with_file_name("begun");
     copy(&backup.join("base-1"), &begun);
     std::fs::rename(begun.join("manifest.json"), begun.join("begun.json")).unwrap();
-    refused(&other.dir, &["backup", path(&begun)], "a backup of another cluster");
+    refused(&other.dir, &["backup", path(&begun)], "a backup of a different cluster");
 
     // Every restore reads the newest segment.
     let name = |number: u64| format!("changes/segment-{number}.json");
     let newest = (1..).map(name).take_while(|file| backup.join(file).exists()).last().unwrap();
     for (file, field, value, reason) in [
-        (
-            "base-1/manifest.json",
-            "cluster",
-            Json::from("07".repeat(16)),
-            "changes of another cluster",
-        ),
-        (newest.as_str(), "number", Json::from(0), "is corrupt: it is segment 0"),
+        ("base-1/manifest.json", "cluster", Json::from("07".repeat(16)), "a different cluster"),
+        (newest.as_str(), "number", Json::from(0), "is corrupt: unexpected segment number 0"),
     ] {
         let (edited, data) = (backup.with_file_name(field), backup.with_file_name("never"));
         copy(backup, &edited);
@@ -338,7 +341,7 @@ fn refuses_foreign_files(backup: &Path, other: &Node) {
         manifest[field] = value;
         std::fs::write(&file, with_checksum(manifest)).unwrap();
         refused(&other.dir, &["backup", "check", path(&edited)], reason);
-        refused(&other.dir, &["restore", path(&edited), "--data", path(&data)], reason);
+        refused(&other.dir, &["backup", "restore", path(&edited), "--data", path(&data)], reason);
     }
 }
 
@@ -366,7 +369,11 @@ fn process_backup_that_is_encrypted_needs_its_key() {
         [(&once, "under the stone"), (&all, "in the well")].iter().enumerate()
     {
         let backup = path(backup);
-        refused(directory.path(), &["backup", "check", backup], "is encrypted: give the file");
+        refused(
+            directory.path(),
+            &["backup", "check", backup],
+            "is encrypted: specify the secret key",
+        );
         refused(
             directory.path(),
             &["backup", "check", backup, "--key-file", path(&other)],
@@ -376,7 +383,7 @@ fn process_backup_that_is_encrypted_needs_its_key() {
         let data = at(&format!("n{number}"));
         let _server = restored(Path::new(backup), &data, &["--key-file", path(&key)]);
         assert_eq!(&ok(&data, &["get", "secret/place"]), value);
-        assert!(ok(&data, &["functions"]).contains("hidden-name"));
+        assert!(ok(&data, &["function", "list"]).contains("hidden-name"));
         // Neither keys nor aliases are readable without the encryption key.
         let files = std::process::Command::new("grep").args(["-r", "hidden-name", backup]).output();
         assert_eq!(files.unwrap().status.code(), Some(1));

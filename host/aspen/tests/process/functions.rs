@@ -45,16 +45,16 @@ fn process_name_keeps_its_functions_unless_forced() {
     };
     let breaks = |args: &[&str]| {
         let (code, _, errors) = run(&dir, args);
-        let shown = errors.contains("was deep: func()\n  now gone");
+        let shown = errors.contains(":\n  function deep was removed\nuse");
         assert!(code == 1 && shown && errors.contains("--allow-breaking"), "{args:?}: {errors}");
         ok(&[args, &["--allow-breaking"]].concat());
     };
     ok(&["upload", path(&first), "--name", "f"]);
     ok(&["upload", path(&first), "--name", "f"]);
     ok(&["upload", path(&second), "--name", "g"]);
-    breaks(&["canary", "f", "--to", "g", "--percent", "5"]);
-    breaks(&["alias", "f", "g"]);
-    ok(&["rollback", "f"]);
+    breaks(&["function", "canary", "f", "--to", "g", "--percent", "5"]);
+    breaks(&["function", "alias", "f", "g"]);
+    ok(&["function", "rollback", "f"]);
     breaks(&["upload", path(&second), "--name", "f"]);
     writing_commands_print_json(&dir, &first);
     server.interrupt();
@@ -72,12 +72,12 @@ fn writing_commands_print_json(dir: &Path, file: &Path) {
     let lease = granted["lease"].as_str().unwrap();
     for command in [
         &["upload", path(file), "--name", "h"][..],
-        &["alias", "i", "h"],
-        &["rollback", "f"],
-        &["canary", "f", "--to", "g", "--percent", "5", "--allow-breaking"],
+        &["function", "alias", "i", "h"],
+        &["function", "rollback", "f"],
+        &["function", "canary", "f", "--to", "g", "--percent", "5", "--allow-breaking"],
         &["call", "h", "touch", "k", "--key", "k"],
-        &["schedule", "s", "h", "touch", "k", "--key", "k", "--in", "1h"],
-        &["unschedule", "s"],
+        &["function", "schedule", "s", "h", "touch", "k", "--key", "k", "--in", "1h"],
+        &["function", "unschedule", "s"],
         &["lease", "keepalive", lease],
         &["lease", "revoke", lease],
     ] {
@@ -86,7 +86,7 @@ fn writing_commands_print_json(dir: &Path, file: &Path) {
 }
 
 #[test]
-fn process_fault_is_reported_in_words_and_counted_by_itself() {
+fn process_fault_is_described_and_counted_separately() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
     let server = Server::start(&["node", "--data", path(&dir), "--init"]);
@@ -94,12 +94,12 @@ fn process_fault_is_reported_in_words_and_counted_by_itself() {
     for name in ["f", "g"] {
         assert_eq!(run(&dir, &["upload", path(&file), "--name", name]).0, 0);
     }
-    let cause = "called too deep, beyond 65536 slots";
+    let cause = "call stack overflow: exceeded 65536 slots";
     let (code, _, errors) = run(&dir, &["call", "f", "deep", "--key", "k"]);
     assert!(code != 0 && errors.contains(&format!("the function failed: {cause}")), "{errors}");
-    let (_, logs, _) = run(&dir, &["logs"]);
+    let (_, logs, _) = run(&dir, &["function", "logs"]);
     assert!(logs.lines().count() == 1 && logs.ends_with(&format!("f deep faulted: {cause}")));
-    let (_, json, _) = run(&dir, &["stats", "f", "--json"]);
+    let (_, json, _) = run(&dir, &["function", "stats", "f", "--json"]);
     assert!(json.contains(r#""names":["f","g"]"#), "{json}");
     assert!(json.contains(r#""fuel":{"max":0,"#), "a fault has no fuel of its own: {json}");
     server.interrupt();
@@ -122,13 +122,16 @@ fn process_dev_refuses_calls_with_keys_of_several_tags() {
         &["call", "f", "touch", "{a}/1", "--dry-run"],
     ] {
         let (code, _, errors) = call(command, "{b}/1");
-        assert!(code == 7 && errors.contains("has another tag"), "{command:?}: {errors}");
+        assert!(
+            code == 7 && errors.contains("does not share the call's tag"),
+            "{command:?}: {errors}"
+        );
     }
-    assert_eq!(call(&["call", "f", "touch", "{a}/1", "--across"], "{b}/1").1, "false");
+    assert_eq!(call(&["call", "f", "touch", "{a}/1", "--cross-shard"], "{b}/1").1, "false");
     server.interrupt();
 
     let refused = Server::try_start(&["dev", path(&dir), "--replicas", "5"]).err().unwrap();
-    assert!(refused.contains("was made with 3 replicas, not 5"), "{refused}");
+    assert!(refused.contains("was created with 3 replicas, not 5"), "{refused}");
 }
 
 /// Calls replay against historical state. On current state, reopening an account would fail.
@@ -150,7 +153,10 @@ fn process_dry_run_makes_the_past_calls_again() {
     node.ok(&[&["call", "bank", "transfer", "ada", "ben", "5"][..], &key].concat());
     node.ok(&[&["call", "bank", "open", &"c".repeat(300), "0"][..], &key].concat());
     assert_eq!(
-        node.run(&["schedule", "s", "bank", "open", "dan", "0", "--key", "k", "--in", "1s"]).0,
+        node.run(&[
+            "function", "schedule", "s", "bank", "open", "dan", "0", "--key", "k", "--in", "1s"
+        ])
+        .0,
         0
     );
     // It ends when the schedule has run.
@@ -162,26 +168,32 @@ fn process_dry_run_makes_the_past_calls_again() {
     assert_eq!(node.does(&format!("{balance} --at r2")), "7", "before the transfer");
     let json = node.does(&format!("{balance} --at r2 --json"));
     assert!(json.contains(r#""revision":2"#) && json.contains(r#""value":"7""#), "{json}");
-    node.fails(&format!("{balance} --at r99"), 1, "was never at r99");
+    node.fails(&format!("{balance} --at r99"), 2, "has not reached r99");
 
     let try_with = |component: &str, more: &[&str]| {
-        node.ok(&[&["dry-run", "bank", "--component", component], more].concat())
+        node.ok(&[&["function", "replay", "bank", "--component", component], more].concat())
     };
     let same = try_with("bank-next", &[]);
     let want = [
-        "3 calls: 0 with another result, 0 with other writes, 0 with other fuel; 1.00 of the fuel",
-        "1 more calls have larger arguments, which are not kept",
-        "1 more calls are runs of schedules, whose arguments are not kept",
+        "3 calls: 0 with a different result, 0 with different writes, 0 with different fuel \
+         usage; 1.00 of the fuel",
+        "skipped 1 calls whose arguments were too large to retain",
+        "skipped 1 calls made by schedules",
     ];
     assert_eq!(same, want.join("\n"));
     let differs = try_with("other", &["--limit", "1"]);
     assert!(
-        differs
-            .starts_with("1 calls: 1 with another result, 1 with other writes, 1 with other fuel"),
+        differs.starts_with(
+            "1 calls: 1 with a different result, 1 with different writes, 1 with different \
+                 fuel usage"
+        ),
         "{differs}"
     );
-    assert!(differs.contains("\n2 more calls are beyond --limit\n"), "{differs}");
-    assert!(differs.contains("first: transfer(\"ada\", \"ben\", 5) at r3 of s0"), "{differs}");
+    assert!(differs.contains("\nskipped 2 calls beyond --limit\n"), "{differs}");
+    assert!(
+        differs.contains("first difference: transfer(\"ada\", \"ben\", 5) at r3 on s0"),
+        "{differs}"
+    );
     assert!(differs.contains("read    account/ada: version 1"), "as it was then: {differs}");
     let json = try_with("other", &["--json", "--since", "10m"]);
     let json = json.parse::<serde_json::Value>().unwrap();
@@ -193,21 +205,21 @@ fn process_dry_run_makes_the_past_calls_again() {
 
 /// Requests impossible replays: unknown component, no call, future calls and expired calls.
 fn refuses_dry_runs(node: &Node, component: ComponentHash) {
-    let (code, _, errors) = node.run(&["dry-run", "bank", "--component", "nobody"]);
+    let (code, _, errors) = node.run(&["function", "replay", "bank", "--component", "nobody"]);
     assert!(code != 0 && errors.contains("nobody"), "{errors}");
     node.with_client(async |client| {
         let put = client.put("k", "v").await.unwrap().revision;
         for (revision, want) in [
-            (put, format!("revision {put} is of no call whose arguments are kept")),
-            (put.next(), format!("nothing came after {put} yet")),
+            (put, format!("revision {put} is not a call with recorded arguments")),
+            (put.next(), format!("no revision exists after {put}")),
         ] {
-            let refused = client.replay_call(ShardId::new(0), revision, component).await;
+            let refused = client.functions().replay(ShardId::new(0), revision, component).await;
             assert_eq!(refused.err().map(|error| error.to_string()), Some(want));
         }
     });
-    let dry_run = "dry-run bank --component bank-next --since 10m";
-    node.does("retention --time 0");
-    node.fails(dry_run, 1, "the change log is off");
-    node.does("retention --time 1h");
-    node.fails(dry_run, 1, "are not kept any more");
+    let dry_run = "function replay bank --component bank-next --since 10m";
+    node.does("cluster retention --time 0");
+    node.fails(dry_run, 11, "the change log is disabled");
+    node.does("cluster retention --time 1h");
+    node.fails(dry_run, 11, "are no longer retained");
 }

@@ -21,7 +21,7 @@ fn bank(node: &Node) -> String {
 }
 
 #[test]
-fn process_ticket_of_a_joined_node_is_its_own_and_ends_with_the_node() {
+fn process_ticket_of_a_joined_node_is_revoked_with_the_node() {
     let node = Node::start(1);
     let (first, second, third) = (node.dir.to_str().unwrap(), node.file("n2"), node.file("n3"));
     let joined = Server::start(&["node", "--data", &second, "--join", first]);
@@ -40,36 +40,36 @@ fn process_ticket_of_a_joined_node_is_its_own_and_ends_with_the_node() {
     assert_eq!(removed.0, 0, "{removed:?}");
     joined.kill();
     let (code, _, errors) = with(&second, "get a");
-    assert!(code == 1 && errors.contains("node n2, which was removed"), "{code} {errors}");
+    assert!(code == 9 && errors.contains("node n2, which was removed"), "{code} {errors}");
     assert_eq!(with(&third, "get a").1, "1");
 }
 
 #[test]
 fn process_rotation_and_release_keep_the_name_of_a_principal() {
     let node = Node::start(2);
-    node.does("access role app read write");
-    let old = node.does("access add ada --role app");
+    node.does("auth role app read write");
+    let old = node.does("auth add ada --role app");
     assert_eq!(with(&old, "put code 1 --ttl 1h").0, 0);
-    let new = node.does("access rotate ada");
-    assert!(node.does("access").contains("(old key until "));
-    node.fails("access rotate ada", 1, "two valid keys already");
+    let new = node.does("auth rotate ada");
+    assert!(node.does("auth").contains("(old key until "));
+    node.fails("auth rotate ada", 1, "already has two valid keys");
     assert!([&old, &new].iter().all(|ticket| with(ticket, "get code").0 == 0));
-    node.does("access rotate ada --finish");
+    node.does("auth rotate ada --finish");
     assert_eq!((with(&old, "get code").0, with(&new, "get code").0), (1, 0));
-    node.fails("access rotate founder --overlap 0s", 1, "nobody takes their own permissions");
-    let initial_admin = node.does("access rotate founder");
-    assert_eq!(with(&initial_admin, "access rotate founder --finish").0, 0);
-    assert_eq!(node.run(&["get", "code"]).0, 1, "the first ticket is revoked");
+    node.fails("auth rotate founder --overlap 0s", 1, "cannot revoke your own permissions");
+    let initial_admin = node.does("auth rotate founder");
+    assert_eq!(with(&initial_admin, "auth rotate founder --finish").0, 0);
+    assert_eq!(node.run(&["get", "code"]).0, 9, "the first ticket is revoked");
 
-    assert!(with(&new, "access holdings").2.contains("permission admin"));
-    let held: Json = with(&initial_admin, "access holdings --json").1.parse().unwrap();
+    assert!(with(&new, "auth holdings").2.contains("permission admin"));
+    let held: Json = with(&initial_admin, "auth holdings --json").1.parse().unwrap();
     let ada = held.as_array().unwrap().iter().find(|row| row["principal"] == "ada").unwrap();
     assert_eq!((&ada["leases"], &ada["sessions"]), (&1.into(), &1.into()));
-    assert_eq!(with(&initial_admin, "access release nobody").0, 4);
-    assert_eq!(with(&initial_admin, "access remove ada").0, 0);
-    assert!(with(&initial_admin, "access release ada").2.contains("1 leases stay"));
+    assert_eq!(with(&initial_admin, "auth release nobody").0, 4);
+    assert_eq!(with(&initial_admin, "auth remove ada").0, 0);
+    assert!(with(&initial_admin, "auth release ada").2.contains("1 leases remain"));
     assert_eq!(with(&initial_admin, "get code").0, 0);
-    assert!(with(&initial_admin, "access release ada --leases").1.ends_with("1 leases"));
+    assert!(with(&initial_admin, "auth release ada --leases").1.ends_with("1 leases"));
     let begun = Instant::now();
     while with(&initial_admin, "get code").0 != 4 {
         assert!(begun.elapsed() < Duration::from_secs(60), "the key stays");
@@ -80,8 +80,8 @@ fn process_rotation_and_release_keep_the_name_of_a_principal() {
 fn process_call_permission_allows_no_run_that_discards_its_writes() {
     let node = Node::start(1);
     node.does(&format!("upload {} --name bank", bank(&node)));
-    node.does("access role till call:bank");
-    let till = node.does("access add till --role till");
+    node.does("auth role till call:bank");
+    let till = node.does("auth add till --role till");
     let open = "bank open --key account/ada ada 1";
     for (line, needs) in [
         (format!("query {open}"), "query:bank:open"),
@@ -91,7 +91,7 @@ fn process_call_permission_allows_no_run_that_discards_its_writes() {
         let errors = with(&till, &line).2;
         assert!(errors.contains(&format!("permission {needs}")), "{line}: {errors}");
     }
-    node.does("access role till query:bank");
+    node.does("auth role till query:bank");
     let errors = with(&till, &format!("query {open}")).2;
     assert!(errors.contains("writes <hidden>") && !errors.contains("account/"), "{errors}");
 }
@@ -99,18 +99,18 @@ fn process_call_permission_allows_no_run_that_discards_its_writes() {
 #[test]
 fn process_restore_keeps_the_owners_of_leases_and_the_scope_of_deployers() {
     let node = Node::start(2);
-    node.does("access role app deploy:own read:account/own* write:account/own*");
-    let ada = node.does("access add ada --role app");
+    node.does("auth role app deploy:own read:account/own* write:account/own*");
+    let ada = node.does("auth add ada --role app");
     assert_eq!(with(&ada, &format!("upload {} --name own", bank(&node))).0, 0);
     let lease = with(&ada, "lease grant 1h --key account/own").1;
     node.does(&format!("backup {}", node.file("backup")));
     let data = node.file("restored");
-    assert_eq!(node.run(&["restore", &node.file("backup"), "--data", &data]).0, 0);
+    assert_eq!(node.run(&["backup", "restore", &node.file("backup"), "--data", &data]).0, 0);
     let _server = Server::start(&["node", "--data", &data]);
     assert_eq!(with(&data, "call own open --key account/own own 1").0, 0);
     assert!(with(&data, "call own open --key account/x x 1").2.contains("outside its key scope"));
     let [ada, eve] =
-        ["ada", "eve"].map(|name| with(&data, &format!("access add {name} --role app")).1);
+        ["ada", "eve"].map(|name| with(&data, &format!("auth add {name} --role app")).1);
     let revoke = format!("lease revoke {}", lease.trim_start_matches("lease "));
     assert!(with(&eve, &revoke).2.contains("another principal"));
     assert_eq!(with(&ada, &revoke).0, 0);
@@ -129,7 +129,7 @@ fn wait_until_paused(ticket: &str, name: &str) -> Json {
 }
 
 fn schedule(ticket: &str, name: &str) -> Json {
-    let listed = with(ticket, "schedules --json").1;
+    let listed = with(ticket, "function schedules --json").1;
     listed.lines().map(|line| line.parse::<Json>().unwrap()).find(|it| it["name"] == name).unwrap()
 }
 
@@ -139,9 +139,9 @@ fn process_schedule_of_a_removed_node_pauses_and_stays_paused_in_a_restore() {
     let (first, second) = (node.dir.to_str().unwrap(), node.file("n2"));
     node.does(&format!("upload {} --name bank", bank(&node)));
     let _joined = Server::start(&["node", "--data", &second, "--join", first]);
-    assert_eq!(with(&second, "schedule orphan --every 1s bank touch --key k").0, 0);
-    node.does("schedule kept --every 1s bank touch --key k");
-    node.fails("cluster remove-node 2 --force", 0, "ticket will pause");
+    assert_eq!(with(&second, "function schedule orphan --every 1s bank touch --key k").0, 0);
+    node.does("function schedule kept --every 1s bank touch --key k");
+    node.fails("cluster remove-node 2 --force", 0, "ticket will be paused");
     wait_until_paused(first, "orphan");
     node.does(&format!("backup {}", node.file("backup")));
     let restored = Node::restore(&node.file("backup"));
@@ -153,12 +153,12 @@ fn process_schedule_of_a_removed_node_pauses_and_stays_paused_in_a_restore() {
 fn process_schedule_from_before_the_access_list_pauses_with_its_author() {
     let node = Node::start(1);
     node.does(&format!("upload {} --name bank", bank(&node)));
-    node.does("schedule early --every 1s bank touch --key k");
-    node.does("schedule late --in 5h bank touch --key k");
-    let ada = node.does("access add ada --role admin");
-    assert_eq!(with(&ada, "access remove founder").0, 0);
+    node.does("function schedule early --every 1s bank touch --key k");
+    node.does("function schedule late --in 5h bank touch --key k");
+    let ada = node.does("auth add ada --role admin");
+    assert_eq!(with(&ada, "auth remove founder").0, 0);
     let runs = wait_until_paused(&ada, "early");
-    assert_eq!(with(&ada, "unpause").0, 0);
+    assert_eq!(with(&ada, "cluster unpause").0, 0);
     assert_eq!(wait_until_paused(&ada, "early"), runs);
     // A restore creates a principal named founder again.
     assert_eq!(with(&ada, &format!("backup {}", node.file("backup"))).0, 0);
@@ -169,25 +169,29 @@ fn process_schedule_from_before_the_access_list_pauses_with_its_author() {
 #[test]
 fn process_invitation_cannot_be_rotated() {
     let node = Node::start(1);
-    node.does("access invite n2");
-    node.fails("access rotate n2", 1, "n2 is an invitation");
+    node.does("auth invite n2");
+    node.fails("auth rotate n2", 1, "n2 is an invitation");
 }
 
 #[test]
 fn process_restore_keeps_a_tenants_schedules_of_one_name_and_reports_its_limits() {
     let node = Node::start(2);
     node.does(&format!("upload {} --name bank", bank(&node)));
-    node.does("access role app deploy:job* call:bank");
-    let eve = node.does("access add eve --role app --budget 700 --expires 30d");
+    node.does("auth role app deploy:job* call:bank");
+    let eve = node.does("auth add eve --role app --budget 700 --expires 30d");
     // Both shards have some of these keys.
     for key in 'a'..='l' {
-        assert_eq!(with(&eve, &format!("schedule job --in 5h bank touch --key {key}")).0, 0);
+        assert_eq!(
+            with(&eve, &format!("function schedule job --in 5h bank touch --key {key}")).0,
+            0
+        );
     }
     let (backup, data) = (node.file("backup"), node.file("restored"));
     node.does(&format!("backup {backup}"));
-    let (code, _, report) = node.run(&["restore", &backup, "--shards", "1", "--data", &data]);
-    assert!(code == 0 && report.contains("is restored as job-2"), "{report}");
-    assert!(report.contains("access add eve --role app --budget 700 --expires 259"), "{report}");
+    let (code, _, report) =
+        node.run(&["backup", "restore", &backup, "--shards", "1", "--data", &data]);
+    assert!(code == 0 && report.contains("was renamed to job-2"), "{report}");
+    assert!(report.contains("auth add eve --role app --budget 700 --expires 259"), "{report}");
     let _server = Server::start(&["node", "--data", &data]);
     assert_ne!(schedule(&data, "job")["key"], schedule(&data, "job-2")["key"]);
 }
@@ -197,18 +201,18 @@ fn process_administrators_alias_and_canary_keep_the_key_scope_of_their_source() 
     let node = Node::start(1);
     node.does(&format!("upload {} --name core", bank(&node)));
     for it in ["a", "b"] {
-        node.does(&format!("access role {it} deploy:{it} read:account/{it}* write:account/{it}*"));
-        let tenant = node.does(&format!("access add {it} --role {it}"));
+        node.does(&format!("auth role {it} deploy:{it} read:account/{it}* write:account/{it}*"));
+        let tenant = node.does(&format!("auth add {it} --role {it}"));
         assert_eq!(with(&tenant, &format!("upload {} --name {it}", bank(&node))).0, 0);
     }
     std::fs::write(node.file("old.wasm"), guests::padded(&guests::component("bank"), 10)).unwrap();
     node.does(&format!("upload {} --name trial", node.file("old.wasm")));
-    node.does("canary trial --to b --percent 100");
-    node.does("alias copy b");
+    node.does("function canary trial --to b --percent 100");
+    node.does("function alias copy b");
     for name in ["trial", "copy"] {
         node.does(&format!("call {name} open --key account/b{name} b{name} 1"));
         node.fails(&format!("call {name} open --key account/a a 1"), 7, "outside its key scope");
     }
-    node.does("alias tool core");
+    node.does("function alias tool core");
     node.does("call tool open --key account/c c 1");
 }

@@ -1,15 +1,15 @@
-//! Runs the Node.js package's tests (`host/clients/node/tests`) against a real cluster.
+//! Runs the Node.js package's tests (`host/bindings/nodejs/tests`) against a real cluster.
 
 use std::path::Path;
 use std::process::Command;
 
 use aspen_tests::guests;
 
-use crate::python::{put_together, run_shop};
+use crate::python::{assemble, run_shop};
 use crate::server::{is_here, path, reported};
 use crate::txn::Node;
 
-const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/node");
+const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../bindings/nodejs");
 pub const TOOLS: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/node-tools/node_modules");
 
@@ -33,7 +33,7 @@ fn process_javascript_package_passes_its_tests() {
     }
     std::fs::create_dir_all(TOOLS).unwrap();
     let program = tempfile::tempdir_in(TOOLS).unwrap();
-    put_together(program.path());
+    assemble(program.path());
     let package = program.path().join("node_modules/aspen");
     let mut command = Command::new("node");
     command.args(["--test", "tests/aspen.test.js", "tests/store.test.js"]).current_dir(&package);

@@ -29,6 +29,7 @@ mod operate;
 mod placement;
 mod python;
 mod recovery;
+mod reference;
 mod restore;
 mod rights;
 mod server;

@@ -18,10 +18,10 @@ fn start(dir: &std::path::Path, args: &[&str]) -> Server {
 fn lose_the_replacement(options: &[&str], before_its_loss: impl Fn(&[PathBuf])) {
     let (_root, dirs) = directories(4);
     let mut servers = cluster(&dirs[..3], "2", "3");
-    ok(&dirs[0], &["access", "role", "reader", "read"]);
+    ok(&dirs[0], &["auth", "role", "reader", "read"]);
     servers.pop().unwrap().kill();
     let (code, _, refusal) = run(&dirs[0], &["cluster", "remove-node", "2"]);
-    assert!(code != 0 && refusal.contains("majority"), "{refusal}");
+    assert!(code != 0 && refusal.contains("quorum"), "{refusal}");
     let replacement = start(&dirs[3], &[&["--join", path(&dirs[0])], options].concat());
     before_its_loss(&dirs);
     replacement.kill();
@@ -30,7 +30,7 @@ fn lose_the_replacement(options: &[&str], before_its_loss: impl Fn(&[PathBuf])) 
 }
 
 #[test]
-fn process_cluster_survives_a_replacement_that_dies_at_once() {
+fn process_cluster_survives_a_replacement_that_dies_immediately() {
     lose_the_replacement(&["--replace", "3"], |_| ());
 }
 
@@ -40,10 +40,10 @@ fn process_cluster_survives_a_node_that_joins_beside_a_dead_one_and_dies() {
         // These wait for the new node's replica of the system group, and then give its leader
         // several rounds in which to make it a voter.
         for role in ["a", "b"] {
-            ok(&dirs[3], &["access", "role", role, "read"]);
+            ok(&dirs[3], &["auth", "role", role, "read"]);
         }
         let (code, _, refusal) = run(&dirs[0], &["cluster", "remove-node", "4"]);
-        assert!(code != 0 && refusal.contains("n3 does not answer"), "{refusal}");
+        assert!(code != 0 && refusal.contains("n3 is unreachable"), "{refusal}");
     });
 }
 
@@ -75,7 +75,7 @@ fn process_cluster_repairs_a_follower_that_is_restored_from_an_older_copy() {
     until_healthy(&dirs[leader]);
     // A later leader would not know what the follower had acknowledged.
     if of_shard(&dirs[leader], "term") == term {
-        follower.says("s0: the log went backwards");
+        follower.says("s0: log entries were lost");
     }
     third.interrupt();
     ok(&dirs[leader], &["put", "k3", "by the leader and the restored follower"]);

@@ -48,7 +48,7 @@ fn families(text: &str) -> BTreeSet<&str> {
 }
 
 #[test]
-fn process_metrics_are_read_by_the_programs_that_read_them_in_production() {
+fn process_metrics_are_accepted_by_production_tools() {
     let directory = tempfile::tempdir().unwrap();
     let (dir, file) =
         (directory.path().join("node"), directory.path().join("collected/aspen.prom"));
@@ -67,25 +67,26 @@ fn process_metrics_are_read_by_the_programs_that_read_them_in_production() {
     ok(&["call", "bank", "open", "--key", "account/ada", "ada", "100"]);
     ok(&["put", "a", "1"]);
     assert_eq!(run(&dir, &["txn", "read a absent", "set a 2"]).0, 5);
-    ok(&["versions", "a"]);
-    ok(&["access", "role", "reader", "read"]);
+    ok(&["data", "versions", "a"]);
+    ok(&["auth", "role", "reader", "read"]);
 
-    let text = ok(&["metrics"]);
+    let text = ok(&["cluster", "metrics"]);
     for line in [
         "aspen_build_info{node=\"1\",version=",
         "aspen_shard_leads{node=\"1\",shard=\"system\"} 1",
         "aspen_shard_commits_total{node=\"1\",shard=\"1\"} ",
         "aspen_requests_total{node=\"1\",kind=\"write\",end=\"conflict\"} 1",
         "aspen_request_duration_seconds_bucket{node=\"1\",kind=\"call\",le=\"+Inf\"} 1",
-        "aspen_function_calls_total{node=\"1\",component=\"bank\",function=\"open\",end=\"returned\"} 1",
+        "aspen_function_calls_total{node=\"1\",component=\"bank\",function=\"open\",\
+         end=\"returned\"} 1",
         "aspen_function_fuel_total{node=\"1\",component=\"bank\",function=\"open\"}",
         "aspen_watch_lag_seconds_count{node=\"1\"} 1",
         "aspen_principal_requests_total{node=\"1\",principal=\"founder\"}",
     ] {
         assert!(text.contains(line), "{line} in {text}");
     }
-    assert!(!text.contains("account"), "no key is told");
-    assert!(ok(&["metrics", "--openmetrics"]).ends_with("# EOF"));
+    assert!(!text.contains("account"), "no key is revealed");
+    assert!(ok(&["cluster", "metrics", "--openmetrics"]).ends_with("# EOF"));
     if has("promtool") {
         promtool(&["check", "metrics"], &(text + "\n"));
     }
@@ -93,7 +94,7 @@ fn process_metrics_are_read_by_the_programs_that_read_them_in_production() {
         collect(file.parent().unwrap());
     }
     server.interrupt();
-    assert!(!file.exists(), "a node that has stopped leaves no figures");
+    assert!(!file.exists(), "a stopped node exports no metrics");
 }
 
 /// Has node_exporter collect the files in a directory, as it would in production.
@@ -115,7 +116,7 @@ fn collect(directory: &Path) {
         if asked.is_ok() {
             break text;
         }
-        assert!(Instant::now() < end, "node_exporter does not answer");
+        assert!(Instant::now() < end, "node_exporter is unreachable");
         std::thread::sleep(Duration::from_millis(50));
     };
     exporter.kill().unwrap();
@@ -130,9 +131,9 @@ fn process_metrics_of_alerts_and_dashboard_exist() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
     let server = Server::start(&["node", "--init", "--data", path(&dir)]);
-    let text = aspen::metrics::text_of_backup(Default::default())
-        + &aspen::metrics::text_of_checks([("quorum", 0)].into_iter())
-        + &run(&dir, &["metrics"]).1;
+    let text = aspen_server::metrics::text_of_backup(Default::default())
+        + &aspen_server::metrics::text_of_checks([("quorum", 0)].into_iter())
+        + &run(&dir, &["cluster", "metrics"]).1;
     server.interrupt();
     let known = families(&text);
     let read = |name: &str| std::fs::read_to_string(Path::new(MONITORING).join(name)).unwrap();

@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 use crate::server::{ASPEN, Server, path, reported, run};
 
 fn doctor(directory: &std::path::Path) -> (i32, String, String) {
-    reported(Command::new(ASPEN).arg("doctor").arg(directory).output().unwrap())
+    reported(Command::new(ASPEN).args(["cluster", "doctor"]).arg(directory).output().unwrap())
 }
 
 #[test]
@@ -18,20 +18,20 @@ fn process_doctor_reads_a_stopped_node_and_names_the_remedy() {
     let before = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
     assert_eq!(run(&dir, &["put", "a", "right"]).0, 0);
     let (code, _, errors) = doctor(&dir);
-    assert!(code == 1 && errors.contains("ask `aspen --connect"), "{errors}");
+    assert!(code == 1 && errors.contains("use `aspen --connect"), "{errors}");
     node.interrupt();
     let (code, report, errors) = doctor(&dir);
     assert_eq!((code, &errors[..]), (0, ""));
-    assert!(report.contains("\ns0 ") && report.ends_with("all is well"), "{report}");
+    assert!(report.contains("\ns0 ") && report.ends_with("no problems found"), "{report}");
     // The time that the clock is compared with.
-    let report: Json = run(&dir, &["doctor", path(&dir), "--json"]).1.parse().unwrap();
+    let report: Json = run(&dir, &["cluster", "doctor", path(&dir), "--json"]).1.parse().unwrap();
     assert!(u128::from(report["time_ms"].as_u64().unwrap()) >= before, "{report}");
 
     let state = rusqlite::Connection::open(dir.join("shard-0/state-1.db")).unwrap();
     assert_eq!(state.execute("UPDATE kv SET value = x'00'", []).unwrap(), 1);
     state.close().unwrap();
     let (code, _, errors) = doctor(&dir);
-    let expect = "the checksum of a row is wrong: the next start rebuilds the state";
+    let expect = "row checksum mismatch: the state will be rebuilt at the next startup";
     assert!(code == 1 && errors.contains(expect), "{errors}");
     // After an unclean shutdown, startup checks for corruption.
     std::fs::write(dir.join("shard-0/state.open"), "").unwrap();
@@ -53,22 +53,23 @@ fn process_doctor_checks_a_cluster_and_the_age_of_its_backup() {
     let (dir, backup) = (directory.path().join("n1"), directory.path().join("backup"));
     let node = Server::start(&["node", "--data", path(&dir), "--init", "--shards", "2"]);
     assert_eq!(run(&dir, &["backup", path(&backup)]).0, 0);
-    let (code, reported, errors) = run(&dir, &["doctor", "--backup", path(&backup)]);
+    let (code, reported, errors) = run(&dir, &["cluster", "doctor", "--backup", path(&backup)]);
     assert_eq!((code, &errors[..]), (0, ""), "{reported}");
-    assert!(reported.starts_with("all is well: nodes 1, shards 2\n"), "{reported}");
+    assert!(reported.starts_with("cluster is healthy: nodes 1, shards 2\n"), "{reported}");
     assert!(
-        reported.contains("\nadvice: one node: ") && !reported.contains("paused"),
+        reported.contains("\nadvice: a single node ") && !reported.contains("paused"),
         "{reported}"
     );
-    assert!(reported.contains("\nadvice: every ticket may do everything"), "{reported}");
-    let (code, reported, _) = run(&dir, &["doctor", "--json", "--backup", path(directory.path())]);
+    assert!(reported.contains("\nadvice: access control is disabled"), "{reported}");
+    let (code, reported, _) =
+        run(&dir, &["cluster", "doctor", "--json", "--backup", path(directory.path())]);
     let reported: serde_json::Value = serde_json::from_str(&reported).unwrap();
     assert_eq!(code, 1);
     assert!(reported["problems"][0].as_str().unwrap().contains("no complete backup"), "{reported}");
     node.interrupt();
     // No node responds: the exit code is the same as for any other command.
     assert_eq!(
-        run(&dir, &["--timeout", "1", "doctor"]).0,
+        run(&dir, &["--timeout", "1", "cluster", "doctor"]).0,
         run(&dir, &["--timeout", "1", "status"]).0
     );
 }
@@ -107,7 +108,7 @@ fn process_new_node_takes_the_place_of_a_lost_one() {
     assert!(!fourth.exists());
     let join = [&join[..], &["3"]].concat();
     let new = Server::start(&join);
-    new.says("node n3 is no longer a member; node n4 has its place");
+    new.says("node n3 is no longer a member; node n4 has replaced it");
     let (code, status, _) = run(&first, &["status"]);
     assert!(code == 0 && status.contains("n4") && !status.contains("n3"), "{status}");
     // The same command starts the node again.
@@ -142,14 +143,14 @@ fn process_request_has_one_id_from_the_client_to_apply() {
     assert_eq!(code, 0, "{reported}");
     let sent = reported.lines().map(|line| serde_json::from_str::<Json>(line).unwrap());
     let sent = sent.map(|event| event["fields"].clone()).next_back().unwrap();
-    assert_eq!((&sent["message"], &sent["shard"]), (&"sends a write".into(), &"s0".into()));
+    assert_eq!((&sent["message"], &sent["shard"]), (&"sending write".into(), &"s0".into()));
     let events = node.end();
     let events = events.lines().map(|line| serde_json::from_str::<Json>(line).unwrap());
     let events: Vec<Json> = events.collect();
     let said = |what: &str, place: &str| {
         events.iter().any(|it| it["fields"]["message"] == what && it[place]["id"] == sent["id"])
     };
-    assert!(said("applied", "fields") && said("answered", "span"), "{sent} in {events:?}");
+    assert!(said("applied", "fields") && said("completed", "span"), "{sent} in {events:?}");
 }
 
 #[test]
@@ -158,18 +159,17 @@ fn process_files_that_cannot_be_written_are_refused_before_anything_is_done() {
     let [dir, note, nowhere] = ["n1", "note", "none/file"].map(|name| directory.path().join(name));
     std::fs::write(&note, "precious").unwrap();
     let init = ["node", "--data", path(&dir), "--init", "--shards", "1", "--metrics-file"];
-    for (file, expect) in [(&note, "something else in it"), (&nowhere, "directory does not exist")]
-    {
+    for (file, expect) in [(&note, "unrelated data"), (&nowhere, "directory does not exist")] {
         let refused = Server::try_start(&[&init[..], &[path(file)]].concat()).err();
         assert!(refused.is_some_and(|errors| errors.contains(expect)));
     }
     assert_eq!(std::fs::read(&note).unwrap(), b"precious");
     let _node = Server::start(&init[..6]);
-    assert_eq!(run(&dir, &["access", "role", "till", "read"]).0, 0);
-    let add = ["access", "add", "t1", "--role", "till", "--ticket", path(&nowhere)];
+    assert_eq!(run(&dir, &["auth", "role", "till", "read"]).0, 0);
+    let add = ["auth", "add", "t1", "--role", "till", "--ticket", path(&nowhere)];
     let (code, output, errors) = run(&dir, &add);
     assert!(code == 1 && output.is_empty() && errors.contains("is not a directory"), "{errors}");
-    assert!(!run(&dir, &["access"]).1.contains("t1"));
+    assert!(!run(&dir, &["auth"]).1.contains("t1"));
 }
 
 #[test]
@@ -177,12 +177,12 @@ fn process_status_of_a_client_over_its_budget_invents_no_outage() {
     let directory = tempfile::tempdir().unwrap();
     let [dir, ticket] = ["n1", "ticket"].map(|name| directory.path().join(name));
     let _node = Server::start(&["node", "--data", path(&dir), "--init", "--shards", "1"]);
-    assert_eq!(run(&dir, &["access", "role", "watcher", "observe"]).0, 0);
-    let add = ["access", "add", "mon", "--role", "watcher", "--budget", "1", "--ticket"];
+    assert_eq!(run(&dir, &["auth", "role", "watcher", "observe"]).0, 0);
+    let add = ["auth", "add", "mon", "--role", "watcher", "--budget", "1", "--ticket"];
     assert_eq!(run(&dir, &[&add[..], &[path(&ticket)]].concat()).0, 0);
     for _ in 0..3 {
         let (code, status, errors) = run(&ticket, &["--timeout", "2s", "status"]);
-        let is_reported = code == 0 || errors.contains("budget") || errors.contains("gave up");
-        assert!(is_reported && !status.contains("majority"), "{code} {status} {errors}");
+        let is_reported = code == 0 || errors.contains("budget") || errors.contains("timed out");
+        assert!(is_reported && !status.contains("quorum"), "{code} {status} {errors}");
     }
 }

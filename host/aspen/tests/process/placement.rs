@@ -36,7 +36,12 @@ fn process_placement_is_changed_by_command() {
     let rows: Vec<Vec<&str>> =
         output.lines().skip(1).map(|line| line.split_whitespace().collect()).collect();
     let rows: Vec<&[&str]> = rows.iter().map(|row| &row[..3]).collect();
-    let even = [["n1", "3", "in"], ["n2", "3", "in"], ["n3", "3", "in"], ["n4", "3", "in"]];
+    let even = [
+        ["n1", "3", "active"],
+        ["n2", "3", "active"],
+        ["n3", "3", "active"],
+        ["n4", "3", "active"],
+    ];
     assert_eq!(rows, even, "{output}");
 
     // Move a replica to the node that does not host its shard.
@@ -56,8 +61,8 @@ fn process_placement_is_changed_by_command() {
 
     // Removing a node is idempotent.
     let (code, output, notice) = run(first, &["cluster", "remove-node", "4", "--no-wait"]);
-    assert_eq!((code, &output[..]), (0, "node n4 is on its way out"));
-    assert!(notice.contains("ticket will pause") && notice.lines().count() == 1, "{notice}");
+    assert_eq!((code, &output[..]), (0, "node n4 is being removed"));
+    assert!(notice.contains("ticket will be paused") && notice.lines().count() == 1, "{notice}");
     let (code, output, errors) = run(first, &["cluster", "remove-node", "4"]);
     let gone = "node n4 is no longer a member; its process can be stopped";
     // The first removal may already have finished.
@@ -70,7 +75,7 @@ fn process_placement_is_changed_by_command() {
         .iter()
         .map(|it| (it["node"].as_u64().unwrap(), it["state"].as_str().unwrap()))
         .collect();
-    assert_eq!(members, [(1, "in"), (2, "in"), (3, "in")]);
+    assert_eq!(members, [(1, "active"), (2, "active"), (3, "active")]);
     assert_eq!(run(first, &["get", "greeting"]).1, "hello");
     let leaver = servers.pop().unwrap();
     leaver.says("node n4 is no longer a member of its cluster; it can be stopped");
@@ -90,11 +95,7 @@ fn process_placement_that_cannot_be_is_refused_by_name() {
     refused(&["remove-node", "9"], 4, "aspen: not found: node n9");
     refused(&["move", "9", "--to", "1"], 4, "aspen: not found: shard s9");
     refused(&["move", "0", "--to", "9"], 4, "aspen: not found: node n9");
-    refused(
-        &["remove-node", "1"],
-        1,
-        "aspen: n1 is the only node; removing it would end the cluster",
-    );
+    refused(&["remove-node", "1"], 1, "aspen: n1 is the only node and cannot be removed");
     let (code, _, errors) = run(&dir, &["cluster", "add-node", "there"]);
     assert!(
         code == 2 && errors.contains("is not a node address (hex@host:port)"),

@@ -1,4 +1,4 @@
-//! Runs the Python package's tests (`host/clients/python/tests`) against a real cluster.
+//! Runs the Python package's tests (`host/bindings/python/tests`) against a real cluster.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,7 +8,7 @@ use aspen_tests::guests;
 use crate::server::{ASPEN, is_here, path, reported};
 use crate::txn::Node;
 
-pub const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/python");
+pub const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../bindings/python");
 
 const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/python-tools/bin");
 
@@ -41,7 +41,7 @@ fn process_python_package_passes_its_tests() {
         node.ok(&["upload", path(&file), "--name", name]);
     }
     let packages = tempfile::tempdir().unwrap();
-    put_together(packages.path());
+    assemble(packages.path());
     python(&["-B", "-m", "unittest", "discover", "-s", "tests"], packages.path(), &node.dir);
     python(&["-B", "unasync.py", "--check"], packages.path(), &node.dir);
     let uvicorn = Path::new(TOOLS).join("uvicorn");
@@ -53,8 +53,8 @@ fn process_python_package_passes_its_tests() {
 }
 
 /// Assembles all language packages in a directory, using the libraries built for this test.
-pub fn put_together(directory: &Path) {
-    let script = Path::new(PACKAGE).join("../put-together.sh");
+pub fn assemble(directory: &Path) {
+    let script = Path::new(PACKAGE).join("../assemble.sh");
     let built = PathBuf::from(ASPEN).with_file_name("deps");
     let (code, _, errors) =
         reported(Command::new("sh").arg(script).arg(built).arg(directory).output().unwrap());

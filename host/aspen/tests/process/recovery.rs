@@ -52,12 +52,12 @@ pub fn cluster(dirs: &[PathBuf], shards: &str, replicas: &str) -> Vec<Server> {
 }
 
 #[test]
-fn process_cluster_without_its_majority_comes_back_from_one_node() {
+fn process_cluster_recovers_from_quorum_loss_with_one_node() {
     let (directory, dirs) = directories(3);
     let servers = cluster(&dirs, "2", "3");
     let (first, third) = (&dirs[0], &dirs[2]);
     // An access list does not prevent this: disk access exposes all data.
-    ok(first, &["access", "role", "reader", "read"]);
+    ok(first, &["auth", "role", "reader", "read"]);
     let before = records(first);
     ok(third, &["scan", "--json", "--limit", "0"]);
     let backup = directory.path().join("backup");
@@ -76,7 +76,7 @@ fn process_cluster_without_its_majority_comes_back_from_one_node() {
     };
     let untouched = files();
     let inside = run(third, &["backup", "from-node", path(third), path(&third.join("backup"))]);
-    assert!(inside.0 == 1 && inside.2.contains("outside of the nodes"), "{inside:?}");
+    assert!(inside.0 == 1 && inside.2.contains("outside the data directories"), "{inside:?}");
     assert!(!third.join("backup").exists());
     let (code, reported, errors) = run(third, &["backup", "from-node", path(third), path(&backup)]);
     assert!(code == 0 && reported.starts_with("saved: 21 keys, "), "{reported}{errors}");
@@ -84,7 +84,7 @@ fn process_cluster_without_its_majority_comes_back_from_one_node() {
     // A backup of another node must not resume this one.
     let again = run(third, &["backup", "from-node", path(third), path(&backup)]);
     assert!(again.0 == 1 && again.2.contains("is not empty"), "{again:?}");
-    assert!(errors.contains("s1 is from n3: writes since"), "{errors}");
+    assert!(errors.contains("s1 was recovered from n3: writes since"), "{errors}");
     let left: Vec<_> =
         directory.path().read_dir().unwrap().map(|it| it.unwrap().file_name()).collect();
     assert_eq!(left.len(), 2, "the copy is gone: {left:?}");
@@ -92,7 +92,7 @@ fn process_cluster_without_its_majority_comes_back_from_one_node() {
     let _server = restored(&backup, &new, &[]);
     assert_eq!(records(&new), before);
     ok(&new, &["put", "k1", "again"]);
-    assert!(ok(&new, &["access"]).contains("reader"));
+    assert!(ok(&new, &["auth"]).contains("reader"));
 }
 
 #[test]
@@ -110,8 +110,8 @@ fn process_node_without_a_replica_of_every_shard_is_saved_only_on_request() {
     refused(one, "--allow-missing-shards");
     let saved =
         run(one, &["backup", "from-node", path(one), path(&part), "--allow-missing-shards"]);
-    assert!(saved.0 == 0 && saved.2.contains("all keys and schedules of s"), "{saved:?}");
-    refused(&directory.path().join("none"), "holds no Aspen node");
+    assert!(saved.0 == 0 && saved.2.contains("all keys and schedules on s"), "{saved:?}");
+    refused(&directory.path().join("none"), "does not contain an Aspen node");
     // An empty log file counts as lost: with a new log, the node could vote twice.
     std::fs::write(dirs[0].join("log.redb"), "").unwrap();
     refused(&dirs[0], "keep the directory, and continue without it");
@@ -123,7 +123,7 @@ fn process_node_without_a_replica_of_every_shard_is_saved_only_on_request() {
 }
 
 #[test]
-fn process_cluster_of_five_comes_back_from_three_directories() {
+fn process_cluster_of_five_recovers_from_three_directories() {
     let (root, dirs) = directories(5);
     let servers = cluster(&dirs, "8", "3");
     let before = records(&dirs[0]);
@@ -145,8 +145,8 @@ fn process_recovery_needs_no_change_log_and_runs_no_schedule() {
     let (bank, backup) = (root.path().join("bank.wasm"), root.path().join("backup"));
     std::fs::write(&bank, component("bank")).unwrap();
     ok(dir, &["upload", path(&bank), "--name", "bank"]);
-    ok(dir, &["retention", "--time", "0"]);
-    ok(dir, &["schedule", "each", "bank", "touch", "--key", "k", "--every", "1s"]);
+    ok(dir, &["cluster", "retention", "--time", "0"]);
+    ok(dir, &["function", "schedule", "each", "bank", "touch", "--key", "k", "--every", "1s"]);
     servers.remove(0).kill();
     // The schedule is due during each later attempt. All of them must find the same state.
     let begun = Instant::now();

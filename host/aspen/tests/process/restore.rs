@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
 
-use aspen_client::{Client, Consumer, ConsumerError, KeyRange, WatchFrom};
+use aspen_client::{Client, Consumer, Error, ErrorKind, KeyRange, WatchFrom};
 use aspen_tests::guests::{component, padded};
 use serde_json::{Value as Json, json};
 use sha2::{Digest, Sha256};
@@ -24,10 +24,10 @@ fn process_records_hash_is_the_same_in_backup_and_both_clusters() {
     node.ok(&["txn", "set a 1", "set b 2 ttl 1h", "set c 3", "set d 4"]);
     let backup = node.file("backup");
     let saved = hash(&node, &format!("backup {backup} --rate max"));
-    assert_eq!(hash(&node, "verify --records"), saved);
+    assert_eq!(hash(&node, "cluster verify --records"), saved);
     assert_eq!(hash(&node, &format!("backup check {backup}")), saved);
-    assert_eq!(hash(&node, &format!("restore {backup} --data {}", node.file("new"))), saved);
-    assert_eq!(hash(&Node::restore(&backup), "verify --records"), saved);
+    assert_eq!(hash(&node, &format!("backup restore {backup} --data {}", node.file("new"))), saved);
+    assert_eq!(hash(&Node::restore(&backup), "cluster verify --records"), saved);
     let joined = Server::try_start(&[
         "node",
         "--data",
@@ -35,13 +35,10 @@ fn process_records_hash_is_the_same_in_backup_and_both_clusters() {
         "--join",
         &node.file("node/ticket"),
     ]);
-    assert!(
-        joined.err().unwrap().contains("has a node of cluster"),
-        "the old cluster is another one"
-    );
+    assert!(joined.err().unwrap().contains("belongs to cluster"), "the old cluster is another one");
     node.does("put a 1");
-    assert_ne!(hash(&node, "verify --records"), saved, "the version counts");
-    node.fails("verify --at 1s", 2, "--records");
+    assert_ne!(hash(&node, "cluster verify --records"), saved, "the version counts");
+    node.fails("cluster verify --at 1s", 2, "--records");
 
     let file = node.file("backup/manifest.json");
     let good: Json = std::fs::read_to_string(&file).unwrap().parse().unwrap();
@@ -56,13 +53,13 @@ fn process_records_hash_is_the_same_in_backup_and_both_clusters() {
         shard["records"] = json!([part, part]);
     }
     std::fs::write(&file, with_checksum(twice)).unwrap();
-    node.fails(&format!("backup check {backup}"), 1, "does not belong there");
-    let restore = format!("restore {backup} --data {}", node.file("never"));
-    node.fails(&restore, 1, "have another hash");
+    node.fails(&format!("backup check {backup}"), 1, "is out of order, on the wrong shard");
+    let restore = format!("backup restore {backup} --data {}", node.file("never"));
+    node.fails(&restore, 1, "does not match the manifest");
     for (manifest, words) in [
-        (other, "shard 1 have another hash"),
-        (short, "it lacks shard 1"),
-        (newer, "has format 99, this binary reads format 1"),
+        (other, "shard 1 does not match the manifest"),
+        (short, "shard 1 is missing"),
+        (newer, "has format 99, but this binary supports format 1"),
         (json!("no manifest"), "manifest.json is corrupt: invalid type"),
         (json!({ "format": 1 }), "manifest.json is corrupt: missing field"),
     ] {
@@ -78,7 +75,7 @@ fn process_restore_pauses_schedules_until_they_are_unpaused() {
     let (bank, backup) = (node.file("bank.wasm"), node.file("backup"));
     std::fs::write(&bank, component("bank")).unwrap();
     node.does(&format!("upload {bank} --name bank"));
-    node.does("schedule opening --in 5h bank open ada 7 --key account/ada");
+    node.does("function schedule opening --in 5h bank open ada 7 --key account/ada");
     node.does(&format!("backup {backup}"));
     // As if the backup were six hours old: the call is due.
     let file = node.file("backup/manifest.json");
@@ -87,25 +84,25 @@ fn process_restore_pauses_schedules_until_they_are_unpaused() {
     std::fs::write(&file, with_checksum(manifest.clone())).unwrap();
 
     let new = Node::restore(&format!("{backup} --paused")).crash();
-    let has_run = |name: &str| while new.does("schedules").contains(name) {};
+    let has_run = |name: &str| while new.does("function schedules").contains(name) {};
     // A shard's schedules run in order of due time.
-    new.does("schedule later --in 1ms bank balance ada --key account/ada");
+    new.does("function schedule later --in 1ms bank balance ada --key account/ada");
     has_run("later");
     new.fails("get account/ada", 4, "not found");
-    assert!(new.does("schedules --json").contains(r#""paused":true"#));
-    let reported = new.run(&["doctor"]).1;
-    assert!(reported.contains("paused schedules: opening: `aspen unpause`"), "{reported}");
-    assert_eq!(new.does("unpause"), "schedule opening resumed");
+    assert!(new.does("function schedules --json").contains(r#""paused":true"#));
+    let reported = new.run(&["cluster", "doctor"]).1;
+    assert!(reported.contains("paused schedules: opening: `aspen cluster unpause`"), "{reported}");
+    assert_eq!(new.does("cluster unpause"), "schedule opening resumed");
     has_run("opening");
     assert_eq!(new.does("call bank balance ada --key account/ada"), "7");
-    new.fails("unpause", 0, "nothing is paused");
+    new.fails("cluster unpause", 0, "nothing is paused");
     refuses_to_lose_functions(&node, &manifest);
 }
 
 /// Corrupts the schedule and the component in the backup of a two-shard node.
 fn refuses_to_lose_functions(node: &Node, manifest: &Json) {
     let backup = node.file("backup");
-    let restore = format!("restore {backup} --shards 1 --data {}", node.file("never"));
+    let restore = format!("backup restore {backup} --shards 1 --data {}", node.file("never"));
     let both_fail = |words: &str| {
         node.fails(&format!("backup check {backup}"), 1, words);
         node.fails(&restore, 1, words);
@@ -124,23 +121,23 @@ fn refuses_to_lose_functions(node: &Node, manifest: &Json) {
     save_with_schedules("name", &names.iter().map(String::as_str).collect::<Vec<_>>());
     node.fails(&restore, 1, "1001 schedules; the limit is 1000");
     save_with_schedules("args", &["no hex"]);
-    both_fail("the schedule opening cannot be read");
+    both_fail("cannot decode schedule opening");
     save_with_schedules("name", &[]);
     let file = format!("{backup}/component-{}.wasm", manifest["components"][0].as_str().unwrap());
     std::fs::write(&file, padded(&component("bank"), 10)).unwrap();
-    both_fail(&format!("{file} is corrupt: it is another component"));
+    both_fail(&format!("{file} is corrupt: component hash does not match"));
 }
 
 fn consumer(client: &Client, name: &str) -> Consumer {
-    let options = aspen_client::ConsumerOptions { from: WatchFrom::Start, ..Default::default() };
+    let options = aspen_client::ConsumerOptions::default().from(WatchFrom::Start);
     client.consumer(name, KeyRange::prefix("order/"), options).unwrap()
 }
 
 /// Consumes one change and returns its key.
-fn consume(node: &Node, name: &str) -> Result<String, ConsumerError> {
+fn consume(node: &Node, name: &str) -> Result<String, Error> {
     node.with_client(async |client| {
         let mut worker = consumer(client, name);
-        let set = worker.next().await?;
+        let set = worker.recv().await?;
         worker.commit(client.transaction()).await?;
         worker.close().await;
         Ok(set.changes[0].key.to_string())
@@ -158,14 +155,23 @@ fn process_consumer_continues_after_a_restore_and_skips_nothing_unasked() {
     node.does(&format!("backup {backup}"));
     let new = Node::restore(&backup);
     new.does("put order/3 x");
-    assert!(matches!(consume(&new, "fast"), Err(ConsumerError::Paused)));
-    let reported = new.run(&["doctor"]).1;
-    assert!(reported.contains("paused consumers: fast, slow: `aspen unpause`"), "{reported}");
-    let (code, output, errors) = new.run(&["unpause"]);
-    assert_eq!(output, "consumer fast resumed\nconsumer slow may not know order/2");
+    assert!(
+        consume(&new, "fast").is_err_and(|error| error.kind() == ErrorKind::FailedPrecondition
+            && error.to_string().contains("is paused"))
+    );
+    let reported = new.run(&["cluster", "doctor"]).1;
+    assert!(
+        reported.contains("paused consumers: fast, slow: `aspen cluster unpause`"),
+        "{reported}"
+    );
+    let (code, output, errors) = new.run(&["cluster", "unpause"]);
+    assert_eq!(output, "consumer fast resumed\nconsumer slow may have missed a change to order/2");
     assert!(code == 1 && errors.contains("still paused: slow;"), "{errors}");
-    assert!(matches!(consume(&new, "slow"), Err(ConsumerError::Paused)));
-    let (code, output, errors) = new.run(&["unpause", "--skip", "--json"]);
+    assert!(
+        consume(&new, "slow").is_err_and(|error| error.kind() == ErrorKind::FailedPrecondition
+            && error.to_string().contains("is paused"))
+    );
+    let (code, output, errors) = new.run(&["cluster", "unpause", "--skip", "--json"]);
     assert!(output.starts_with(r#"{"consumer":"slow","missed":"order/2"}"#), "{output}");
     assert!(
         code == 0
@@ -178,7 +184,11 @@ fn process_consumer_continues_after_a_restore_and_skips_nothing_unasked() {
     ["fast", "slow"].iter().for_each(|name| assert_eq!(consume(&new, name).unwrap(), "order/3"));
 
     // With new revisions, it is unknown which keys were delivered.
-    Node::restore(&format!("{backup} --shards 1")).fails("unpause", 1, "still paused: fast, slow;");
+    Node::restore(&format!("{backup} --shards 1")).fails(
+        "cluster unpause",
+        1,
+        "still paused: fast, slow;",
+    );
 }
 
 #[test]
@@ -191,7 +201,7 @@ fn process_import_into_a_new_cluster_serves_only_when_it_is_complete() {
     let large = (0..5).map(|number| line(format!("large{number}"), "x".repeat(1 << 20)));
     let lines: String = small.chain(large).collect();
     let (import, node) =
-        (["import", &file, "--data", &data, "--shards", "1"], ["node", "--data", &data]);
+        (["data", "import", &file, "--data", &data, "--shards", "1"], ["node", "--data", &data]);
     let data = Path::new(&data);
 
     std::fs::write(&file, line("gone".into(), "x".into()) + "{").unwrap();
@@ -200,28 +210,33 @@ fn process_import_into_a_new_cluster_serves_only_when_it_is_complete() {
         code == 1 && errors.contains("1 keys were written") && errors.contains("line 2"),
         "{errors}"
     );
-    assert!(Server::try_start(&node).err().unwrap().contains("was not restored to the end"));
+    assert!(Server::try_start(&node).err().unwrap().contains("contains an incomplete restore"));
 
     std::fs::remove_dir_all(data).unwrap();
     // A pipe holds far less than this, so the import is still running when it is killed.
     let mut command = crate::server::aspen(data);
-    let mut killed =
-        command.args(["import", "-"]).args(&import[2..]).stdin(Stdio::piped()).spawn().unwrap();
+    let mut killed = command
+        .args(["data", "import", "-"])
+        .args(&import[3..])
+        .stdin(Stdio::piped())
+        .spawn()
+        .unwrap();
     killed.stdin.as_mut().unwrap().write_all(lines.as_bytes()).unwrap();
     killed.kill().and_then(|()| killed.wait()).unwrap();
-    assert!(Server::try_start(&node).err().unwrap().contains("was not restored to the end"));
+    assert!(Server::try_start(&node).err().unwrap().contains("contains an incomplete restore"));
 
     std::fs::write(&file, lines).unwrap();
     ok(data, &import);
     let _server = Server::start(&node);
-    assert!(ok(data, &["verify", "--records"]).starts_with("read: 305 keys"));
+    assert!(ok(data, &["cluster", "verify", "--records"]).starts_with("read: 305 keys"));
     assert_eq!(ok(data, &["get", "k7"]), "1207", "the last line of a key counts");
     ok(data, &["delete", "k7"]);
-    assert_eq!(ok(data, &["import", &file, "--if-absent"]), "1 keys written, 1504 existed");
+    assert_eq!(ok(data, &["data", "import", &file, "--if-absent"]), "1 keys written, 1504 existed");
     assert_eq!(ok(data, &["get", "k7"]), "7");
 }
 
-/// Returns the text of an edited manifest, with the checksum that docs/backup-format.md describes.
+/// Returns the text of an edited manifest, with the checksum that docs/reference/backup-format.md
+/// describes.
 pub fn with_checksum(mut manifest: Json) -> String {
     let Some(members) = manifest.as_object_mut() else { return manifest.to_string() };
     members.remove("checksum");

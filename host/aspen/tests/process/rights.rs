@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use aspen_client::{AUDIT_PREFIX, ConsumerOptions, KeyRange, ScanOptions, WatchFrom};
+use aspen_client::{AUDIT_PREFIX, ConsumerOptions, KeyRange, ReadAt, ScanOptions, WatchFrom};
 use aspen_tests::guests;
 use serde_json::{Value as Json, json};
 
@@ -15,7 +15,8 @@ use crate::txn::Node;
 /// A component that returns the caller information from its context.
 const WHO: &str = r#"(component
     (import "aspen:function/context@0.1.0" (instance $context
-        (export "principal" (func (result (option string)))) (export "roles" (func (result (list string))))))
+        (export "principal" (func (result (option string))))
+        (export "roles" (func (result (list string))))))
     (core module $memory (memory (export "m") 1) (global $at (mut i32) (i32.const 0))
         (func (export "r") (param i32 i32 i32 i32) (result i32)
             (global.set $at (i32.add (global.get $at) (i32.const 256))) (global.get $at)))
@@ -25,11 +26,15 @@ const WHO: &str = r#"(component
     (core func $principal (canon lower (func $context "principal") (memory $m) (realloc $r)))
     (core func $roles (canon lower (func $context "roles") (memory $m) (realloc $r)))
     (core module $who
-        (import "c" "principal" (func $principal (param i32))) (import "c" "roles" (func $roles (param i32)))
-        (func (export "run") (result i32) (call $principal (i32.const 0)) (call $roles (i32.const 12)) (i32.const 0)))
+        (import "c" "principal" (func $principal (param i32)))
+        (import "c" "roles" (func $roles (param i32)))
+        (func (export "run") (result i32)
+            (call $principal (i32.const 0))
+            (call $roles (i32.const 12)) (i32.const 0)))
     (core instance $i (instantiate $who (with "c" (instance
         (export "principal" (func $principal)) (export "roles" (func $roles))))))
-    (func (export "run") (result (tuple (option string) (list string))) (canon lift (core func $i "run") (memory $m))))"#;
+    (func (export "run") (result (tuple (option string) (list string)))
+        (canon lift (core func $i "run") (memory $m))))"#;
 
 fn write(node: &Node, name: &str, bytes: impl AsRef<[u8]>) -> String {
     std::fs::write(node.file(name), bytes).unwrap();
@@ -47,14 +52,16 @@ fn process_function_knows_the_principal_of_its_caller() {
     let who = write(&node, "who.wasm", wat::parse_str(WHO).unwrap());
     node.does(&format!("upload {who} --name who"));
     assert_eq!(node.does("call who run --key k"), "(none, [])");
-    node.does("access role till call:who query:who");
-    node.does("access role clerk call:who query:who");
-    let ada = node.does("access add ada --role till");
-    for line in ["call who run --key k", "call who run --key k --across", "query who run --key k"] {
+    node.does("auth role till call:who query:who");
+    node.does("auth role clerk call:who query:who");
+    let ada = node.does("auth add ada --role till");
+    for line in
+        ["call who run --key k", "call who run --key k --cross-shard", "query who run --key k"]
+    {
         assert_eq!(with(&ada, line).1, r#"(some("ada"), ["till"])"#, "{line}");
     }
     // Other roles with the same permissions.
-    node.does("access change ada --role till --role clerk");
+    node.does("auth change ada --role till --role clerk");
     assert_eq!(with(&ada, "call who run --key k").1, r#"(some("ada"), ["clerk", "till"])"#);
 }
 
@@ -63,40 +70,40 @@ fn process_quota_counts_old_keys_and_refuses_every_way_to_write() {
     let node = Node::start(3);
     let lines = (0..5000)
         .map(|n| format!("{}\n", json!({ "key": format!("account/{{t}}{n:04}"), "value": "" })));
-    node.does(&format!("import {}", write(&node, "keys.json", lines.collect::<String>())));
+    node.does(&format!("data import {}", write(&node, "keys.json", lines.collect::<String>())));
     node.does(&format!(
         "upload {} --name bank",
         write(&node, "bank.wasm", guests::component("bank"))
     ));
-    let set = node.does("quota account/{t}* --keys 5000");
-    assert_eq!(set, "account/{t}*  5000 of 5000 keys, 75 kB; fullest shard 100%");
+    let set = node.does("auth quota account/{t}* --keys 5000");
+    assert_eq!(set, "account/{t}*  5000 of 5000 keys, 73.2 KiB; fullest shard 100%");
     let (over, open) = (
-        "over quota: account/{t}* may hold 5000 keys: delete",
+        "quota exceeded: account/{t}* is limited to 5000 keys: delete",
         "call bank open --key {t} {t}ada 1",
     );
-    for line in ["put account/{t}x 1", open, &format!("{open} --across")] {
-        node.fails(line, 1, over);
+    for line in ["put account/{t}x 1", open, &format!("{open} --cross-shard")] {
+        node.fails(line, 10, over);
     }
     let across =
         node.run(&["txn", "set a 1", "set b 1", "set c 1", "set d 1", "set account/{t}x 1"]);
     assert!(across.2.contains(over) && node.run(&["get", "a"]).0 == 4, "{across:?}");
     node.does("delete account/{t}0000");
     node.does(open);
-    node.does("quota log/* --size 30");
+    node.does("auth quota log/* --size 30");
     let node = node.crash();
-    node.fails("put log/1 123456", 1, "log/* may hold 30 bytes, 10 of them on this shard");
-    assert_eq!(node.run(&["verify"]).0, 0);
+    node.fails("put log/1 123456", 10, "log/* is limited to 30 bytes (10 on this shard)");
+    assert_eq!(node.run(&["cluster", "verify"]).0, 0);
 
-    node.does("access role logger write:log/*");
-    let logger = node.does("access add logger --role logger");
-    assert_eq!(with(&logger, "quota").1, "log/*  0 keys, 0 B of 30 B; fullest shard 0%");
-    assert!(with(&logger, "quota log/* --remove").2.contains("permission admin"));
-    assert!(node.does("access usage").contains("5000 of 5000 keys"));
-    node.does("quota log/* --remove");
+    node.does("auth role logger write:log/*");
+    let logger = node.does("auth add logger --role logger");
+    assert_eq!(with(&logger, "auth quota").1, "log/*  0 keys, 0 B of 30 B; fullest shard 0%");
+    assert!(with(&logger, "auth quota log/* --remove").2.contains("permission admin"));
+    assert!(node.does("auth usage").contains("5000 of 5000 keys"));
+    node.does("auth quota log/* --remove");
     node.does("put log/1 123456");
-    node.fails("quota log/* --remove", 4, "not found: quota log/*");
-    node.fails("quota log/* --keys 2", 2, "some would get no key");
-    node.fails("quota log/ --keys 1", 2, "write 'log/*'");
+    node.fails("auth quota log/* --remove", 4, "quota log/* does not exist");
+    node.fails("auth quota log/* --keys 2", 2, "at least one key per shard");
+    node.fails("auth quota log/ --keys 1", 2, "use 'log/*'");
 }
 
 #[test]
@@ -105,45 +112,47 @@ fn process_name_that_demands_a_signature_takes_no_other_component() {
     let bank = write(&node, "bank.wasm", guests::component("bank"));
     let who = write(&node, "who.wasm", wat::parse_str(WHO).unwrap());
     let [good, other] = ["good.key", "other.key"].map(|name| node.file(name));
-    let [key, _] = [&good, &other].map(|file| node.does(&format!("access new-key {file}")));
-    node.does("access role release sign:shop*");
-    node.does(&format!("access add ci --role release --key {key}"));
-    assert_eq!(node.does("access who sign:shop"), "ci", "no administrator");
-    let unsigned = "shop takes only components that ci has signed";
-    let sign = |file, name, key| node.does(&format!("sign {file} --name {name} --key-file {key}"));
+    let [key, _] = [&good, &other].map(|file| node.does(&format!("auth new-key {file}")));
+    node.does("auth role release sign:shop*");
+    node.does(&format!("auth add ci --role release --key {key}"));
+    assert_eq!(node.does("auth who sign:shop"), "ci", "no administrator");
+    let unsigned = "shop accepts only components signed by ci";
+    let sign = |file, name, key| {
+        node.does(&format!("function sign {file} --name {name} --key-file {key}"))
+    };
     let upload = format!("upload {bank} --name shop --signature {bank}.sig");
-    node.fails(&format!("upload {bank} --name shop"), 1, unsigned);
+    node.fails(&format!("upload {bank} --name shop"), 9, unsigned);
     sign(&bank, "shop", &other);
-    node.fails(&upload, 1, unsigned);
+    node.fails(&upload, 9, unsigned);
     sign(&bank, "shop-test", &good);
-    node.fails(&upload, 1, "signed for the name shop-test");
+    node.fails(&upload, 1, "signed for alias shop-test");
     let renamed =
         std::fs::read_to_string(format!("{bank}.sig")).unwrap().replace("shop-test", "shop");
     write(&node, "bank.wasm.sig", renamed);
-    node.fails(&upload, 1, "the signature is not one of this component");
+    node.fails(&upload, 2, "the signature is not valid for this component");
     sign(&bank, "shop", &good);
     node.does(&upload);
 
     node.does(&format!("upload {who} --name free"));
-    let alias = "alias shop free --allow-breaking";
-    node.fails(alias, 1, unsigned);
-    node.fails("canary shop --to free --percent 5 --allow-breaking", 1, unsigned);
+    let alias = "function alias shop free --allow-breaking";
+    node.fails(alias, 9, unsigned);
+    node.fails("function canary shop --to free --percent 5 --allow-breaking", 9, unsigned);
     node.fails(&format!("{alias} --signature {bank}.sig"), 1, "signed for another component");
-    node.fails(&format!("{alias} --signature {bank}"), 1, "no file of `aspen sign`");
+    node.fails(&format!("{alias} --signature {bank}"), 1, "not a valid signature file");
     node.fails(
-        &format!("sign {who} --name a --key-file {good} --output {good}"),
+        &format!("function sign {who} --name a --key-file {good} --output {good}"),
         1,
         "is not a signature",
     );
     sign(&who, "shop", &good);
     node.does(&format!("{alias} --signature {who}.sig"));
     let node = node.crash();
-    node.does("rollback shop");
-    node.does("access remove ci");
-    node.fails("rollback shop", 1, "no principal has the permission sign:shop");
+    node.does("function rollback shop");
+    node.does("auth remove ci");
+    node.fails("function rollback shop", 9, "no principal has the permission sign:shop");
     node.does("call shop open --key account/ada ada 1");
-    node.does("access remove-role release");
-    node.does("rollback shop");
+    node.does("auth remove-role release");
+    node.does("function rollback shop");
 }
 
 #[test]
@@ -155,15 +164,15 @@ fn process_invitation_lets_one_node_in_once() {
         let errors = join(name, ticket).err().unwrap();
         assert!(errors.contains(words), "{name}: {errors}");
     };
-    let late = node.does("access invite late --expires 1ms");
-    refused("late", &late, "no permission any more");
-    let once = node.does("access invite n2");
+    let late = node.does("auth invite late --expires 1ms");
+    refused("late", &late, "has expired or been revoked");
+    let once = node.does("auth invite n2");
     let second = join("n2", &once).unwrap();
-    refused("other", &once, "has let a node in already");
-    assert_eq!(with(&once, "get a").0, 1);
+    refused("other", &once, "has already been used");
+    assert_eq!(with(&once, "get a").0, 9);
 
-    let key = node.does(&format!("access new-key {}", node.file("n3/node.key")));
-    let named = node.does(&format!("access invite n3 --node-key {key}"));
+    let key = node.does(&format!("auth new-key {}", node.file("n3/node.key")));
+    let named = node.does(&format!("auth invite n3 --node-key {key}"));
     refused("other", &named, "takes the permission join:");
     let _third = join("n3", &named).unwrap();
 
@@ -172,8 +181,8 @@ fn process_invitation_lets_one_node_in_once() {
     second.kill();
     std::fs::create_dir(node.file("again")).unwrap();
     std::fs::copy(node.file("n2/node.key"), node.file("again/node.key")).unwrap();
-    refused("again", &once, "has let a node in already");
-    let changes = node.does("audit --kind change");
+    refused("again", &once, "has already been used");
+    let changes = node.does("auth audit --kind change");
     assert!(
         changes.contains(&format!("node {key}@")) && changes.ends_with("node n2 removed"),
         "{changes}"
@@ -183,32 +192,32 @@ fn process_invitation_lets_one_node_in_once() {
 #[test]
 fn process_audit_log_has_each_change_once_and_counts_refusals() {
     let node = Node::start(3);
-    node.does("access role reader read");
-    let added: Json = node.does("access add ada --role reader --json").parse().unwrap();
+    node.does("auth role reader read");
+    let added: Json = node.does("auth add ada --role reader --json").parse().unwrap();
     let ada = added["ticket"].as_str().unwrap();
     node.does(&format!(
         "upload {} --name who",
         write(&node, "who.wasm", wat::parse_str(WHO).unwrap())
     ));
-    node.does("retention --time 2s");
+    node.does("cluster retention --time 2s");
     node.does("put a secret");
     let node = node.crash();
-    node.fails("access remove-role reader", 1, "is held by ada");
+    node.fails("auth remove-role reader", 1, "is still assigned to ada");
     (0..3).for_each(|_| assert_eq!(with(ada, "put a 1").0, 1));
-    assert!(with(ada, "audit").2.contains("permission admin"));
-    node.does("access remove ada");
-    assert_eq!(with(ada, "get a").0, 1);
+    assert!(with(ada, "auth audit").2.contains("permission admin"));
+    node.does("auth remove ada");
+    assert_eq!(with(ada, "get a").0, 9);
 
     let events = |kind: &str| -> Vec<Json> {
-        let lines = node.does(&format!("audit --json --kind {kind}"));
+        let lines = node.does(&format!("auth audit --json --kind {kind}"));
         lines.lines().map(|line| line.parse().unwrap()).collect()
     };
     let wanted = [
-        "role reader may read",
+        "role reader grants read",
         "principal ada, roles reader",
         "retention 2000 ms",
         "role reader removed",
-        "not done: role reader removed: role reader is held",
+        "rejected: role reader removed: role reader is held",
         "principal ada removed",
     ];
     let changes = events("change");
@@ -217,11 +226,11 @@ fn process_audit_log_has_each_change_once_and_counts_refusals() {
         assert!(event["what"].as_str().unwrap().starts_with(wanted), "{event}");
     }
     assert_eq!((&changes[5]["by"], &changes[5]["from"]), (&json!("founder"), &json!("127.0.0.1")));
-    assert_eq!(node.run(&["audit", "--follow", "--timeout", "5s"]).0, 0);
+    assert_eq!(node.run(&["auth", "audit", "--follow", "--timeout", "5s"]).0, 0);
     let deploys = events("deploy");
-    assert!(deploys.len() == 1 && deploys[0].to_string().contains("name who points to sha256:"));
+    assert!(deploys.len() == 1 && deploys[0].to_string().contains("alias who points to sha256:"));
     // These changes differ only after the point where their text is truncated.
-    let long = format!("access role long read:{}", "k".repeat(600));
+    let long = format!("auth role long read:{}", "k".repeat(600));
     node.does(&long);
     node.does(&format!("{long} admin"));
     assert_eq!(events("change").len(), wanted.len() + 2);
@@ -230,20 +239,27 @@ fn process_audit_log_has_each_change_once_and_counts_refusals() {
         assert!(begun.elapsed() < Duration::from_secs(90), "no stranger is recorded");
     }
     let denials = events("denial").into_iter();
-    let denials = denials.filter(|it| it["by"] == "ada" && it["what"] == "lacks write:a");
+    let denials =
+        denials.filter(|it| it["by"] == "ada" && it["what"] == "missing permission write:a");
     assert_eq!(denials.map(|it| it["count"].as_u64().unwrap()).sum::<u64>(), 3);
 }
 
 #[test]
 fn process_audit_log_is_a_range_that_administrators_scan_and_watch() {
     let node = Node::start(2);
-    node.does("access role all read write backup observe");
-    let ada = node.does("access add ada --role all");
+    node.does("auth role all read write backup observe");
+    let ada = node.does("auth add ada --role all");
     for line in ["scan _aspen/audit/", "watch _aspen/audit/"] {
         assert!(with(&ada, line).2.contains("permission admin"), "{line}");
     }
-    for line in ["delete --prefix KEY", "put KEY forged", "get KEY", "versions KEY", "export KEY"] {
-        node.fails(&line.replace("KEY", "_aspen/audit/change/0"), 1, "only a plain scan or watch");
+    for line in
+        ["delete --prefix KEY", "put KEY forged", "get KEY", "data versions KEY", "data export KEY"]
+    {
+        node.fails(
+            &line.replace("KEY", "_aspen/audit/change/0"),
+            2,
+            "only plain scans and watches",
+        );
     }
     let scanned = node.does("scan _aspen/audit/change/");
     assert!(
@@ -252,24 +268,24 @@ fn process_audit_log_is_a_range_that_administrators_scan_and_watch() {
     );
     node.with_client(async |client| {
         let all = || KeyRange::prefix(AUDIT_PREFIX);
-        let one = ScanOptions { limit: 1, ..ScanOptions::default() };
+        let one = ScanOptions::default().limit(1);
         let first = client.scan_page(all(), one).await.unwrap();
-        let second = client.scan_on(&first.next.unwrap(), one).await.unwrap();
+        let second = client.resume_scan_page(&first.next.unwrap(), one).await.unwrap();
         let keys = first.items.iter().chain(&second.items).map(|item| item.key.to_string());
         assert!(keys.eq([1, 2].map(|number| format!("_aspen/audit/change/{number:020}"))));
 
-        let options = ConsumerOptions { from: WatchFrom::Start, ..Default::default() };
+        let options = ConsumerOptions::default().from(WatchFrom::Start);
         let mut keeper = client.consumer("keeper", all(), options).unwrap();
-        assert_eq!(keeper.next().await.unwrap().changes[0].key, first.items[0].key);
+        assert_eq!(keeper.recv().await.unwrap().changes[0].key, first.items[0].key);
         keeper.commit(client.transaction()).await.unwrap();
 
         let mut watch = client.watch(all(), Default::default()).await.unwrap();
-        assert_eq!(with(&ada, "unschedule x --key k").0, 1);
+        assert_eq!(with(&ada, "function unschedule x --key k").0, 9);
         let (key, event) = loop {
-            let change = watch.next().await.unwrap().changes.pop().unwrap();
+            let change = watch.recv().await.unwrap().changes.pop().unwrap();
             let event: Json =
                 serde_json::from_slice(change.after.unwrap().value.unwrap().as_bytes()).unwrap();
-            if event["what"] == "lacks deploy:x" {
+            if event["what"] == "missing permission deploy:x" {
                 break (change.key.to_string(), event);
             }
         };
@@ -280,20 +296,19 @@ fn process_audit_log_is_a_range_that_administrators_scan_and_watch() {
 #[test]
 fn process_budget_of_a_prefix_holds_back_all_its_clients_and_no_other_key() {
     let node = Node::start(2);
-    node.does("access role all read write");
-    node.does("access role none read:other");
-    let (ada, eve) =
-        (node.does("access add ada --role all"), node.does("access add eve --role none"));
-    assert!(with(&ada, "access budget slow/* 1").2.contains("permission admin"));
-    node.fails("access budget slow/* 0", 2, "a number from 1");
-    node.does("access budget slow/* 1");
+    node.does("auth role all read write");
+    node.does("auth role none read:other");
+    let (ada, eve) = (node.does("auth add ada --role all"), node.does("auth add eve --role none"));
+    assert!(with(&ada, "auth budget slow/* 1").2.contains("permission admin"));
+    node.fails("auth budget slow/* 0", 2, "a number from 1");
+    node.does("auth budget slow/* 1");
     let node = node.crash();
     assert!(with(&eve, "get slow/a").2.contains("access denied"));
     // 256 units: the bucket is empty for minutes.
     node.with_client(async |client| client.put("slow/a", vec![7; 1 << 20]).await.unwrap());
     for line in ["get slow/b", "put slow/b 1", "scan slow/x", "watch slow/"] {
         let (code, _, errors) = with(&ada, line);
-        assert!(code != 0 && errors.contains("ask again in"), "{line}: {errors}");
+        assert!(code != 0 && errors.contains("retry in"), "{line}: {errors}");
     }
     node.does(&format!(
         "upload {} --name who",
@@ -307,28 +322,29 @@ fn process_budget_of_a_prefix_holds_back_all_its_clients_and_no_other_key() {
         ("s*", "s", false),
         ("--everything", "slow/a", true),
     ] {
-        node.does(&format!("access scope who {key_scope}"));
+        node.does(&format!("auth scope who {key_scope}"));
         for verb in ["call", "query"] {
             let (_, _, errors) = node.run(&[verb, "who", "run", "--key", key]);
-            assert_eq!(errors.contains("ask again in"), counts, "{key_scope} {key}: {errors}");
+            assert_eq!(errors.contains("retry in"), counts, "{key_scope} {key}: {errors}");
         }
     }
     assert_eq!(with(&ada, "put slowly 1").0, 0);
     node.does(&format!("backup {}", node.file("backup")));
-    assert!(node.does("access usage").contains("slow/*  budget 1: 1 requests, 257 units"));
-    assert!(node.does("audit").contains("budget slow/*: 1 units a second"));
+    assert!(node.does("auth usage").contains("slow/*  budget 1: 1 requests, 257 units"));
+    assert!(node.does("auth audit").contains("budget slow/*: 1 units per second"));
 
     // Each page costs over a second of this budget, so a snapshot scan waits between pages.
-    node.does("access budget slow/* any");
+    node.does("auth budget slow/* any");
     node.with_client(async |client| {
         for key in ["slow/b", "slow/c"] {
             client.put(key, vec![7; 1 << 20]).await.unwrap();
         }
-        node.does("access budget slow/* 200");
-        let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
-        assert_eq!(client.scan(KeyRange::prefix("slow/"), options).await.unwrap().len(), 3);
+        node.does("auth budget slow/* 200");
+        let options = ScanOptions::default().at(ReadAt::Snapshot);
+        assert_eq!(client.scan_all(KeyRange::prefix("slow/"), options).await.unwrap().len(), 3);
         for number in 1..=256 {
             let set = client
+                .admin()
                 .set_budget(&format!("{number}/*").parse().unwrap(), Some(NonZeroU32::MIN))
                 .await;
             assert_eq!(

@@ -51,10 +51,7 @@ impl Server {
         let mut line = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
         let server = Server { child, errors };
-        match line.starts_with("ready") {
-            true => Ok(server),
-            false => Err(server.errors()),
-        }
+        if line.starts_with("ready") { Ok(server) } else { Err(server.errors()) }
     }
 
     /// Waits for a line on stderr that contains `text`.

@@ -29,7 +29,7 @@ exec chroot "$1/root" sh -euc '
   $as_aspen $(sed -n s/^ExecStart=//p /usr/lib/systemd/system/aspen.service) > /tmp/ready &
   until grep -qs ready /tmp/ready; do kill -0 $!; sleep 0.1; done
   export ASPEN_CONNECT=/var/lib/aspen/node
-  cd /session && bash readme.sh >&2
+  cd /session && bash tour.sh >&2
   aspen get greeting && echo
   stat --format "%U %a" /var/lib/aspen/node
   zcat /usr/share/man/man1/aspen-node.1.gz | grep -c "^.SH"
@@ -38,7 +38,7 @@ exec chroot "$1/root" sh -euc '
 '
 "#;
 
-/// Returns a directory with the README session (first write through backup) and its built function.
+/// Returns a directory with the CLI tour (first write through backup) and its built function.
 fn session(directory: &Path) -> PathBuf {
     let session = directory.join("session");
     std::fs::create_dir(&session).unwrap();
@@ -52,7 +52,7 @@ fn session(directory: &Path) -> PathBuf {
             .unwrap();
         assert!(done.status.success(), "{done:?}");
     }
-    let lines = include_str!("../../../../README.md")
+    let lines = include_str!("../../../../docs/guides/command-line.md")
         .lines()
         .skip_while(|line| !line.starts_with("aspen put"));
     let lines = lines.take_while(|line| !line.starts_with("aspen backup"));
@@ -60,7 +60,7 @@ fn session(directory: &Path) -> PathBuf {
         ["aspen new", "aspen test", "aspen build"].iter().any(|it| line.starts_with(it))
     };
     let script: String = lines.filter(|line| !builds(line)).map(checked).collect();
-    std::fs::write(session.join("readme.sh"), [PRELUDE, &script].concat()).unwrap();
+    std::fs::write(session.join("tour.sh"), [PRELUDE, &script].concat()).unwrap();
     session
 }
 

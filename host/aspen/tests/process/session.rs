@@ -27,7 +27,8 @@ fn process_session_of_the_readme_works() {
     let server = Server::start(&["dev", path(&dir), "--nodes", "3"]);
     assert_eq!(run(&dir, &["put", "greeting", "hello"]), ok("version 1 at revision 1"));
     assert_eq!(run(&dir, &["get", "greeting"]), ok("hello"));
-    let json = r#"{"create_revision":1,"key":"greeting","lease":null,"mod_revision":1,"value":"hello","version":1}"#;
+    let json = "{\"create_revision\":1,\"key\":\"greeting\",\"lease\":null,\"mod_revision\":1,\
+         \"value\":\"hello\",\"version\":1}";
     assert_eq!(run(&dir, &["get", "greeting", "--json"]), ok(json));
     assert_eq!(run(&dir, &["get", "nothing"]), (4, "aspen: nothing: not found".into()));
     assert_eq!(run(&dir, &["delete", "nothing"]).0, 4);
@@ -36,10 +37,10 @@ fn process_session_of_the_readme_works() {
     assert_eq!(run(&dir, &["scan", "gr", "--keys-only"]), ok("greeting"));
     // Each shard counts its own revisions: these keys live on two of the eight.
     assert_eq!(run(&dir, &["delete", "other"]), ok("deleted version 1 at revision 2"));
-    assert_eq!(run(&dir, &["functions"]), ok(""));
+    assert_eq!(run(&dir, &["function", "list"]), ok(""));
     assert_eq!(
         run(&dir, &["call", "none", "f", "--key", "k"]),
-        (4, "aspen: not found: component none; there are none".into())
+        (4, "aspen: not found: component none; none are defined".into())
     );
     assert_eq!(run(&dir, &["put"]).0, 2);
     assert_eq!(run(&dir, &["put", &"k".repeat(2000), "v"]).0, 2);
@@ -62,17 +63,19 @@ fn process_route_names_tag_hash_shard_and_leader() {
     let server = Server::start(&["node", "--data", path(&dir), "--init"]);
     // A put waits for the leader that is then shown.
     assert_eq!(run(&dir, &["put", "{07592}/total", "1"]).0, 0);
-    let (code, text) = run(&dir, &["route", "{07592}/total"]);
+    let (code, text) = run(&dir, &["debug", "route", "{07592}/total"]);
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!((code, lines.len()), (0, 4), "{text}");
     assert_eq!(lines[..3], ["tag     07592", "hash    313a1bd7a5175356", "shard   s5 of 8"]);
     let address = lines[3].strip_prefix("leader  n1 at ").unwrap();
     let json = format!(
-        r#"{{"address":"{address}","hash":"313a1bd7a5175356","key":"{{07592}}/total","leader":1,"shard":5,"shards":8,"tag":"07592"}}"#
+        "{{\"address\":\"{address}\",\"hash\":\"313a1bd7a5175356\",\
+         \"key\":\"{{07592}}/total\",\"leader\":1,\"shard\":5,\"shards\":8,\
+         \"tag\":\"07592\"}}"
     );
-    assert_eq!(run(&dir, &["route", "{07592}/total", "--json"]), ok(&json));
+    assert_eq!(run(&dir, &["debug", "route", "{07592}/total", "--json"]), ok(&json));
     assert!(address.contains("@127.0.0.1:"), "{address}");
-    assert_eq!(run(&dir, &["route", ""]).0, 2, "no key is empty");
+    assert_eq!(run(&dir, &["debug", "route", ""]).0, 2, "no key is empty");
     server.interrupt();
 }
 
@@ -88,10 +91,10 @@ fn process_number_of_shards_is_bounded_and_fixed() {
         let refused = node(args);
         assert!(refused.contains(want), "{args:?}: {refused:?}");
     };
-    check(&["--init", "--shards", "0"], "a cluster has 1 to 256 shards, not 0");
-    check(&["--init", "--shards", "257"], "a cluster has 1 to 256 shards, not 257");
+    check(&["--init", "--shards", "0"], "a cluster must have 1 to 256 shards, not 0");
+    check(&["--init", "--shards", "257"], "a cluster must have 1 to 256 shards, not 257");
     assert_eq!(node(&["--init", "--shards", "3"]), "");
-    check(&["--shards", "8"], "was made with 3 shards, not 8");
+    check(&["--shards", "8"], "was created with 3 shards, not 8");
     check(&["--join", "aspen1xyz", "--shards", "3"], "cannot be used with");
     assert_eq!(node(&["--shards", "3"]), "");
     assert_eq!(node(&[]), "");
@@ -135,12 +138,12 @@ fn process_directory_in_use_and_directory_without_a_node_are_named() {
     let dir = directory.path().join("node");
     let _server = Server::start(&["node", "--data", path(&dir), "--init"]);
     let second = Server::try_start(&["node", "--data", path(&dir)]).err().unwrap();
-    assert!(second.contains("is in use: "), "{second}");
+    assert!(second.contains("is in use by"), "{second}");
     let empty = directory.path().join("empty");
     let none = Server::try_start(&["node", "--data", path(&empty)]).err().unwrap();
-    assert!(none.contains("holds no Aspen node; create one with"), "{none}");
+    assert!(none.contains("does not contain an Aspen node; create one with"), "{none}");
     let bad = Server::try_start(&["node", "--data", path(&empty), "--join", "aspen1xyz"]);
-    assert!(bad.err().unwrap().contains("bad ticket"));
+    assert!(bad.err().unwrap().contains("invalid ticket"));
 }
 
 #[test]
@@ -163,21 +166,21 @@ fn process_new_function_tests_builds_and_runs() {
     let server = Server::start(&["node", "--data", path(&dir), "--init"]);
     let component = source.join("counter.wasm");
     assert_eq!(run(&dir, &["upload", path(&component), "--name", "counter"]).0, 0);
-    let (_, described) = run(&dir, &["describe", "counter"]);
+    let (_, described) = run(&dir, &["function", "describe", "counter"]);
     assert!(described.ends_with("add: func(name: string, amount: u64) -> result<u64, string>"));
     let method = "pub fn add(&self, name: &str, amount: u64) -> typed::Call<u64, String> {";
     for made_from in
         [&[path(&source.join("wit"))][..], &[path(&component)], &["--uploaded", "counter"]]
     {
-        let (code, module) = run(&dir, &[&["client-gen"], made_from].concat());
+        let (code, module) = run(&dir, &[&["function", "client-gen"], made_from].concat());
         assert!(code == 0 && module.contains(method), "{module}");
         let out = directory.path().join("client.rs");
-        let to_file = [&["client-gen", "--out", path(&out)], made_from].concat();
+        let to_file = [&["function", "client-gen", "--out", path(&out)], made_from].concat();
         assert_eq!(run(&dir, &to_file), ok(""));
         assert_eq!(std::fs::read_to_string(&out).unwrap().trim_end(), module);
     }
-    assert_eq!(run(&dir, &["client-gen"]).0, 2, "made from what?");
-    assert_eq!(run(&dir, &["client-gen", "--uploaded", "nothing"]).0, 4);
+    assert_eq!(run(&dir, &["function", "client-gen"]).0, 2, "made from what?");
+    assert_eq!(run(&dir, &["function", "client-gen", "--uploaded", "nothing"]).0, 4);
     let add =
         |amount: &str| run(&dir, &["call", "counter", "add", "hits", amount, "--key", "hits"]);
     assert_eq!(add("2"), ok("2"));
@@ -218,9 +221,9 @@ fn full_disk_heals(first: fn(&str) -> Vec<&str>, later: fn(&str) -> Vec<&str>) {
     };
     assert!(!failed.is_empty());
     let (code, status) = run(&dir, &["status"]);
-    assert!(code == 1 && status.contains("free space on the disk of n1"), "{status}");
+    assert!(code == 1 && status.contains("free up disk space on n1"), "{status}");
     std::fs::remove_file(&filler).unwrap();
-    server.says("serves again");
+    server.says("has resumed serving requests");
     assert_eq!(run(&dir, &["put", "again", "1"]).0, 0);
     server.kill();
     let server = Server::start(&later(path(&dir)));
@@ -244,13 +247,13 @@ fn process_delete_removes_all_keys_that_begin_alike() {
         (0..2_500).map(|n| format!("{{\"key\":\"old/{n}\",\"value\":\"\"}}\n")).collect();
     let file = node.dir.join("keys");
     std::fs::write(&file, lines).unwrap();
-    node.ok(&["import", path(&file)]);
+    node.ok(&["data", "import", path(&file)]);
     node.ok(&["put", "older", "stays"]);
     assert_eq!(node.ok(&["delete", "--prefix", "old/"]), "2500 keys removed");
     assert_eq!(node.ok(&["delete", "--prefix", "old/", "--json"]), r#"{"removed":0}"#);
 
     // A removal that is interrupted after its first step resumes.
-    node.ok(&["import", path(&file)]);
+    node.ok(&["data", "import", path(&file)]);
     node.with_client(async |client| {
         let (handle, registration) = AbortHandle::new_pair();
         let removal = client.delete_range(KeyRange::prefix("old/"), |_| handle.abort());
@@ -261,7 +264,7 @@ fn process_delete_removes_all_keys_that_begin_alike() {
     assert!((1..2_500).contains(&rest), "{rest}");
     assert_eq!(node.ok(&["scan"]), "older\tstays");
     let (code, _, errors) = node.run(&["delete", "--prefix", ""]);
-    assert!(code == 2 && errors.contains("say --all"), "{errors}");
+    assert!(code == 2 && errors.contains("use --all"), "{errors}");
     assert_eq!(node.run(&["delete"]).0, 2);
     assert_eq!(node.ok(&["delete", "--all"]), "1 keys removed");
 }

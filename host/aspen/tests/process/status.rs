@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 use crate::server::{ASPEN, Server, aspen, path, reported, run};
 
 #[test]
-fn process_status_says_first_what_is_wrong_and_what_to_do() {
+fn process_status_lists_problems_and_remedies_first() {
     let directory = tempfile::tempdir().unwrap();
     let dirs = [1, 2, 3].map(|n| directory.path().join(format!("n{n}")));
     let [first, second, third] = &dirs;
@@ -20,7 +20,7 @@ fn process_status_says_first_what_is_wrong_and_what_to_do() {
     assert_eq!(run(first, &["cluster", "rebalance"]).0, 0, "every replica has arrived");
     let (code, text, errors) = run(first, &["status"]);
     assert_eq!((code, &errors[..]), (0, ""), "{text}");
-    assert!(text.starts_with("all is well: nodes 3, shards 2\n"), "{text}");
+    assert!(text.starts_with("cluster is healthy: nodes 3, shards 2\n"), "{text}");
     each_log_has_its_bound(first, &text);
 
     third.kill();
@@ -29,7 +29,7 @@ fn process_status_says_first_what_is_wrong_and_what_to_do() {
     let lines: Vec<&str> = text.lines().collect();
     assert!(lines[0].starts_with("n3 (127.0.0.1:"), "{text}");
     assert!(lines[0].ends_with("remove it with `aspen cluster remove-node 3`"), "{text}");
-    assert!(lines.contains(&"n3    does not answer"), "{text}");
+    assert!(lines.contains(&"n3    unreachable"), "{text}");
     let leaders = lines.iter().filter(|line| line.starts_with('s') && !line.starts_with("shard"));
     let leaders: Vec<&str> = leaders.map(|line| line.split_whitespace().nth(1).unwrap()).collect();
     assert!(leaders.len() == 2 && leaders.iter().all(|it| ["n1", "n2"].contains(it)), "{text}");
@@ -43,8 +43,8 @@ fn process_status_says_first_what_is_wrong_and_what_to_do() {
     assert!(times[7] < Duration::from_secs(1), "{times:?}");
 
     second.kill();
-    let wrong = "no majority for s0 s1 and the system group, so nothing is served there: start n2 \
-        and n3 again\n";
+    let wrong = "no quorum for s0 s1 and the system group, so requests cannot be served: restart \
+        n2 and n3\n";
     // n1 may remain leader for half a second, until its lease expires.
     let end = Instant::now() + Duration::from_secs(60);
     while !run(first, &["status"]).1.starts_with(wrong) {
@@ -61,10 +61,13 @@ fn process_status_says_first_what_is_wrong_and_what_to_do() {
 
 /// Checks the three nodes' disk usage in the status `text` and in JSON.
 fn each_log_has_its_bound(dir: &Path, text: &str) {
-    let (_, table) = text.split_once("\ndisk ").expect(text);
+    let (_, table) = text.split_once("\ndisk usage\n").expect(text);
     let rows: Vec<Vec<&str>> = table.lines().map(|row| row.split_whitespace().collect()).collect();
-    assert_eq!(rows[0][..4], ["log", "of", "at", "most"], "{text}");
-    assert!(rows.len() == 4 && rows[1..].iter().all(|row| row[4] == "MB"), "{text}");
+    assert_eq!(rows[0][..4], ["node", "log", "log", "limit"], "{text}");
+    assert!(
+        rows.len() == 4 && rows[1..].iter().all(|row| ["MiB", "GiB"].contains(&row[4])),
+        "{text}"
+    );
     let (_, json, errors) = run(dir, &["status", "--json", "--disk"]);
     let nodes: Vec<Json> = serde_json::from_str(&json).expect(&errors);
     let is_within = |node: &Json| node["log"].as_u64().unwrap() < node["log_max"].as_u64().unwrap();
@@ -79,7 +82,7 @@ fn process_errors_are_plain_lines_and_the_log_is_a_choice() {
     let mut refused = Command::new(ASPEN);
     refused.args(["node", "--init", "--shards", "0", "--data", path(&dir)]);
     let (code, _, errors) = reported(refused.output().unwrap());
-    assert_eq!((code, &errors[..]), (1, "aspen: a cluster has 1 to 256 shards, not 0"));
+    assert_eq!((code, &errors[..]), (1, "aspen: a cluster must have 1 to 256 shards, not 0"));
     let _server = Server::start(&["node", "--init", "--shards", "1", "--data", path(&dir)]);
     let logs =
         |command: &mut Command| reported(command.args(["put", "k", "v"]).output().unwrap()).2;
@@ -87,21 +90,21 @@ fn process_errors_are_plain_lines_and_the_log_is_a_choice() {
     let by_flag = logs(aspen(&dir).args(["--log", "iroh=debug"]));
     let by_variable = logs(aspen(&dir).env("RUST_LOG", "iroh=debug"));
     for log in [by_flag, by_variable] {
-        assert!(log.contains("DEBUG") && !log.contains('\x1b'), "no colours in a pipe: {log}");
+        assert!(log.contains("DEBUG") && !log.contains('\x1b'), "no colors in a pipe: {log}");
     }
     // util-linux provides a pseudoterminal. An empty variable counts as unset.
     let put = format!("{ASPEN} --connect {} --log iroh=debug put k v", path(&dir));
-    for (no_color, has_colours) in [("", true), ("1", false)] {
+    for (no_color, has_colors) in [("", true), ("1", false)] {
         let mut script = Command::new("script");
         script.args(["-qec", &put, "/dev/null"]).env("NO_COLOR", no_color);
         let (_, log, _) = reported(script.output().unwrap());
         assert!(log.contains("DEBUG"), "{log}");
-        assert_eq!(log.contains('\x1b'), has_colours, "NO_COLOR={no_color}: {log}");
+        assert_eq!(log.contains('\x1b'), has_colors, "NO_COLOR={no_color}: {log}");
     }
     let (code, _, errors) =
         reported(aspen(&dir).args(["--log", "aspen=loud", "get", "k"]).output().unwrap());
     assert!(
-        code == 2 && errors.starts_with("aspen: --log or RUST_LOG is not a filter"),
+        code == 2 && errors.starts_with("aspen: --log or RUST_LOG is not a valid filter"),
         "{errors}"
     );
 }
@@ -119,12 +122,12 @@ fn process_status_is_looked_at_until_it_is_interrupted() {
         .unwrap();
     let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
     let mut until = |wanted: &str| lines.find(|line| line.as_ref().unwrap().contains(wanted));
-    (0..3).for_each(|_| assert!(until("all is well").is_some()));
+    (0..3).for_each(|_| assert!(until("cluster is healthy").is_some()));
     // The cluster may go down and come back.
     server.interrupt();
-    assert!(until("no answer from the cluster").is_some());
+    assert!(until("no response from the cluster").is_some());
     let _server = Server::start(&["node", "--data", path(&dir)]);
-    assert!(until("all is well").is_some());
+    assert!(until("cluster is healthy").is_some());
     watch.kill().unwrap();
     watch.wait().unwrap();
 }

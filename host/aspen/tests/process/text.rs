@@ -29,7 +29,7 @@ fn process_key_is_given_as_scan_prints_it() {
             node.ok(&["txn", &format!("delete {key}"), &format!("set {key} 1")]).lines().count(),
             3
         );
-        node.ok(&["route", key]);
+        node.ok(&["debug", "route", key]);
         node.ok(&["delete", key, "--json"]);
     }
     let (code, _, errors) = node.run(&["get", r"C:\dir"]);
@@ -37,7 +37,7 @@ fn process_key_is_given_as_scan_prints_it() {
 }
 
 #[test]
-fn process_value_is_the_text_itself() {
+fn process_value_is_taken_literally() {
     let node = Node::start(1);
     for value in ["-5", "", "\"q\"", r"C:\new", "{a: 1}", " two words\n"] {
         node.ok(&["put", "a", value]);
@@ -63,7 +63,7 @@ fn process_arguments_are_read_as_they_are_printed() {
         assert_eq!(call(&["echo", "raw", bytes]).1, bytes);
     }
     let (code, _, errors) = call(&["echo", "rights", "{raed}"]);
-    let want = "aspen: argument rights: there is no flag raed, but read, write, grant-all";
+    let want = "aspen: argument rights: unknown flag raed; expected one of: read, write, grant-all";
     assert_eq!((code, &errors[..]), (2, want));
     let (code, _, errors) = call(&["echo", "check", "-1", "none"]);
     assert_eq!((code, &errors[..]), (2, "aspen: argument cents: expected u64, found -1"));
@@ -78,7 +78,7 @@ fn process_exit_code_reports_the_kind_of_failure() {
         assert!(found == code && errors.contains(want), "{args:?}: {found} {errors}");
     };
     let call = |function: &'static str| ["call", "echo", function, "--key", "k"];
-    check(&["put", "a", "1", "--ttl", "0"], 1, "time to live is 0 ms");
+    check(&["put", "a", "1", "--ttl", "0"], 2, "TTL is 0 ms");
     check(&["put", "a"], 2, "<VALUE>");
     check(&["delte", "a"], 2, "'delete'");
     check(&["get", "a"], 4, "a: not found");
@@ -89,10 +89,14 @@ fn process_exit_code_reports_the_kind_of_failure() {
     check(&call("panik"), 4, "echo has no function panik; did you mean panic?");
     check(&["call", "ehco", "panic", "--key", "k"], 4, "component ehco; did you mean echo?");
     for command in ["logs", "stats", "history", "rollback", "remove", "describe"] {
-        check(&[command, "ehco"], 4, "; did you mean echo?");
+        check(&["function", command, "ehco"], 4, "; did you mean echo?");
     }
-    check(&["unschedule", "x"], 4, "schedule x: not found; there are none");
-    check(&["replay", "0", "1", "--data", "nowhere"], 4, "nowhere is not a directory of a node");
+    check(&["function", "unschedule", "x"], 4, "schedule x does not exist; none are defined");
+    check(
+        &["debug", "replay", "0", "1", "--data", "nowhere"],
+        4,
+        "nowhere is not a node data directory",
+    );
     check(&["node", "--data", "new", "--join", "nowhere"], 4, "cannot read the ticket nowhere");
     panic_is_reported_again(node);
 }
@@ -100,7 +104,7 @@ fn process_exit_code_reports_the_kind_of_failure() {
 /// The message and location of echo's panic appear in the logs and when the logged entry is
 /// replayed.
 fn panic_is_reported_again(node: Node) {
-    let logs = node.ok(&["logs", "echo"]);
+    let logs = node.ok(&["function", "logs", "echo"]);
     let reported = logs.lines().find_map(|line| line.split_once(" echo panic faulted: "));
     let (entry, cause) = reported.expect(&logs);
     assert!(cause.starts_with("panicked at ") && cause.contains("lib.rs:"), "{logs}");
@@ -108,7 +112,8 @@ fn panic_is_reported_again(node: Node) {
     let (shard, index) = entry.rsplit(' ').next().unwrap().split_once('/').unwrap();
     let dir = node.dir.clone();
     let _directory = node.kill();
-    let (code, replayed, errors) = run(&dir, &["replay", shard, index, "--data", path(&dir)]);
+    let (code, replayed, errors) =
+        run(&dir, &["debug", "replay", shard, index, "--data", path(&dir)]);
     assert!(code == 0 && replayed.ends_with(&format!("fault   {cause}")), "{replayed}{errors}");
 }
 
@@ -116,32 +121,50 @@ fn panic_is_reported_again(node: Node) {
 fn process_component_is_named_by_the_beginning_of_its_hash() {
     let node = Node::start(1);
     upload(&node, "echo");
-    let listed = node.ok(&["functions"]);
+    let listed = node.ok(&["function", "list"]);
     let short = listed.split_whitespace().find(|word| word.starts_with("sha256:")).unwrap();
-    let long = node.ok(&["history", "echo"]);
+    let long = node.ok(&["function", "history", "echo"]);
     let long = long.split_whitespace().find(|word| word.starts_with(short)).unwrap();
     for hash in [short, long, &long["sha256:".len()..]] {
         assert_eq!(node.ok(&["call", hash, "raw", "[]", "--key", "k"]), "\"\"");
-        assert_eq!(node.ok(&["alias", "other", hash]), format!("other is now {long}"));
-        node.ok(&["describe", hash]);
+        assert_eq!(node.ok(&["function", "alias", "other", hash]), format!("other is now {long}"));
+        node.ok(&["function", "describe", hash]);
     }
-    let gone = node.ok(&["remove", "other", "--json"]);
+    let gone = node.ok(&["function", "remove", "other", "--json"]);
     assert_eq!(gone, r#"{"name":"other"}"#);
     for nothing in ["sha256:", "sha256:zzzz"] {
-        assert_eq!(node.run(&["describe", nothing]).0, 4);
+        assert_eq!(node.run(&["function", "describe", nothing]).0, 4);
     }
 }
 
 #[test]
-fn process_timeout_ends_the_whole_command() {
+fn process_timeout_applies_to_the_whole_command() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
     let _server = Server::start(&["node", "--init", "--data", path(&dir)]);
     // Each part of the upload is quick; all of them, on eight shards, take seconds.
     let file = directory.path().join("large");
     std::fs::write(&file, guests::padded(&guests::component("echo"), 20 << 20)).unwrap();
-    for command in [&["upload", path(&file), "--name", "large"][..], &["logs", "--follow"]] {
+    for command in
+        [&["upload", path(&file), "--name", "large"][..], &["function", "logs", "--follow"]]
+    {
         let (code, _, errors) = run(&dir, &[&["--timeout", "1s"], command].concat());
-        assert_eq!(code, 3, "{command:?}: {errors}");
+        let want = if command[0] == "upload" { 8 } else { 3 };
+        assert_eq!(code, want, "{command:?}: {errors}");
+    }
+}
+
+#[test]
+fn process_describe_uses_wit_names_if_the_client_may_download_the_component() {
+    let node = Node::start(1);
+    upload(&node, "echo");
+    let described = node.does("function describe echo");
+    assert!(described.contains("\nflags rights { read, write, grant-all }\n"), "{described}");
+    node.does("auth role caller call:echo");
+    let ticket = node.does("auth add ada --role caller");
+    let (code, generated, errors) = run(ticket.as_ref(), &["function", "describe", "echo"]);
+    assert_eq!(code, 0, "{errors}");
+    for text in [described, generated] {
+        assert_eq!(text.matches("grant-all").count(), 1, "{text}");
     }
 }

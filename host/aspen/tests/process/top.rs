@@ -26,7 +26,7 @@ fn process_top_shows_the_cluster_on_a_terminal_and_leaves_it() {
             seen.extend(&some[..count]);
         }
     };
-    read("all is well: nodes 1, shards 2");
+    read("cluster is healthy: nodes 1, shards 2");
     script.stdin.as_mut().unwrap().write_all(b"\tq").unwrap();
     // Leaving the alternate screen: xterm mode 1049.
     read("\x1b[?1049l");
@@ -76,8 +76,8 @@ fn process_top_has_details_hot_keys_and_faults_in_80_by_24() {
     let node = Node::start(2);
     std::fs::write(node.file("bank.wasm"), aspen_tests::guests::component("bank")).unwrap();
     node.does(&format!("upload {} --name bank", node.file("bank.wasm")));
-    node.does("access scope bank none");
-    node.fails("call bank open --key account/a a 1", 7, "touched account/a");
+    node.does("auth scope bank none");
+    node.fails("call bank open --key account/a a 1", 7, "accessed account/a");
     for read in ["read hot version 7", "read hot version 7", "read cold version 7"] {
         assert_eq!(node.run(&["txn", read]).0, 5);
     }
@@ -96,21 +96,21 @@ fn process_top_has_details_hot_keys_and_faults_in_80_by_24() {
     let replicas = [
         " nodes  shards [replicas] functions  clients  conflicts  log",
         "node  shard             term  applied  to apply  keys  state",
-        "n1    s1                   ?       ??         0     0  leads",
+        "n1    s1                   ?       ??         0     0  leader",
         "",
     ];
     terminal.shows(&["Tab", "Down", "Enter"], &replicas);
     let log = [
         " nodes  shards  replicas  functions  clients  conflicts [log]",
         "time       function   line",
-        "??:??:??Z  bank:open  fault: touched account/a, outside its key scope: see `aspe",
+        "??:??:??Z  bank:open  fault: accessed account/a, outside its key scope: see `asp",
     ];
     terminal.shows(&["Tab", "Enter"], &log);
     let conflicts = [
         " nodes  shards  replicas  functions  clients [conflicts] log",
-        "per second  in all  key",
-        "         0       2  hot",
-        "         0       1  cold",
+        "per second  total  key",
+        "         0      2  hot",
+        "         0      1  cold",
     ];
     terminal.shows(&["BTab"], &conflicts);
 }

@@ -35,7 +35,7 @@ impl Node {
         let directory = tempfile::tempdir().unwrap();
         let dir = directory.path().join("node");
         let done = aspen(&dir)
-            .args(["restore", "--data", path(&dir)])
+            .args(["backup", "restore", "--data", path(&dir)])
             .args(words.split(' '))
             .output()
             .unwrap();
@@ -104,9 +104,9 @@ fn process_txn_commits_or_names_every_key_in_the_way() {
         "set b: version 1\nget b = \"'x'\" version 1 create 2 mod 2\ncommitted at revision 2";
     assert_eq!(done, want);
     let (code, output, errors) = node.run(&["txn", "read a mod 7", "read b absent", "set c 1"]);
-    let want = "aspen: conflict at revision 2\n\
-                key a: expected mod revision 7, is version 1 of mod revision 1, value \"1\"\n\
-                key b: expected absent, is version 1 of mod revision 2, value \"'x'\"";
+    let want = "aspen: conflict at revision 2\nkey a: expected mod revision 7, found version 1 at \
+        mod revision 1, value \"1\"\nkey b: expected absent, found version 1 at mod revision 2, \
+        value \"'x'\"";
     assert_eq!((code, &output[..], &errors[..]), (5, "", want));
     assert_eq!(node.run(&["get", "c"]).0, 4);
     let done = node.ok(&["txn", "if a value = 2", "else", "get a"]);
@@ -116,12 +116,17 @@ fn process_txn_commits_or_names_every_key_in_the_way() {
     let record =
         r#"{"create_revision":1,"key":"a","lease":null,"mod_revision":1,"value":"1","version":1}"#;
     let want = format!(
-        r#"{{"committed":false,"conflicts":[{{"expected":"mod revision 7","key":"a","mod_revision":1,"record":{record},"version":1}}],"revision":2}}"#
+        "{{\"committed\":false,\"conflicts\":[{{\"expected\":\"mod revision 7\",\
+         \"key\":\"a\",\"mod_revision\":1,\"record\":{record},\"version\":1}}],\
+         \"revision\":2}}"
     );
     assert_eq!((code, output, &errors[..]), (5, want, "aspen: conflict at revision 2"));
     let done = node.ok(&["txn", "--json", "get a", "delete gone"]);
     let results = format!(
-        r#""results":[{{"key":"a","operation":"get","record":{record}}},{{"key":"gone","operation":"delete","version":0}}],"revision":2,"succeeded":true"#
+        "\"results\":[{{\"key\":\"a\",\"operation\":\"get\",\"record\":{record}}},\
+         {{\"key\":\"gone\",\"operation\":\"delete\",\"version\":0}}],\
+         \"revision\":2,\
+         \"succeeded\":true"
     );
     assert!(done.starts_with(r#"{"committed":true,"#) && done.contains(&results), "{done}");
 }
@@ -142,9 +147,9 @@ fn process_txn_reads_files_and_standard_input() {
     let (code, _, errors) = reported(child.wait_with_output().unwrap());
     assert_eq!(code, 2);
     assert!(errors.starts_with("aspen: line 2: expected read, unchanged, if,"), "{errors}");
-    assert_eq!(node.run(&["txn", "#"]), (2, String::new(), "aspen: the request is empty".into()));
+    assert_eq!(node.run(&["txn", "#"]), (2, String::new(), "aspen: transaction is empty".into()));
     assert_eq!(node.run(&["txn", "get a", "--file", file]).0, 2);
-    let refused = "aspen: time to live is 0 ms, allowed are 1 to 315360000000".to_string();
+    let refused = "aspen: TTL is 0 ms; the valid range is 1 to 315360000000".to_string();
     assert_eq!(node.run(&["txn", "grant ttl 0s"]), (1, String::new(), refused));
 }
 
@@ -155,20 +160,20 @@ fn process_lease_holds_keys_until_it_is_over() {
     node.ok(&["put", "lock/a", "me", "--lease", "0:1"]);
     assert!(node.ok(&["get", "lock/a", "--json"]).contains("\"lease\":\"0:1\","));
     let kept = node.ok(&["lease", "keepalive", "0:1"]);
-    assert!(kept.starts_with("lease 0:1 is due at 20") && kept.ends_with('Z'), "{kept}");
+    assert!(kept.starts_with("lease 0:1 expires at 20") && kept.ends_with('Z'), "{kept}");
     let shown = node.ok(&["lease", "show", "0:1"]);
     assert!(shown.ends_with(" of 1h left, 1 keys\nlock/a"), "{shown}");
     let shown = node.ok(&["lease", "show", "0:1", "--json"]);
     assert!(shown.starts_with(r#"{"keys":["lock/a"],"lease":"0:1","left_ms":"#), "{shown}");
-    assert_eq!(node.ok(&["lease", "revoke", "0:1"]), "lease 0:1 is over, removed 1 keys");
+    assert_eq!(node.ok(&["lease", "revoke", "0:1"]), "lease 0:1 revoked, removed 1 keys");
     assert_eq!(node.run(&["get", "lock/a"]).0, 4);
     let (code, _, errors) = node.run(&["lease", "show", "0:1"]);
     assert_eq!((code, &errors[..]), (4, "aspen: lease 0:1: not found"));
     let (code, _, errors) = node.run(&["put", "b", "1", "--lease", "0:1"]);
-    assert_eq!((code, &errors[..]), (1, "aspen: lease 0:1 is unknown or over"));
+    assert_eq!((code, &errors[..]), (4, "aspen: lease 0:1 does not exist or has expired"));
     assert_eq!(node.run(&["put", "b", "1", "--lease", "0:1", "--ttl", "1s"]).0, 2);
     let (code, _, errors) = node.run(&["put", "b", "1", "--lease", "1"]);
-    assert!(code == 2 && errors.contains("expected a lease such as 7:2"), "{errors}");
+    assert!(code == 2 && errors.contains("expected a lease ID such as 7:2"), "{errors}");
 }
 
 #[test]
@@ -186,9 +191,11 @@ fn process_lease_of_one_shard_takes_no_key_of_another() {
     assert!(mine.ends_with(":1") && theirs.ends_with(":1"), "{mine}, {theirs}");
     let theirs = theirs.strip_prefix("lease ").unwrap();
     let (code, _, errors) = node.run(&["put", "a", "1", "--lease", theirs]);
-    let refused =
-        format!("aspen: lease {theirs} is of another shard than the key: grant one for the key");
-    assert_eq!((code, errors), (1, refused));
+    let refused = format!(
+        "aspen: lease {theirs} and the key are on different shards: grant a lease on the \
+            key's shard"
+    );
+    assert_eq!((code, errors), (2, refused));
     assert_eq!(node.run(&["get", "a"]).0, 4);
     node.ok(&["put", &key, "1", "--lease", theirs]);
     // A lease id includes its shard, so no key is needed to find the lease.
@@ -197,7 +204,7 @@ fn process_lease_of_one_shard_takes_no_key_of_another() {
 }
 
 #[test]
-fn process_key_with_a_time_to_live_goes_by_itself() {
+fn process_key_with_a_ttl_expires() {
     let node = Node::start(1);
     node.ok(&["put", "short", "x", "--ttl", "1ms"]);
     node.ok(&["put", "long", "x", "--ttl", "1h"]);
@@ -209,7 +216,7 @@ fn process_key_with_a_time_to_live_goes_by_itself() {
     assert_eq!(node.ok(&["get", "long"]), "x");
     let (code, _, errors) = node.run(&["put", "a", "x", "--ttl", "soon"]);
     assert_eq!(code, 2);
-    assert!(errors.contains("expected a time such as 500ms, 30s, 5m, 2h or 1d"), "{errors}");
+    assert!(errors.contains("expected a duration such as 500ms, 30s, 1h30m or 7d"), "{errors}");
 }
 
 #[test]
@@ -218,7 +225,8 @@ fn process_scan_continues_with_its_token() {
     node.ok(&["txn", "set k1 1", "set k2 2", "set k3 3", "set other 4"]);
     let (code, output, note) = node.run(&["scan", "k", "--limit", "2", "--keys-only"]);
     assert_eq!((code, &output[..]), (0, "k1\nk2"));
-    let token = note.strip_prefix("(the first 2; --limit 0 shows all, --token resumes: ");
+    let token =
+        note.strip_prefix("(showing the first 2; use --limit 0 for all, or resume with --token ");
     let token = token.and_then(|token| token.strip_suffix(')')).expect(&note);
     assert_eq!(node.ok(&["scan", "--token", token]), "k3\t3");
 

@@ -1,4 +1,4 @@
-//! The output and exit code of `aspen verify`.
+//! The output and exit code of `aspen cluster verify`.
 
 use std::path::Path;
 
@@ -20,25 +20,28 @@ fn lose(dir: &Path, node: u32, shard: u64, key: &str) {
 }
 
 #[test]
-fn process_verify_says_who_differs_and_what_to_do() {
+fn process_verify_reports_the_diverged_replica_and_a_remedy() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("cluster");
     let server = Server::start(&["dev", path(&dir), "--nodes", "3", "--shards", "2"]);
     for key in ["greeting", "other", "third"] {
         assert_eq!(run(&dir, &["put", key, "hello"]).0, 0);
     }
-    let (_, route, _) = run(&dir, &["route", "greeting", "--json"]);
+    let (_, route, _) = run(&dir, &["debug", "route", "greeting", "--json"]);
     let shard = serde_json::from_str::<Json>(&route).unwrap()["shard"].as_u64().unwrap();
     let name = format!("s{shard}");
-    let (code, text, errors) = run(&dir, &["verify"]);
+    let (code, text, errors) = run(&dir, &["cluster", "verify"]);
     assert_eq!((code, &errors[..]), (0, ""));
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines.len(), 3, "{text}");
-    assert_eq!(lines[0], "shard   entry       keys       size  hash              replicas");
+    assert_eq!(
+        Vec::from_iter(lines[0].split_whitespace()),
+        ["shard", "entry", "keys", "size", "hash", "replicas"]
+    );
     for (line, begins) in lines[1..].iter().zip(["s0 ", "s1 "]) {
         assert!(line.starts_with(begins) && line.ends_with("  n1 n2 n3"), "{line}");
     }
-    let (code, text, _) = run(&dir, &["verify", &name, "--json"]);
+    let (code, text, _) = run(&dir, &["cluster", "verify", &name, "--json"]);
     let all: Json = serde_json::from_str(&text).unwrap();
     let one = &all[0];
     assert_eq!((code, all.as_array().unwrap().len(), &one["equal"]), (0, 1, &Json::Bool(true)));
@@ -47,13 +50,14 @@ fn process_verify_says_who_differs_and_what_to_do() {
         assert_eq!(replica["hash"], one["majority"]);
         assert_eq!((&replica["differs"], &replica["error"]), (&Json::Bool(false), &Json::Null));
     }
-    let refused = (4, String::new(), "aspen: there is no shard 2: the cluster has 2".to_string());
-    assert_eq!(run(&dir, &["verify", "2"]), refused);
+    let refused =
+        (4, String::new(), "aspen: shard 2 does not exist; the cluster has 2 shards".to_string());
+    assert_eq!(run(&dir, &["cluster", "verify", "2"]), refused);
     server.interrupt();
 
     lose(&dir, 2, shard, "greeting");
     let server = Server::start(&["dev", path(&dir)]);
-    let (code, text, errors) = run(&dir, &["verify"]);
+    let (code, text, errors) = run(&dir, &["cluster", "verify"]);
     assert_eq!(code, 1, "{text}{errors}");
     let of_shard: Vec<&str> = text.lines().filter(|line| line.starts_with(&name)).collect();
     assert_eq!(of_shard.len(), 2, "{text}");
@@ -64,7 +68,7 @@ fn process_verify_says_who_differs_and_what_to_do() {
         "{errors}"
     );
     assert!(errors.contains(&format!("stop n2, remove the directory shard-{shard}")), "{errors}");
-    let (code, text, _) = run(&dir, &["verify", &name, "--json"]);
+    let (code, text, _) = run(&dir, &["cluster", "verify", &name, "--json"]);
     let all: Json = serde_json::from_str(&text).unwrap();
     let differs = all[0]["replicas"].as_array().unwrap().iter().map(|it| it["differs"] == true);
     assert_eq!((code, differs.collect::<Vec<_>>()), (1, vec![false, true, false]));
@@ -73,7 +77,7 @@ fn process_verify_says_who_differs_and_what_to_do() {
     // As advised.
     std::fs::remove_dir_all(dir.join(format!("node-2/shard-{shard}"))).unwrap();
     let server = Server::start(&["dev", path(&dir)]);
-    let (code, text, errors) = run(&dir, &["verify"]);
+    let (code, text, errors) = run(&dir, &["cluster", "verify"]);
     assert_eq!(code, 0, "{text}{errors}");
     server.interrupt();
 }
@@ -88,13 +92,13 @@ fn process_verify_names_a_node_that_is_down() {
     let down = Server::start(&["node", "--data", path(third), "--join", path(first)]);
     assert_eq!(run(first, &["put", "greeting", "hello"]).0, 0);
     assert_eq!(run(first, &["cluster", "rebalance"]).0, 0, "every replica has arrived");
-    let (code, text, errors) = run(first, &["verify"]);
+    let (code, text, errors) = run(first, &["cluster", "verify"]);
     assert!(code == 0 && text.ends_with("  n1 n2 n3"), "{text}{errors}");
     down.interrupt();
-    let (code, text, errors) = run(first, &["--timeout", "20", "verify"]);
+    let (code, text, errors) = run(first, &["--timeout", "20", "cluster", "verify"]);
     assert!(code == 3 && text.ends_with("  n1 n2"), "{text}{errors}");
     assert!(
-        errors.starts_with("aspen: s0 on n3 is not verified: it does not answer: "),
+        errors.starts_with("aspen: s0 on n3 could not be verified: node is unreachable: "),
         "{errors}"
     );
 }

@@ -1,49 +1,76 @@
-//! Requests to one shard: queries, and commands that are applied exactly once.
+//! Requests to shards: reads, and commands that are applied exactly once.
 //!
 //! Guarantees that a command is retried with the same request id until its outcome is known, or
-//! that the caller gets [`RequestError::OutcomeLost`]. Expired sessions are reopened.
+//! that the caller gets `OutcomeUnknown`. Expired sessions are reopened.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{RequestId, ShardId};
-use aspen_core::protocol::{Command, Consistency, ErrorReply, Outcome, Request, Response};
 use aspen_core::refusal::Refusal;
-use snafu::{OptionExt, ensure};
+use aspen_protocol::{Consistency, ErrorReply, TypedRequest, request};
+use bytes::Bytes;
+use futures::future::try_join_all;
 use tokio::time::timeout;
 
 use crate::client::Client;
-use crate::error::*;
+use crate::error::Error;
+use crate::link::reply_to;
 use crate::session::Session;
 
 /// How long a node may take to respond to an upload. The leader compiles for up to 20 s, then waits
 /// that long plus 3 s for the other replicas. An earlier retry would restart the work.
-const UPLOAD_TAKES: Duration = Duration::from_secs(45);
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The same for an upload of more than 2 MiB: six minutes, and as long for the other replicas.
-const LARGE_UPLOAD_TAKES: Duration = Duration::from_secs(750);
+const LARGE_UPLOAD_TIMEOUT: Duration = Duration::from_secs(750);
 
 impl Client {
+    /// Runs `update` on every shard in order, stopping at the first error. Earlier shards remain
+    /// updated, so an error on any shard but the first is `OutcomeUnknown`.
+    pub(crate) async fn update_all_shards<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        update: impl Fn(ShardId) -> F,
+    ) -> Result<Vec<T>, Error> {
+        let mut all = vec![];
+        for shard in self.router().all() {
+            let result = update(shard).await;
+            all.push(result.map_err(|error| error.partial_if(!all.is_empty()))?);
+        }
+        Ok(all)
+    }
+
+    /// Reads from all shards concurrently. Returns the results in shard order, or the first error.
+    pub(crate) async fn read_all_shards<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        read: impl Fn(ShardId) -> F,
+    ) -> Result<Vec<T>, Error> {
+        try_join_all(self.router().all().map(read)).await
+    }
+
     /// Sends a read-only or idempotent request to a shard's leader.
-    pub(crate) async fn ask(
+    pub(crate) async fn send<R: TypedRequest>(
         &self,
         shard: ShardId,
-        request: &Request,
-    ) -> Result<Response, RequestError> {
-        Ok(self.link().ask_leader(shard, || self.link().encode(request)).await?.response)
+        request: R,
+    ) -> Result<R::Reply, Error> {
+        let request = request.into();
+        let delivery = self.link().send_to_leader(shard, || self.link().encode(&request)).await?;
+        reply_to::<R>(delivery.response)
     }
 
     /// Sends a request to a shard's leader, or to any replica if a stale response is acceptable.
-    pub(crate) async fn ask_for(
+    pub(crate) async fn send_read<R: TypedRequest>(
         &self,
         shard: ShardId,
-        request: &Request,
+        request: R,
         consistency: Consistency,
-    ) -> Result<Response, RequestError> {
+    ) -> Result<R::Reply, Error> {
         match consistency {
-            Consistency::Linearizable => self.ask(shard, request).await,
-            Consistency::Stale { .. } => self.link().ask_replica(shard, request).await,
+            Consistency::Linearizable => self.send(shard, request).await,
+            Consistency::Stale { .. } => self.link().send_to_replica(shard, request).await,
         }
     }
 
@@ -52,17 +79,17 @@ impl Client {
         &self,
         shard: ShardId,
         command: &Command,
-    ) -> Result<Outcome, RequestError> {
+    ) -> Result<Outcome, Error> {
         let write = |request| {
             let (request, command) = (Some(request), command.clone());
-            Request::Write { shard, request, command }
+            request::Write { shard, request, command }
         };
-        let takes = match command {
-            Command::Upload(_) => UPLOAD_TAKES,
-            Command::FinishUpload { .. } => LARGE_UPLOAD_TAKES,
+        let min_timeout = match command {
+            Command::Upload(_) => UPLOAD_TIMEOUT,
+            Command::FinishUpload { .. } => LARGE_UPLOAD_TIMEOUT,
             _ => Duration::ZERO,
         };
-        Ok(self.propose_within(shard, takes, write).await?.0)
+        Ok(self.propose_within(shard, min_timeout, write).await?.0)
     }
 
     /// Like [`Self::propose`], but treats a refusal by the shard as an error.
@@ -70,69 +97,82 @@ impl Client {
         &self,
         shard: ShardId,
         command: &Command,
-    ) -> Result<Outcome, WriteError> {
+    ) -> Result<Outcome, Error> {
         match self.propose(shard, command).await? {
-            Outcome::Refused(refusal) => RefusalSnafu { refusal }.fail(),
+            Outcome::Refused(refusal) => Err(refusal.into()),
             outcome => Ok(outcome),
         }
     }
 
     /// Like [`Self::propose`], for any kind of request.
-    pub(crate) async fn propose_as(
+    pub(crate) async fn propose_as<R: TypedRequest<Reply = Bytes>>(
         &self,
         shard: ShardId,
-        request: impl Fn(RequestId) -> Request + Sync,
-    ) -> Result<Outcome, RequestError> {
+        request: impl Fn(RequestId) -> R + Sync,
+    ) -> Result<Outcome, Error> {
         Ok(self.propose_within(shard, Duration::ZERO, request).await?.0)
     }
 
-    /// Like [`Self::propose_as`], but allows the node `takes` to respond. Also returns the request
-    /// id.
-    pub(crate) async fn propose_within(
+    /// Like [`Self::propose_as`], but allows the node `min_timeout` to respond. Also returns the
+    /// request id.
+    pub(crate) async fn propose_within<R: TypedRequest<Reply = Bytes>>(
         &self,
         shard: ShardId,
-        takes: Duration,
-        request: impl Fn(RequestId) -> Request + Sync,
-    ) -> Result<(Outcome, RequestId), RequestError> {
+        min_timeout: Duration,
+        request: impl Fn(RequestId) -> R + Sync,
+    ) -> Result<(Outcome, RequestId), Error> {
         loop {
             let session = self.session(shard).await?;
             let slot = session.slot().await;
             let id = slot.request();
-            tracing::debug!(target: "aspen::request", %id, %shard, "sends a write");
-            let body = || self.link().encode(&request(id));
-            let delivery = self.link().ask_leader_at_length(shard, takes, body).await?;
-            match outcome(delivery.response)? {
+            tracing::debug!(target: "aspen::request", %id, %shard, "sending write");
+            let body = || self.link().encode(&request(id).into());
+            let delivery = self.link().send_to_leader_within(shard, min_timeout, body).await;
+            let delivery = delivery.map_err(Error::in_write)?;
+            match reply_to::<R>(delivery.response)
+                .and_then(|bytes| outcome(&bytes))
+                .map_err(Error::in_write)?
+            {
                 Outcome::Refused(Refusal::SessionUnknown) => {
                     self.drop_session(shard, &session).await;
-                    ensure!(!delivery.repeated, OutcomeLostSnafu);
+                    if delivery.repeated {
+                        return Err(Error::unknown("session expired during the request"));
+                    }
                 }
-                Outcome::Refused(Refusal::SequenceForgotten) => return OutcomeLostSnafu.fail(),
+                Outcome::Refused(Refusal::SequenceForgotten) => {
+                    return Err(Error::unknown("request is older than the deduplication window"));
+                }
+                // The session does not record these, so an earlier attempt can still be applied.
+                Outcome::Refused(refusal) if refusal.is_transient() && delivery.repeated => {
+                    return Err(Error::unknown(refusal));
+                }
                 outcome => return Ok((outcome, slot.request())),
             }
         }
     }
 
-    async fn session(&self, shard: ShardId) -> Result<Arc<Session>, RequestError> {
+    async fn session(&self, shard: ShardId) -> Result<Arc<Session>, Error> {
         let refused = || ErrorReply::NotFound { what: format!("shard {shard}") };
         let slot = self.inner.sessions.get(&shard);
-        let slot = slot.ok_or_else(|| RequestError::Refused { refused: refused() })?;
+        let slot = slot.ok_or_else(|| Error::from(refused()))?;
         let mut slot = match slot.try_lock() {
             Ok(slot) => slot,
             // Otherwise the requests to a dead shard would time out one after the other.
             Err(_) => {
-                let (waited, last) = (self.link().limit(), format!("{shard} opens no session"));
+                let waited = self.link().timeout();
+                let reason = format!("could not open a session on {shard}");
                 let locked = Box::pin(timeout(waited, slot.lock())).await;
-                locked.ok().context(UnreachableSnafu { waited, last })?
+                locked.map_err(|_| Error::timed_out(waited, &reason))?
             }
         };
         if let Some(session) = &*slot {
             return Ok(session.clone());
         }
-        let request = Request::Write { shard, request: None, command: Command::OpenSession };
+        let request = request::Write { shard, request: None, command: Command::OpenSession };
         let Outcome::SessionOpened { session } =
-            outcome(Box::pin(self.ask(shard, &request)).await?)?
+            outcome(&Box::pin(self.send(shard, request)).await?)?
         else {
-            return ProtocolSnafu.fail();
+            return Err(Error::protocol());
         };
         Ok(slot.insert(Session::new(session)).clone())
     }
@@ -144,8 +184,7 @@ impl Client {
     }
 }
 
-/// Reads the outcome in a response; any other response is an error.
-pub(crate) fn outcome(response: Response) -> Result<Outcome, RequestError> {
-    let Response::Outcome(bytes) = response else { return ProtocolSnafu.fail() };
-    decode(&bytes).ok().context(ProtocolSnafu)
+/// Decodes the outcome in a reply.
+pub(crate) fn outcome(bytes: &[u8]) -> Result<Outcome, Error> {
+    decode(bytes).map_err(|_| Error::protocol())
 }

@@ -1,7 +1,7 @@
 //! Consumers in a restored cluster, whose cursors point into the old cluster's change log.
 //!
 //! ```text
-//! old cluster   .. cursor .... moment of the backup
+//! old cluster   .. cursor .... time of the backup
 //!                     missed  | new cluster: its changes begin here
 //! ```
 //!
@@ -12,12 +12,14 @@
 use std::collections::BTreeMap;
 
 use aspen_core::key::{Key, KeyRange};
-use aspen_core::protocol::{Item, WatchToken};
+use aspen_core::view::Item;
+use aspen_protocol::WatchToken;
 
-use super::{TAG, is_of_consumer, place_of};
+use super::{TAG, is_consumer_key, parse_cursor};
 use crate::client::Client;
-use crate::error::*;
-use crate::scan::ScanOptions;
+use crate::error::{Error, ErrorKind};
+use crate::handles::Admin;
+use crate::options::ScanOptions;
 use crate::watch::{WatchFrom, WatchOptions};
 
 /// A consumer that is paused after a restore.
@@ -26,42 +28,43 @@ pub struct PausedConsumer {
     pub name: String,
     cursor: Item,
     /// The position in the old cluster.
-    place: WatchToken,
+    position: WatchToken,
     /// The oldest position in this cluster.
     start: WatchToken,
 }
 
-impl Client {
+impl Admin<'_> {
     /// Returns the consumers paused by a restore, sorted by name.
-    pub async fn paused_consumers(&self) -> Result<Vec<PausedConsumer>, RequestError> {
+    pub async fn paused_consumers(self) -> Result<Vec<PausedConsumer>, Error> {
         let mut paused = vec![];
         for cursor in self.cursors().await? {
             let key = cursor.key.to_string();
             let name = key.strip_prefix(TAG).and_then(|rest| rest.strip_suffix("}cursor"));
-            let place = place_of(cursor.record.value.as_bytes()).ok();
-            let place = place.filter(|place| place.cluster() != self.cluster_id());
-            let Some((name, place)) = name.zip(place) else { continue };
-            let (range, _) = place.clone().open(place.cluster()).map_err(Invalid::from)?;
-            let options = WatchOptions { from: WatchFrom::Start, before: false, keys_only: true };
-            let start = self.watch(range, options).await?.token();
-            paused.push(PausedConsumer { name: name.into(), cursor, place, start });
+            let position = parse_cursor(cursor.record.value.as_bytes()).ok();
+            let position =
+                position.filter(|position| position.cluster() != self.client.cluster_id());
+            let Some((name, position)) = name.zip(position) else { continue };
+            let (range, _) = position.clone().open(position.cluster())?;
+            let options = WatchOptions::default().from(WatchFrom::Start).keys_only(true);
+            let start = self.client.watch(range, options).await?.token();
+            paused.push(PausedConsumer { name: name.into(), cursor, position, start });
         }
         Ok(paused)
     }
 
     /// Returns all consumer cursors. Skips effect keys with the same tags, of which there may be
     /// millions.
-    pub(super) async fn cursors(&self) -> Result<Vec<Item>, RequestError> {
-        let first = || ScanOptions { limit: 1, ..ScanOptions::default() };
+    pub(super) async fn cursors(self) -> Result<Vec<Item>, Error> {
+        let first = || ScanOptions::default().limit(1);
         let (mut rest, mut cursors) = (KeyRange::prefix(TAG), vec![]);
-        while let Some(item) = self.scan(rest.clone(), first()).await?.pop() {
+        while let Some(item) = self.client.scan_all(rest.clone(), first()).await?.pop() {
             rest = rest.beyond(&item.key, false);
             let key = item.key.as_bytes();
             let Some(end) = key.iter().position(|byte| *byte == b'}') else { continue };
             let tag = &key[..=end];
             if let Ok(cursor) = Key::new([tag, &b"cursor"[..]].concat()) {
                 let range = KeyRange::prefix(cursor.as_bytes().to_vec());
-                cursors.extend(self.scan(range, first()).await?);
+                cursors.extend(self.client.scan_all(range, first()).await?);
             }
             let Some(next) = KeyRange::prefix(tag.to_vec()).end else { break };
             rest.start = next;
@@ -73,23 +76,19 @@ impl Client {
 impl PausedConsumer {
     /// Calls `found`, in key order, for each key whose last write will never be delivered. After a
     /// restore to a different shard count, that is every restored key in the range.
-    pub async fn missed(
-        &self,
-        client: &Client,
-        mut found: impl FnMut(Key),
-    ) -> Result<(), RequestError> {
-        let open = |token: &WatchToken| token.clone().open(token.cluster()).map_err(Invalid::from);
-        let ((range, reported), (_, start)) = (open(&self.place)?, open(&self.start)?);
+    pub async fn missed(&self, client: &Client, mut found: impl FnMut(Key)) -> Result<(), Error> {
+        let open = |token: &WatchToken| token.clone().open(token.cluster()).map_err(Error::from);
+        let ((range, reported), (_, start)) = (open(&self.position)?, open(&self.start)?);
         let (reported, start) = (BTreeMap::from_iter(reported), BTreeMap::from_iter(start));
-        let options = ScanOptions { keys_only: true, ..ScanOptions::default() };
-        let mut scan = client.scan_stream(range, options).await?;
+        let options = ScanOptions::default().keys_only(true);
+        let mut scan = client.scan(range, options).await?;
         while let Some(items) = scan.next_page().await? {
             for Item { key, record } in items {
                 let (shard, written) =
                     (client.router().shard(key.as_bytes()), Some(&record.mod_revision));
                 if reported.get(&shard) < written
                     && written <= start.get(&shard)
-                    && !is_of_consumer(key.as_bytes())
+                    && !is_consumer_key(key.as_bytes())
                 {
                     found(key);
                 }
@@ -99,12 +98,15 @@ impl PausedConsumer {
     }
 
     /// Resumes the consumer at this cluster's oldest change, unless its cursor has since moved.
-    pub async fn unpause(&self, client: &Client) -> Result<(), WriteError> {
+    pub async fn unpause(&self, client: &Client) -> Result<(), Error> {
         let Item { key, record } = &self.cursor;
         let moved = client
             .transaction()
-            .read(key, &Some(record.clone()))
-            .write(key, self.start.to_string());
-        moved.commit().await.map(drop)
+            .expect(key, &Some(record.clone()))
+            .put(key, self.start.to_string());
+        match moved.commit().await {
+            Err(error) if error.kind() != ErrorKind::Conflict => Err(error),
+            _ => Ok(()),
+        }
     }
 }

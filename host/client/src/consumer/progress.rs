@@ -3,9 +3,9 @@
 use aspen_core::ids::Timestamp;
 use futures::FutureExt;
 
-use super::{TAG, place_of, without_consumers};
-use crate::client::Client;
-use crate::error::RequestError;
+use super::{TAG, parse_cursor, without_consumers};
+use crate::error::{Error, ErrorKind};
+use crate::handles::Admin;
 use crate::watch::{WatchFrom, WatchOptions};
 
 /// A consumer's progress through the change log.
@@ -22,30 +22,31 @@ pub enum ConsumerProgress {
     Paused,
 }
 
-impl Client {
+impl Admin<'_> {
     /// Returns each consumer's progress, sorted by name. Requires read permission on the cursors
     /// and on the consumers' ranges.
-    pub async fn consumers(&self) -> Result<Vec<(String, ConsumerProgress)>, RequestError> {
+    pub async fn consumers(self) -> Result<Vec<(String, ConsumerProgress)>, Error> {
         let mut all = vec![];
         for cursor in self.cursors().await? {
             let key = cursor.key.to_string();
             let name = key.strip_prefix(TAG).and_then(|rest| rest.strip_suffix("}cursor"));
-            let Some((name, place)) = name.zip(place_of(cursor.record.value.as_bytes()).ok())
+            let Some((name, position)) =
+                name.zip(parse_cursor(cursor.record.value.as_bytes()).ok())
             else {
                 continue;
             };
-            let Ok((range, _)) = place.clone().open(self.cluster_id()) else {
+            let Ok((range, _)) = position.clone().open(self.client.cluster_id()) else {
                 all.push((name.into(), ConsumerProgress::Paused));
                 continue;
             };
-            let from = WatchFrom::Token(place);
-            let options = WatchOptions { from, before: false, keys_only: true };
-            let progress = match self.watch(range, options).await {
-                Err(RequestError::Compacted { .. }) => ConsumerProgress::Expired,
+            let from = WatchFrom::Token(position);
+            let options = WatchOptions::default().from(from).keys_only(true);
+            let progress = match self.client.watch(range, options).await {
+                Err(error) if error.kind() == ErrorKind::Compacted => ConsumerProgress::Expired,
                 watch => {
                     // A new watch has the first page of each shard already.
                     let mut watch = watch?;
-                    let sets = std::iter::from_fn(|| watch.next().now_or_never()?.ok());
+                    let sets = std::iter::from_fn(|| watch.recv().now_or_never()?.ok());
                     let oldest = sets.filter_map(without_consumers).map(|set| set.time).min();
                     oldest.map_or(ConsumerProgress::Current, ConsumerProgress::Behind)
                 }

@@ -5,24 +5,24 @@
 //! leader by the address it originally joined with.
 //!
 //! Guarantees that an older placement map never replaces a newer one, and that redirects to an
-//! unresponsive node are ignored for [`SHUNNED`]. A node without a replica returns `NotHere` with
-//! its epoch and the replicas; this is ignored if the client's map is newer. Out of scope: sending
-//! requests (`link.rs`).
+//! unresponsive node are ignored for [`REDIRECT_COOLDOWN`]. A node without a replica returns
+//! `NotHere` with its epoch and the replicas; this is ignored if the client's map is newer. Out of
+//! scope: sending requests (`link.rs`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use aspen_core::ids::{NodeId, ShardId};
-use aspen_core::protocol::ClusterInfo;
 use aspen_net::PeerAddr;
+use aspen_protocol::ClusterInfo;
 use tokio::time::Instant;
 
 /// How long redirects to an unresponsive node are ignored. Followers point to a dead leader until
 /// the next election, and dialing it takes seconds.
-const SHUNNED: Duration = Duration::from_secs(1);
+const REDIRECT_COOLDOWN: Duration = Duration::from_secs(1);
 
 /// How long an unresponsive node is tried last when there are alternatives.
-const SUSPECTED: Duration = Duration::from_secs(30);
+const SUSPECT_PERIOD: Duration = Duration::from_secs(30);
 
 /// The nodes that can answer a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub struct RoutingTable {
 impl RoutingTable {
     /// Creates a table that starts at a random one of `nodes`.
     pub fn new(nodes: Vec<PeerAddr>) -> Self {
-        assert!(!nodes.is_empty(), "a client is given at least one node");
+        assert!(!nodes.is_empty(), "a client requires at least one node");
         let turn = rand::random_range(0..nodes.len());
         let current = nodes[turn % nodes.len()];
         let (replicas, leaders, failed) = Default::default();
@@ -94,7 +94,7 @@ impl RoutingTable {
     }
 
     /// Records that a node reports itself as the leader of these shards.
-    pub fn note_leads(&mut self, node: &PeerAddr, shards: &[ShardId]) {
+    pub fn record_leadership(&mut self, node: &PeerAddr, shards: &[ShardId]) {
         self.leaders.extend(shards.iter().map(|shard| (*shard, *node)));
     }
 
@@ -133,7 +133,8 @@ impl RoutingTable {
             tried.clear();
         }
         let preferred = self.node_for(target);
-        let failed = |node| self.failed.get(node).filter(|at| at.elapsed() < SUSPECTED).copied();
+        let failed =
+            |node| self.failed.get(node).filter(|at| at.elapsed() < SUSPECT_PERIOD).copied();
         let untried = nodes.iter().filter(|node| !tried.contains(node));
         let node = untried.min_by_key(|node| (failed(*node), **node != preferred));
         let node = node.copied().unwrap_or(preferred);
@@ -142,7 +143,7 @@ impl RoutingTable {
     }
 
     /// Returns all nodes, beginning with the current one.
-    pub fn nodes_in_turn(&self) -> Vec<PeerAddr> {
+    pub fn nodes_from_current(&self) -> Vec<PeerAddr> {
         let mut nodes = self.nodes.clone();
         let current = nodes.iter().position(|node| *node == self.current);
         nodes.rotate_left(current.unwrap_or(0));
@@ -150,7 +151,7 @@ impl RoutingTable {
     }
 
     /// Keeps using a node that responded.
-    pub fn stay_with(&mut self, node: &PeerAddr) {
+    pub fn prefer(&mut self, node: &PeerAddr) {
         self.current = self.present(*node);
     }
 
@@ -173,29 +174,29 @@ impl RoutingTable {
     }
 
     /// Records that `node` did not respond.
-    pub fn note_failure(&mut self, target: Target, node: &PeerAddr) {
+    pub fn record_failure(&mut self, target: Target, node: &PeerAddr) {
         self.forget(target, node);
         self.failed.insert(*node, Instant::now());
     }
 
     /// Records that `node` shut down gracefully, so its shards already have new leaders.
-    pub fn note_left(&mut self, node: &PeerAddr) {
+    pub fn record_shutdown(&mut self, node: &PeerAddr) {
         self.leaders.retain(|_, leader| leader != node);
         if self.current == *node {
-            self.turn_to_another();
+            self.rotate();
         }
     }
 
     /// Records a redirect from `node` to `leader`. Returns true if the leader is new and can be
     /// tried immediately.
-    pub fn note_leader(
+    pub fn record_redirect(
         &mut self,
         target: Target,
         node: &PeerAddr,
         leader: Option<PeerAddr>,
     ) -> bool {
         let leader = leader.map(|leader| self.present(leader));
-        let leader = leader.filter(|leader| leader != node && !self.is_shunned(leader));
+        let leader = leader.filter(|leader| leader != node && !self.is_cooling_down(leader));
         match (target.shard(), leader) {
             // The redirect may point to the node that just failed.
             (Some(shard), Some(leader)) => self.leaders.insert(shard, leader) != Some(leader),
@@ -211,12 +212,12 @@ impl RoutingTable {
     ///
     /// If two nodes redirect to each other, the newer map wins. Equal epochs mean that a move is in
     /// progress.
-    pub fn note_replicas(&mut self, shard: ShardId, epoch: u64, replicas: Vec<PeerAddr>) -> bool {
-        let is_news = epoch > self.epoch && !replicas.is_empty();
+    pub fn record_replicas(&mut self, shard: ShardId, epoch: u64, replicas: Vec<PeerAddr>) -> bool {
+        let is_new = epoch > self.epoch && !replicas.is_empty();
         if epoch >= self.epoch && !replicas.is_empty() {
             self.replicas.insert(shard, replicas);
         }
-        is_news
+        is_new
     }
 
     /// Adopts a node's view of the cluster, unless its map is older than the cached one.
@@ -232,28 +233,28 @@ impl RoutingTable {
         let placed = (0..).map(ShardId::new).zip(&info.placement.shards);
         let at = |ids: &[NodeId]| ids.iter().filter_map(|id| members.get(id).copied()).collect();
         self.replicas = placed.map(|(shard, replicas)| (shard, at(&replicas.now))).collect();
-        self.failed.retain(|_, failed| failed.elapsed() < SUSPECTED);
+        self.failed.retain(|_, failed| failed.elapsed() < SUSPECT_PERIOD);
         self.current = self.present(self.current);
         let leaders = std::mem::take(&mut self.leaders).into_iter();
         self.leaders = leaders.map(|(shard, leader)| (shard, self.present(leader))).collect();
         for (shard, leader) in info.leaders.iter().enumerate() {
             let leader = leader.and_then(|leader| members.get(&leader));
-            if let Some(leader) = leader.filter(|leader| !self.is_shunned(leader)) {
+            if let Some(leader) = leader.filter(|leader| !self.is_cooling_down(leader)) {
                 self.leaders.insert(ShardId::new(shard as u16), *leader);
             }
         }
     }
 
     /// Switches to the next node, preferring one that has not failed.
-    pub fn turn_to_another(&mut self) {
+    pub fn rotate(&mut self) {
         let all = self.nodes.len();
         let mut next = (1..=all).map(|ahead| self.turn.wrapping_add(ahead));
-        let answers = next.find(|turn| !self.is_shunned(&self.nodes[turn % all]));
+        let answers = next.find(|turn| !self.is_cooling_down(&self.nodes[turn % all]));
         self.turn = answers.unwrap_or(self.turn.wrapping_add(1));
         self.current = self.nodes[self.turn % all];
     }
 
-    fn is_shunned(&self, node: &PeerAddr) -> bool {
-        self.failed.get(node).is_some_and(|failed| failed.elapsed() < SHUNNED)
+    fn is_cooling_down(&self, node: &PeerAddr) -> bool {
+        self.failed.get(node).is_some_and(|failed| failed.elapsed() < REDIRECT_COOLDOWN)
     }
 }

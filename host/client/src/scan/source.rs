@@ -3,18 +3,20 @@
 //! Guarantees that each entry is returned once, in order, with at most two pages in memory. Out of
 //! scope: merging shards (`scan.rs`).
 
+use std::task::{Context, Poll, ready};
 use std::vec;
 
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::KeyRange;
 use aspen_core::limits::{SCAN_ENTRIES_MAX, SCAN_PAGE_BYTES};
-use aspen_core::protocol::{Item, Page, ScanRequest};
-use snafu::{OptionExt, ensure};
+use aspen_core::view::{Item, Page};
+use aspen_protocol::{ErrorReply, ScanRequest};
+use futures::FutureExt;
 use tokio::task::JoinHandle;
 
 use crate::client::Client;
-use crate::error::*;
-use crate::scan::options::{SCAN_BUFFER_BYTES, ScanOptions};
+use crate::error::Error;
+use crate::options::{SCAN_BUFFER_BYTES, ScanOptions};
 use crate::scan::view::Holder;
 
 /// The page size for one shard, and whether to prefetch.
@@ -42,7 +44,7 @@ pub struct Source {
 }
 
 /// An in-flight page request.
-struct Fetch(JoinHandle<Result<(Page, Option<Holder>), RequestError>>);
+struct Fetch(JoinHandle<Result<(Page, Option<Holder>), Error>>);
 
 impl Drop for Fetch {
     fn drop(&mut self) {
@@ -56,10 +58,7 @@ impl PageSize {
     pub fn new(shards: usize, wanted: usize, reads_ahead: bool) -> PageSize {
         let shards = shards.max(1);
         let bytes = SCAN_PAGE_BYTES.min(SCAN_BUFFER_BYTES / (2 * shards));
-        let share = match reads_ahead || shards == 1 {
-            true => wanted,
-            false => (2 * wanted / shards).max(16),
-        };
+        let share = if reads_ahead || shards == 1 { wanted } else { (2 * wanted / shards).max(16) };
         PageSize { entries: share.min(SCAN_ENTRIES_MAX), bytes, reads_ahead }
     }
 }
@@ -92,7 +91,7 @@ impl Source {
     }
 
     /// Returns true if no entries remain in the buffer or on the shard.
-    pub fn is_through(&self) -> bool {
+    pub fn is_exhausted(&self) -> bool {
         self.rest.is_none() && self.ready.len() == 0
     }
 
@@ -121,19 +120,26 @@ impl Source {
     }
 
     /// Waits for an entry; returns false if none remain.
-    pub async fn arrives(&mut self, client: &Client, wanted: usize) -> Result<bool, RequestError> {
+    pub fn poll_entry(
+        &mut self,
+        context: &mut Context<'_>,
+        client: &Client,
+        wanted: usize,
+    ) -> Poll<Result<bool, Error>> {
         if self.ready.len() > 0 {
-            return Ok(true);
+            return Poll::Ready(Ok(true));
         }
-        let Some(rest) = self.rest.clone() else { return Ok(false) };
+        let Some(rest) = self.rest.clone() else { return Poll::Ready(Ok(false)) };
         self.fetch(client, wanted);
-        let fetch = self.fetch.as_mut().context(ProtocolSnafu)?;
+        let fetch = self.fetch.as_mut().ok_or_else(Error::protocol)?;
         // The task panics only with a bug, and is aborted only by a drop.
-        let page = (&mut fetch.0).await.ok().context(ProtocolSnafu);
+        let page = ready!(fetch.0.poll_unpin(context)).map_err(|_| Error::protocol());
         self.fetch = None;
         let (Page { revision, items, more }, holder) = page??;
         self.holder = holder;
-        ensure!(!more || !items.is_empty(), ProtocolSnafu);
+        if more && items.is_empty() {
+            return Poll::Ready(Err(Error::protocol()));
+        }
         let last = items.last().filter(|_| more);
         self.rest = last.map(|last| rest.beyond(&last.key, self.options.reverse));
         self.revision = Some(revision);
@@ -141,13 +147,15 @@ impl Source {
         if self.size.reads_ahead && self.ready.len() < wanted {
             self.fetch(client, wanted - self.ready.len());
         }
-        Ok(self.ready.len() > 0)
+        Poll::Ready(Ok(self.ready.len() > 0))
     }
 
     /// Starts fetching the next page, if there is one and no fetch is in flight.
     fn fetch(&mut self, client: &Client, wanted: usize) {
-        let Some(range) = self.rest.clone().filter(|_| self.fetch.is_none()) else { return };
-        let ScanOptions { reverse, keys_only, consistency, at, .. } = self.options;
+        let Some(range) = self.rest.clone().filter(|_| self.fetch.is_none() && wanted > 0) else {
+            return;
+        };
+        let ScanOptions { reverse, keys_only, at, .. } = self.options;
         let scan = ScanRequest {
             shard: self.shard,
             range,
@@ -156,19 +164,20 @@ impl Source {
             limit: u32::try_from(self.size.entries.min(wanted)).unwrap_or(u32::MAX),
             bytes: u32::try_from(self.size.bytes).unwrap_or(u32::MAX),
             reads: vec![],
-            consistency,
+            consistency: at.consistency(),
             view: None,
         };
         let (client, holder) = (client.clone(), self.holder);
         self.fetch = Some(Fetch(tokio::spawn(async move {
             let Some(holder) = holder else {
-                let page = client.read_page(scan).await?.ok().context(ProtocolSnafu)?;
+                let page = client.read_page(scan).await?.map_err(|_| Error::protocol())?;
                 return Ok((page, None));
             };
-            match (holder.page(&client, scan.clone()).await, at) {
+            match (holder.page(&client, scan.clone()).await, at.historical()) {
                 // Another node can serve the same historical view.
-                (Err(RequestError::ViewLost { shard }), Some(at)) => {
-                    let holder = Holder::of_history(&client, shard, &scan.range, at).await?;
+                (Err(error), Some(at)) if error.reply() == Some(&ErrorReply::ViewLost) => {
+                    let holder =
+                        Holder::open_historical(&client, scan.shard, &scan.range, at).await?;
                     Ok((holder.page(&client, scan).await?, Some(holder)))
                 }
                 (page, _) => Ok((page?, Some(holder))),

@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use aspen_core::ids::{ShardId, ViewId};
 use aspen_core::key::KeyRange;
-use aspen_core::protocol::{At, ErrorReply, Page, Request, Response, ScanRequest, ViewInfo};
+use aspen_core::view::{At, Page};
 use aspen_net::PeerAddr;
+use aspen_protocol::{ErrorReply, ScanRequest, TypedRequest, ViewInfo, request};
 use futures::future::try_join_all;
-use snafu::{OptionExt, ensure};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::client::Client;
-use crate::error::*;
+use crate::error::{Error, ErrorKind};
 
 /// Delay before retrying an unresponsive node, whose connection may have broken.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -43,10 +43,10 @@ impl OpenView {
         client: &Client,
         range: &KeyRange,
         shards: &[ShardId],
-    ) -> Result<OpenView, RequestError> {
+    ) -> Result<OpenView, Error> {
         let shard = if let [only] = shards { *only } else { ShardId::new(0) };
-        let request = Request::OpenView { shard, range: range.clone() };
-        Self::new(client, shards, ask(client, shard, request).await?)
+        let request = request::OpenView { shard, range: range.clone() };
+        Self::new(client, shards, send(client, shard, request).await?)
     }
 
     /// Opens a historical view of `range`, which spans `shards`.
@@ -55,10 +55,12 @@ impl OpenView {
         range: &KeyRange,
         shards: &[ShardId],
         at: At,
-    ) -> Result<OpenView, RequestError> {
-        ensure!(shards.len() == 1 || matches!(at, At::Time(_)), RevisionOfManySnafu);
-        let open = async |shard: &ShardId| -> Result<_, RequestError> {
-            Ok((*shard, Holder::of_history(client, *shard, range, at).await?))
+    ) -> Result<OpenView, Error> {
+        if shards.len() > 1 && matches!(at, At::Revision(_)) {
+            return Err(Error::revision_spans_shards());
+        }
+        let open = async |shard: &ShardId| -> Result<_, Error> {
+            Ok((*shard, Holder::open_historical(client, *shard, range, at).await?))
         };
         let holders = try_join_all(shards.iter().map(open)).await?;
         Self::new(client, shards, holders.into_iter().collect())
@@ -68,7 +70,7 @@ impl OpenView {
         client: &Client,
         shards: &[ShardId],
         holders: BTreeMap<ShardId, Holder>,
-    ) -> Result<OpenView, RequestError> {
+    ) -> Result<OpenView, Error> {
         // A node closes its part on all shards.
         let views: BTreeSet<Holder> = holders.values().copied().collect();
         let (in_use, over) = oneshot::channel::<()>();
@@ -78,12 +80,14 @@ impl OpenView {
             let _: Result<(), _> = over.await;
             for Holder { view, node } in views {
                 // A node that misses this closes the view after an idle timeout.
-                let _: Result<Response, _> =
-                    client.link().ask_node(&node, &Request::CloseView { view }).await;
+                let _: Result<(), _> =
+                    client.link().send_to_node(&node, request::CloseView { view }).await;
             }
         });
         let opened = OpenView { holders, in_use, closed };
-        ensure!(shards.iter().all(|shard| opened.holders.contains_key(shard)), ProtocolSnafu);
+        if !shards.iter().all(|shard| opened.holders.contains_key(shard)) {
+            return Err(Error::protocol());
+        }
         Ok(opened)
     }
 
@@ -101,59 +105,58 @@ impl OpenView {
 }
 
 /// Asks the leader of `shard` to open a view. Returns the node that holds the view of each shard.
-async fn ask(
+async fn send(
     client: &Client,
     shard: ShardId,
-    request: Request,
-) -> Result<BTreeMap<ShardId, Holder>, RequestError> {
-    let opened = client.ask(shard, &request).await.map_err(|error| error.about(shard))?;
-    let Response::View(ViewInfo { view, parts }) = opened else {
-        return ProtocolSnafu.fail();
-    };
+    request: impl TypedRequest<Reply = ViewInfo>,
+) -> Result<BTreeMap<ShardId, Holder>, Error> {
+    let opened = client.send(shard, request).await.map_err(|error| error.about(shard))?;
+    let ViewInfo { view, parts } = opened;
     let part = |(shard, address): (ShardId, String)| {
         let node = address.parse().ok()?;
         Some((shard, Holder { view, node }))
     };
-    parts.into_iter().map(part).collect::<Option<_>>().context(ProtocolSnafu)
+    parts.into_iter().map(part).collect::<Option<_>>().ok_or_else(Error::protocol)
 }
 
 impl Holder {
     /// Opens a historical view of `range` on one shard.
-    pub async fn of_history(
+    pub async fn open_historical(
         client: &Client,
         shard: ShardId,
         range: &KeyRange,
         at: At,
-    ) -> Result<Holder, RequestError> {
-        let request = Request::OpenHistorical { shard, range: range.clone(), at };
-        ask(client, shard, request).await?.remove(&shard).context(ProtocolSnafu)
+    ) -> Result<Holder, Error> {
+        let request = request::OpenHistorical { shard, range: range.clone(), at };
+        send(client, shard, request).await?.remove(&shard).ok_or_else(Error::protocol)
     }
 
     /// Reads one page of the view.
-    pub async fn page(self, client: &Client, scan: ScanRequest) -> Result<Page, RequestError> {
+    pub async fn page(self, client: &Client, scan: ScanRequest) -> Result<Page, Error> {
         let shard = scan.shard;
-        let request = Request::Scan(ScanRequest { view: Some(self.view), ..scan });
-        let (mut asked_before, begun) = (false, Instant::now());
+        let request = ScanRequest { view: Some(self.view), ..scan };
+        let (mut has_failed, started) = (false, Instant::now());
         loop {
-            match client.link().ask_node(&self.node, &request).await {
-                Ok(Response::Page(page)) => return Ok(page),
-                Ok(_) => return ProtocolSnafu.fail(),
-                Err(RequestError::Refused { refused: ErrorReply::ViewLost }) => {
-                    return ViewLostSnafu { shard }.fail();
+            let error = match client.link().send_to_node(&self.node, request.clone()).await {
+                Ok(page) => return page.map_err(|_| Error::protocol()),
+                Err(error) => error,
+            };
+            let pause = match error.reply() {
+                Some(ErrorReply::OverBudget { wait_ms }) => {
+                    let wait = Duration::from_millis(*wait_ms);
+                    if started.elapsed() + wait >= client.link().timeout() {
+                        return Err(error);
+                    }
+                    wait
                 }
-                Err(RequestError::Refused { refused: ErrorReply::OverBudget { wait_ms } })
-                    if begun.elapsed() + Duration::from_millis(wait_ms) < client.link().limit() =>
-                {
-                    tokio::time::sleep(Duration::from_millis(wait_ms)).await;
-                    continue;
+                _ if error.kind() != ErrorKind::Unavailable => return Err(error.about(shard)),
+                _ if has_failed => return Err(Error::from(ErrorReply::ViewLost).about(shard)),
+                _ => {
+                    has_failed = true;
+                    RETRY_PAUSE
                 }
-                Err(RequestError::Unreachable { .. }) if asked_before => {
-                    return ViewLostSnafu { shard }.fail();
-                }
-                Err(RequestError::Unreachable { .. }) => asked_before = true,
-                Err(error) => return Err(error),
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            };
+            tokio::time::sleep(pause).await;
         }
     }
 }

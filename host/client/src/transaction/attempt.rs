@@ -4,22 +4,24 @@
 //! scope: retries (`closure.rs`).
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use aspen_core::entry::Outcome;
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::limits::TXN_SHARDS_MAX;
-use aspen_core::protocol::{Consistency, Outcome, Page, ScanRequest};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{BuildError, Expiry, Transact, WriteOp};
+use aspen_core::view::Page;
+use aspen_protocol::{Consistency, ScanRequest};
 use bytes::Bytes;
 use futures::future::try_join_all;
-use snafu::{OptionExt, ensure};
 
 use crate::arguments::to_key;
 use crate::client::Client;
-use crate::error::*;
-use crate::transaction::read_write_set::{PresentRecords, ReadWriteSet};
+use crate::error::{Error, ErrorKind};
+use crate::transaction::read_write_set::{CurrentRecords, ReadWriteSet};
 
 /// One attempt of a transaction closure. Clones refer to the same transaction.
 #[derive(Clone)]
@@ -30,17 +32,20 @@ pub struct Transaction {
 
 impl Transaction {
     /// Starts an attempt with the records returned by the last conflict.
-    pub(super) fn new(client: Client, present: PresentRecords) -> Self {
+    pub(super) fn new(client: Client, present: CurrentRecords) -> Self {
         let state = ReadWriteSet { present, ..ReadWriteSet::default() };
         Self { client, state: Arc::new(Mutex::new(state)) }
     }
 
     fn locked(&self) -> MutexGuard<'_, ReadWriteSet> {
-        self.state.lock().expect("no panic while the lock is held")
+        self.state.lock().expect("lock is not poisoned")
     }
 
     /// Returns the value of a key as the transaction sees it.
-    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>, TransactionError> {
+    ///
+    /// # Errors
+    /// `Conflict` if an earlier read is no longer valid. Propagate it to trigger a retry.
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>, Error> {
         let key = to_key(key)?;
         let (shard, reads, ranges) = {
             let mut set = self.locked();
@@ -60,26 +65,33 @@ impl Transaction {
         let records = read.map_err(|outcome| self.reject(outcome))?;
         let mut set = self.locked();
         set.moved_to(records.revision, &ranges);
-        let record = records.records.into_iter().next().context(ProtocolSnafu)?;
+        let record = records.records.into_iter().next().ok_or_else(Error::protocol)?;
         set.reads.insert(key, record.clone());
         Ok(record.map(|record| record.value))
     }
 
-    /// Returns up to `limit` keys and values (all if 0) in order, as the transaction sees them.
+    /// Returns up to `limit` keys and values in order, as the transaction sees them.
     ///
     /// The commit also checks that no key was inserted into the range. If the scan hit its limit,
     /// the check stops at the last key returned, so taking the head of a queue does not conflict
     /// with appends. A range without a `{tag}` is read on all shards, and all of them, up to
     /// [`TXN_SHARDS_MAX`], participate in the commit.
+    ///
+    /// # Errors
+    /// `Conflict` if an earlier read is no longer valid. Propagate it to trigger a retry.
     pub async fn scan(
         &self,
         range: impl Into<KeyRange>,
-        limit: usize,
-    ) -> Result<Vec<(Key, Value)>, TransactionError> {
+        limit: Option<usize>,
+    ) -> Result<Vec<(Key, Value)>, Error> {
+        let limit = limit.unwrap_or(usize::MAX);
+        if limit == 0 {
+            return Ok(vec![]);
+        }
         let mut range: KeyRange = range.into();
         let shards = self.shards_of(&range)?;
         self.locked().shards.extend(&shards);
-        let limit = if limit == 0 { usize::MAX } else { limit };
+
         let mut found = BTreeMap::new();
         loop {
             // Each buffered delete may hide one entry.
@@ -87,7 +99,8 @@ impl Transaction {
             let wanted = (limit - found.len()).saturating_add(deletes);
             let pages = shards.iter().map(|shard| self.page(*shard, range.clone(), wanted));
             let pages = try_join_all(pages).await?;
-            // Results are complete up to the end of the shortest page. Later entries are reread.
+            // Results are complete up to the end of the shortest page. Throttled entries are
+            // reread.
             let lasts = pages.iter().filter(|page| page.more).filter_map(|page| page.items.last());
             let rest = lasts.map(|last| &last.key).min().map(|last| range.beyond(last, false));
             let end = rest.as_ref().map(|rest: &KeyRange| rest.start.clone());
@@ -102,24 +115,21 @@ impl Transaction {
     }
 
     /// Returns the shards that a range spans, or an error if there are too many for a transaction.
-    fn shards_of(&self, range: &KeyRange) -> Result<Vec<ShardId>, TransactionError> {
+    fn shards_of(&self, range: &KeyRange) -> Result<Vec<ShardId>, Error> {
         let router = self.client.router();
         let shards: Vec<ShardId> = match router.range_shard(range) {
             Some(shard) => vec![shard],
             None => router.all().collect(),
         };
         let refusal = Refusal::TooManyShards { shards: shards.len() as u64 };
-        ensure!(shards.len() <= TXN_SHARDS_MAX, TransactionRefusalSnafu { refusal });
+        if shards.len() > TXN_SHARDS_MAX {
+            return Err(refusal.into());
+        }
         Ok(shards)
     }
 
     /// Reads up to `limit` more entries from one shard, if all earlier reads there are still valid.
-    async fn page(
-        &self,
-        shard: ShardId,
-        range: KeyRange,
-        limit: usize,
-    ) -> Result<Page, TransactionError> {
+    async fn page(&self, shard: ShardId, range: KeyRange, limit: usize) -> Result<Page, Error> {
         let (reads, ranges) = {
             let set = self.locked();
             (set.read_set(|other| other == shard, self.client.router()), set.ranges.on(shard))
@@ -138,18 +148,20 @@ impl Transaction {
         };
         let page = self.client.read_page(scan).await?;
         let page = page.map_err(|outcome| self.reject(outcome))?;
-        ensure!(!page.more || !page.items.is_empty(), ProtocolSnafu);
+        if page.more && page.items.is_empty() {
+            return Err(Error::protocol());
+        }
         self.locked().moved_to(page.revision, &ranges);
         Ok(page)
     }
 
     /// Creates or replaces a key at commit time. Size limit errors are reported by the commit.
-    pub fn set(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
-        self.set_expiring(key, value, Expiry::Never);
+    pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
+        self.put_expiring(key, value, Expiry::Never);
     }
 
-    /// Like [`Self::set`], with a TTL or a lease.
-    pub fn set_expiring(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, expiry: Expiry) {
+    /// Like [`Self::put`], with a TTL or a lease.
+    pub fn put_expiring(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, expiry: Expiry) {
         let value = Value::new(Bytes::copy_from_slice(value.as_ref())).map_err(BuildError::from);
         self.write(key, |key| Ok(WriteOp::Set { key, value: value?, expiry }));
     }
@@ -159,13 +171,13 @@ impl Transaction {
         self.write(key, |key| Ok(WriteOp::Delete { key }));
     }
 
-    /// Creates an error that the closure can return to abort without writing.
-    pub fn give_up(&self, reason: impl Into<String>) -> TransactionError {
-        TransactionError::GaveUp { reason: reason.into() }
+    /// Creates a `FailedPrecondition` error that the closure can return to abort without writing.
+    pub fn abort(&self, reason: impl Into<String>) -> Error {
+        Error::precondition(reason)
     }
 
     fn write(&self, key: impl AsRef<[u8]>, make: impl FnOnce(Key) -> Result<WriteOp, BuildError>) {
-        let write = || -> Result<WriteOp, TransactionError> { Ok(make(to_key(key)?)?) };
+        let write = || -> Result<WriteOp, Error> { Ok(make(to_key(key)?)?) };
         let mut set = self.locked();
         match write() {
             Ok(write) => {
@@ -179,24 +191,22 @@ impl Transaction {
 
     /// Saves the current records after a read is invalidated, and returns the error for the closure
     /// to propagate.
-    fn reject(&self, outcome: Outcome) -> TransactionError {
+    fn reject(&self, outcome: Outcome) -> Error {
         let mut set = self.locked();
-        match set.now(outcome) {
+        match set.after_conflict(outcome) {
             Ok(present) => set.changed = Some(present),
             Err(error) => return error,
         }
-        TransactionError::Changed
+        Error::new(ErrorKind::Conflict, "data read by the transaction has changed")
     }
 
     /// Takes the current records if an earlier read was invalidated.
-    pub(super) fn take_changed(&self) -> Option<PresentRecords> {
+    pub(super) fn take_changed(&self) -> Option<CurrentRecords> {
         self.locked().changed.take()
     }
 
     /// Commits the closure's writes. On conflict, the inner `Err` holds the current records.
-    pub(super) async fn commit(
-        &self,
-    ) -> Result<Result<Revision, PresentRecords>, TransactionError> {
+    pub(super) async fn commit(&self) -> Result<Result<Revision, CurrentRecords>, Error> {
         let transact = {
             let mut set = self.locked();
             if let Some(error) = set.error.take() {
@@ -212,15 +222,23 @@ impl Transaction {
             }
             Transact { reads, then, otherwise: None, return_values: true }
         };
-        match self.client.write(transact).await {
-            Ok(committed) => Ok(Ok(committed.revision)),
-            Err(WriteError::Conflict { revision, conflicts }) => {
-                Ok(Err(self.locked().now(Outcome::Conflict { revision, conflicts })?))
+        let error = match self.client.commit(transact).await {
+            Ok(committed) => return Ok(Ok(committed.revision)),
+            Err(error) => error,
+        };
+        let outcome = match (error.revision(), error.refusal()) {
+            (Some(revision), _) => {
+                Outcome::Conflict { revision, conflicts: error.conflicts().to_vec() }
             }
-            Err(WriteError::Refusal { refusal }) => {
-                Ok(Err(self.locked().now(Outcome::Refused(refusal))?))
-            }
-            Err(error) => Err(error.into()),
-        }
+            (_, Some(refusal)) => Outcome::Refused(refusal.clone()),
+            _ => return Err(error),
+        };
+        Ok(Err(self.locked().after_conflict(outcome)?))
+    }
+}
+
+impl fmt::Debug for Transaction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Transaction").finish_non_exhaustive()
     }
 }

@@ -4,17 +4,17 @@
 //! progress. Out of scope: individual attempts (`attempt.rs`).
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
 use aspen_core::ids::Revision;
 use aspen_net::Backoff;
-use snafu::ensure;
 
 use crate::client::Client;
-use crate::error::*;
+use crate::error::{Error, ErrorKind};
 use crate::transaction::attempt::Transaction;
-use crate::transaction::read_write_set::PresentRecords;
+use crate::transaction::read_write_set::CurrentRecords;
 
 /// Maximum attempts. With 64 clients on one key and jitter, the worst case is about 30.
 const ATTEMPTS_MAX: u32 = 200;
@@ -45,19 +45,23 @@ impl Client {
     ///
     /// ```no_run
     /// # async fn example(client: aspen_client::Client)
-    /// # -> Result<(), aspen_client::TransactionError> {
+    /// # -> Result<(), aspen_client::Error> {
     /// let done = client.transact(|t| async move {
     ///     let count = t.get("count").await?.map_or(0, |value| value.as_bytes()[0]);
-    ///     t.set("count", [count + 1]);
+    ///     t.put("count", [count + 1]);
     ///     Ok(count + 1)
     /// });
     /// println!("now {}", done.await?.value);
     /// # Ok(()) }
     /// ```
-    pub async fn transact<T, F, W>(&self, work: W) -> Result<TransactionReply<T>, TransactionError>
+    ///
+    /// # Errors
+    /// Any error that `work` returns, or `Conflict` if all 200 attempts conflict. `OutcomeUnknown`
+    /// if the write may have been applied.
+    pub async fn transact<T, F, W>(&self, work: W) -> Result<TransactionReply<T>, Error>
     where
         W: Fn(Transaction) -> F,
-        F: Future<Output = Result<T, TransactionError>>,
+        F: Future<Output = Result<T, Error>>,
     {
         let mut attempts = self.attempts();
         loop {
@@ -72,7 +76,7 @@ impl Client {
     /// Returns a caller-driven retry loop, for language bindings that cannot pass a Rust closure.
     pub fn attempts(&self) -> Attempts {
         let backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
-        Attempts { client: self.clone(), known: BTreeMap::new(), backoff, begun: 0 }
+        Attempts { client: self.clone(), known: BTreeMap::new(), backoff, started: 0 }
     }
 }
 
@@ -80,20 +84,25 @@ impl Client {
 pub struct Attempts {
     client: Client,
     /// The records returned by the last conflict.
-    known: PresentRecords,
+    known: CurrentRecords,
     backoff: Backoff,
-    begun: u32,
+    started: u32,
 }
 
 impl Attempts {
     /// Starts the next attempt, backing off first after a conflict.
-    pub async fn begin(&mut self) -> Result<Transaction, TransactionError> {
-        if self.begun > 0 {
+    pub async fn begin(&mut self) -> Result<Transaction, Error> {
+        if self.started > 0 {
             let pause = self.backoff.pause();
             tokio::time::sleep(pause.mul_f64(rand::random_range(0.0..1.0))).await;
         }
-        ensure!(self.begun < ATTEMPTS_MAX, ContendedSnafu { attempts: ATTEMPTS_MAX });
-        self.begun += 1;
+        if self.started >= ATTEMPTS_MAX {
+            return Err(Error::new(
+                ErrorKind::Conflict,
+                format!("transaction conflicted in all {ATTEMPTS_MAX} attempts"),
+            ));
+        }
+        self.started += 1;
         Ok(Transaction::new(self.client.clone(), std::mem::take(&mut self.known)))
     }
 
@@ -102,9 +111,9 @@ impl Attempts {
     pub async fn end<T>(
         &mut self,
         transaction: &Transaction,
-        result: Result<T, TransactionError>,
-    ) -> Result<Option<TransactionReply<T>>, TransactionError> {
-        let attempts = self.begun;
+        result: Result<T, Error>,
+    ) -> Result<Option<TransactionReply<T>>, Error> {
+        let attempts = self.started;
         let changed = transaction.take_changed();
         let ended = match (changed, result) {
             (Some(changed), _) => Err(changed),
@@ -118,5 +127,11 @@ impl Attempts {
                 None
             }
         })
+    }
+}
+
+impl fmt::Debug for Attempts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Attempts").field("started", &self.started).finish_non_exhaustive()
     }
 }

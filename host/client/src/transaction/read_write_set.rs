@@ -6,35 +6,36 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use aspen_core::bug::{Bug, is_injected};
+use aspen_core::entry::Outcome;
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Item, Outcome, Page};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{ConflictError, Read, WriteOp};
 use aspen_core::view::Record;
+use aspen_core::view::{Item, Page};
 
-use crate::error::*;
+use crate::error::Error;
 use crate::transaction::range_reads::{RangeRead, RangeReads};
 
 /// Records as of one revision; `None` for an absent key.
-pub type PresentRecords = BTreeMap<Key, Option<Record>>;
+pub type CurrentRecords = BTreeMap<Key, Option<Record>>;
 
 /// The reads and writes of one attempt.
 #[derive(Default)]
 pub struct ReadWriteSet {
     pub shards: BTreeSet<ShardId>,
-    pub reads: PresentRecords,
+    pub reads: CurrentRecords,
     pub ranges: RangeReads,
     pub writes: BTreeMap<Key, WriteOp>,
     /// The records returned by the last conflict.
-    pub present: PresentRecords,
+    pub present: CurrentRecords,
     /// The revision at which all reads are valid.
     pub revision: Revision,
-    /// The first error of a write, which `set` and `delete` do not report themselves.
-    pub error: Option<TransactionError>,
+    /// The first error of a write, which `put` and `delete` do not report themselves.
+    pub error: Option<Error>,
     /// The current records, set when an earlier read is invalidated.
-    pub changed: Option<PresentRecords>,
+    pub changed: Option<CurrentRecords>,
 }
 
 impl ReadWriteSet {
@@ -111,13 +112,13 @@ impl ReadWriteSet {
 
     /// Returns all records read, as of a conflict's revision. Conflicting keys take the reported
     /// values; the rest are unchanged.
-    pub fn now(&mut self, outcome: Outcome) -> Result<PresentRecords, TransactionError> {
+    pub fn after_conflict(&mut self, outcome: Outcome) -> Result<CurrentRecords, Error> {
         let conflicts = match outcome {
             Outcome::Conflict { conflicts, .. } => conflicts,
             // The revision is too old to validate, so reread everything.
-            Outcome::Refused(Refusal::RevisionTooOld { .. }) => return Ok(PresentRecords::new()),
-            Outcome::Refused(refusal) => return TransactionRefusalSnafu { refusal }.fail(),
-            _ => return Err(RequestError::Protocol.into()),
+            Outcome::Refused(Refusal::RevisionTooOld { .. }) => return Ok(CurrentRecords::new()),
+            Outcome::Refused(refusal) => return Err(refusal.into()),
+            _ => return Err(Error::protocol()),
         };
         let mut present = std::mem::take(&mut self.reads);
         for ConflictError { key, actual, record, .. } in conflicts {

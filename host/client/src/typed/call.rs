@@ -1,26 +1,26 @@
 //! A typed call: its arguments, its key, and the ways to run it.
 
 use std::convert::Infallible;
-use std::fmt::Debug;
+use std::fmt::{Debug, Display};
 use std::future::{Future, IntoFuture};
 use std::marker::PhantomData;
 use std::pin::Pin;
 
+use aspen_core::entry::DryRun;
 use aspen_core::ids::{Fuel, Revision};
-use aspen_core::protocol::{Consistency, DryRun};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::Read;
 use aspen_core::val::{IntoVal, Val};
-use snafu::ensure;
 
 use crate::client::Client;
-use crate::error::CallError;
-use crate::functions::calls::{CallReply, QueryReply, to_component};
+use crate::error::{Error, ErrorKind};
+use crate::functions::calls::{CallReply, QueryReply};
+use crate::options::ReadAt;
 use crate::typed::convert::FromPayload;
-use crate::typed::error::*;
+use crate::typed::error::{TypedCallError, outdated};
 
 /// A handle to a component, held by every generated client.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Component {
     client: Client,
     name: String,
@@ -39,17 +39,20 @@ impl Component {
     }
 
     /// Checks that the component has these functions, with these types and names.
-    pub async fn check(&self, signatures: &[&str]) -> Result<(), CheckError> {
-        let manifest = self.client.describe(&self.name).await?;
+    pub async fn check(&self, signatures: &[&str]) -> Result<(), Error> {
+        let manifest = self.client.functions().describe(&self.name).await?;
         let found: Vec<String> = manifest.functions.iter().map(ToString::to_string).collect();
         let missing = signatures.iter().filter(|wanted| found.iter().all(|has| has != *wanted));
         let missing: Vec<String> = missing.map(ToString::to_string).collect();
-        ensure!(missing.is_empty(), DifferentSnafu { component: &self.name, missing });
+        if !missing.is_empty() {
+            return Err(outdated(&self.name, format!("expected {}", missing.join(" and "))));
+        }
         Ok(())
     }
 }
 
 /// A function and its arguments, without the key that decides its shard.
+#[derive(Debug)]
 #[must_use = "a call needs a key and an await to run: `.key(..).await`"]
 pub struct Call<T, E = Infallible> {
     component: Component,
@@ -71,6 +74,7 @@ impl<T, E> Call<T, E> {
 }
 
 /// A call that is ready to run. Awaiting it runs it exactly once, even if replies are lost.
+#[derive(Debug)]
 #[must_use = "a call needs an await to run"]
 pub struct KeyedCall<T, E = Infallible> {
     call: Call<T, E>,
@@ -96,7 +100,7 @@ pub struct TypedDryRun<T, E: Debug + 'static> {
     /// The reply. Its revision is the one that the writes would have had.
     pub reply: Result<TypedReply<T>, TypedCallError<E>>,
     /// The keys that the function read, its writes, and its log lines.
-    pub did: DryRun,
+    pub effects: DryRun,
 }
 
 impl<T: FromPayload, E: FromPayload + Debug + 'static> KeyedCall<T, E> {
@@ -111,24 +115,22 @@ impl<T: FromPayload, E: FromPayload + Debug + 'static> KeyedCall<T, E> {
     /// [`Client::call_if`]. Otherwise returns a conflict without running the function.
     pub async fn call_if(self, reads: Vec<Read>) -> Result<TypedReply<T>, TypedCallError<E>> {
         let Call { component: Component { client, name }, function, args, .. } = &self.call;
-        let done = match to_component(name) {
-            Ok(component) => client.call_if(component, function, &self.key, args, reads).await,
-            Err(error) => Err(error.into()),
-        };
+        let done = client.call_if(name, function, &self.key, args, reads).await;
         self.typed(done, true)
     }
 
-    /// Runs a cross-shard call; see [`Client::call_across`].
-    pub async fn across(self) -> Result<TypedReply<T>, TypedCallError<E>> {
+    /// Runs a cross-shard call; see [`Client::call_cross_shard`].
+    pub async fn cross_shard(self) -> Result<TypedReply<T>, TypedCallError<E>> {
         let Call { component, function, args, .. } = &self.call;
-        let done = component.client.call_across(&component.name, function, &self.key, args).await;
+        let done =
+            component.client.call_cross_shard(&component.name, function, &self.key, args).await;
         self.typed(done, true)
     }
 
     /// Runs a read-only function, bypassing the log; see [`Client::query`].
-    pub async fn query(self, consistency: Consistency) -> Result<TypedReply<T>, TypedCallError<E>> {
+    pub async fn query(self, at: ReadAt) -> Result<TypedReply<T>, TypedCallError<E>> {
         let Call { component: Component { client, name }, function, args, .. } = &self.call;
-        let done = client.query(name, function, &self.key, args, consistency).await;
+        let done = client.query(name, function, &self.key, args, at).await;
         let reply = |QueryReply { value, revision, fuel }| {
             // A query that writes is refused.
             CallReply { value, revision, fuel, writes: 0 }
@@ -141,46 +143,48 @@ impl<T: FromPayload, E: FromPayload + Debug + 'static> KeyedCall<T, E> {
         let Call { component, function, args, .. } = &self.call;
         let tried = component.client.dry_run(&component.name, function, &self.key, args).await;
         match tried {
-            Ok(ran) => Ok(TypedDryRun { reply: self.typed(ran.reply, false), did: ran.did }),
+            Ok(ran) => {
+                Ok(TypedDryRun { reply: self.typed(ran.reply, false), effects: ran.effects })
+            }
             Err(error) => Err(self.failed(error)),
         }
     }
 
     fn typed(
         &self,
-        done: Result<CallReply, CallError>,
+        done: Result<CallReply, Error>,
         is_applied: bool,
     ) -> Result<TypedReply<T>, TypedCallError<E>> {
         let CallReply { value, revision, fuel, writes } = done.map_err(|e| self.failed(e))?;
-        let applied = is_applied.then_some(revision);
-        let changed = |source| self.changed(Change::Result { source, applied });
-        let value = T::from_payload(value).map_err(changed)?;
+        let value = T::from_payload(value).map_err(|mismatch| {
+            let error = self.outdated(format!("unexpected result type: {mismatch}"));
+            if !is_applied {
+                return TypedCallError::Other(error);
+            }
+            let message = format!("call was applied at {revision}, but {error}");
+            TypedCallError::Other(Error::new(ErrorKind::OutcomeUnknown, message))
+        })?;
         Ok(TypedReply { value, revision, fuel, writes })
     }
 
-    fn failed(&self, error: CallError) -> TypedCallError<E> {
-        match error {
-            CallError::Aborted { error, fuel } => match E::from_payload(error) {
-                Ok(error) => TypedCallError::Returned { error, fuel },
-                Err(source) => self.changed(Change::Error { source }),
-            },
-            CallError::Faulted { fault, fuel, log } => TypedCallError::Faulted { fault, fuel, log },
-            CallError::CallConflict { conflicts } => TypedCallError::Conflict { conflicts },
-            CallError::CallRefusal { refusal: Refusal::FunctionUnknown } => {
-                self.changed(Change::NoFunction)
+    fn failed(&self, error: Error) -> TypedCallError<E> {
+        let error = match (error.kind(), error.fuel(), error.refusal()) {
+            (ErrorKind::FunctionError, Some(fuel), _) => {
+                match E::from_payload(error.payload().cloned()) {
+                    Ok(error) => return TypedCallError::Returned { error, fuel },
+                    Err(mismatch) => self.outdated(format!("unexpected error type: {mismatch}")),
+                }
             }
-            CallError::CallRefusal { refusal: Refusal::BadArguments } => {
-                self.changed(Change::Arguments)
-            }
-            CallError::CallRefusal { refusal } => TypedCallError::Refused { refusal },
-            CallError::CallRequest { source } => source.into(),
-        }
+            (.., Some(Refusal::FunctionUnknown)) => self.outdated("function does not exist"),
+            (.., Some(Refusal::BadArguments)) => self.outdated("argument types differ"),
+            _ => error,
+        };
+        TypedCallError::Other(error)
     }
 
-    fn changed(&self, change: Change) -> TypedCallError<E> {
+    fn outdated(&self, difference: impl Display) -> Error {
         let Call { component, function, .. } = &self.call;
-        let (component, function) = (component.name.clone(), function.to_string());
-        TypedCallError::Changed { component, function, change }
+        outdated(&format!("{}.{function}", component.name), difference)
     }
 }
 

@@ -66,8 +66,8 @@ fn kind(val: &Val) -> String {
             return format!("record {{ {} }}", names.join(", "));
         }
         Val::Tuple(parts) => return format!("a tuple of {}", parts.len()),
-        Val::Variant(case, _) => return format!("case {case} of a variant"),
-        Val::Enum(case) => return format!("case {case} of an enum"),
+        Val::Variant(case, _) => return format!("variant case {case}"),
+        Val::Enum(case) => return format!("enum case {case}"),
         Val::Option(_) => "option",
         Val::Result(_) => "result",
         Val::Flags(_) => "flags",
@@ -111,7 +111,7 @@ impl FromPayload for () {
 
 impl FromPayload for Infallible {
     fn from_payload(payload: Option<Val>) -> Result<Self, Mismatch> {
-        let found = payload.as_ref().map_or("one without a payload".into(), kind);
+        let found = payload.as_ref().map_or("an error without a payload".into(), kind);
         Err(Mismatch::other("no error", found))
     }
 }

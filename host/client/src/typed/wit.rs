@@ -221,5 +221,5 @@ pub fn flags(name: &str, val: Val) -> Result<Vec<String>, Mismatch> {
 /// Creates the error for an unknown case or flag.
 #[doc(hidden)]
 pub fn unknown(format: &str, name: &str, found: &str) -> Mismatch {
-    Mismatch::other(format!("{format} {name} as this client knows it"), found)
+    Mismatch::other(format!("{format} {name} as defined in the generated client"), found)
 }

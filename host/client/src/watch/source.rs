@@ -12,15 +12,13 @@ use aspen_core::change::ChangeSet;
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::KeyRange;
 use aspen_core::limits::{CHANGES_PAGE_BYTES, CHANGES_WAIT_MS_MAX};
-use aspen_core::protocol::{
-    ChangesFrom, ChangesPage, ChangesRequest, Consistency, Request, Response,
-};
+use aspen_protocol::{ChangesFrom, ChangesPage, ChangesRequest, Consistency};
 use futures::FutureExt;
 use tokio::task::JoinHandle;
 
 use crate::client::Client;
-use crate::error::*;
-use crate::scan::SCAN_BUFFER_BYTES;
+use crate::error::Error;
+use crate::options::SCAN_BUFFER_BYTES;
 use crate::watch::WatchOptions;
 
 /// Maximum replica staleness. The watch abandons a partitioned replica after this time.
@@ -43,13 +41,13 @@ pub struct Source {
 /// An in-flight page request for the source at index `at`.
 pub struct Fetch {
     at: usize,
-    page: JoinHandle<Result<ChangesPage, RequestError>>,
+    page: JoinHandle<Result<ChangesPage, Error>>,
 }
 
 /// The result of a page request.
 pub struct Arrival {
     pub at: usize,
-    pub page: Result<ChangesPage, RequestError>,
+    pub page: Result<ChangesPage, Error>,
 }
 
 impl Future for Fetch {
@@ -59,7 +57,7 @@ impl Future for Fetch {
         let at = self.at;
         // The task panics only with a bug, and is aborted only by a drop.
         let page = self.page.poll_unpin(context);
-        page.map(|page| Arrival { at, page: page.unwrap_or_else(|_| ProtocolSnafu.fail()) })
+        page.map(|page| Arrival { at, page: page.unwrap_or_else(|_| Err(Error::protocol())) })
     }
 }
 
@@ -100,16 +98,12 @@ impl Source {
     }
 
     /// Resolves the start position and fetches the first changes.
-    pub async fn begin(
-        mut self,
-        client: &Client,
-        from: ChangesFrom,
-    ) -> Result<Source, RequestError> {
+    pub async fn begin(mut self, client: &Client, from: ChangesFrom) -> Result<Source, Error> {
         self.request.from = from;
         let page = client.read_changes(self.request.clone()).await?;
         self.reported = page.after;
         self.take(page);
-        let wait = u32::try_from(client.link().attempt_limit().as_millis() * WAIT_ATTEMPTS);
+        let wait = u32::try_from(client.link().attempt_timeout().as_millis() * WAIT_ATTEMPTS);
         self.request.wait_ms = wait.unwrap_or(u32::MAX).min(CHANGES_WAIT_MS_MAX);
         self.request.consistency = Consistency::Stale { max_age_ms: STALE_MS_MAX };
         Ok(self)
@@ -162,23 +156,16 @@ impl Source {
 
 impl Client {
     /// Reads one page of the change log of a shard.
-    pub(crate) async fn read_changes(
-        &self,
-        request: ChangesRequest,
-    ) -> Result<ChangesPage, RequestError> {
+    pub(crate) async fn read_changes(&self, request: ChangesRequest) -> Result<ChangesPage, Error> {
         let (shard, consistency) = (request.shard, request.consistency);
         let wait = Duration::from_millis(request.wait_ms.into());
-        let request = Request::Changes(request);
+
         let response = match consistency {
-            Consistency::Linearizable => self.ask(shard, &request).await,
+            Consistency::Linearizable => self.send(shard, request).await,
             Consistency::Stale { .. } => {
-                self.link().ask_replica_at_length(shard, wait, &request).await
+                self.link().send_to_replica_within(shard, wait, request).await
             }
         };
-        match response {
-            Ok(Response::Changes(page)) => Ok(page),
-            Ok(_) => ProtocolSnafu.fail(),
-            Err(error) => Err(error.about(shard)),
-        }
+        response.map_err(|error| error.about(shard))
     }
 }

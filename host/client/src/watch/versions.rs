@@ -1,29 +1,27 @@
-//! The history of one key: its versions, and as-of reads.
+//! The history of one key.
 //!
-//! Guarantees an error, never a wrong record, for a point in time that is in the future or before
-//! the change log's horizon. The cost is proportional to all changes on the key's shard since then.
+//! The cost is proportional to all retained changes on the key's shard.
 
 use aspen_core::change::ChangeSet;
-use aspen_core::key::{Key, KeyRange};
 use aspen_core::limits::CHANGES_PAGE_BYTES;
-use aspen_core::protocol::{At, ChangesFrom, ChangesRequest, Consistency};
-use aspen_core::view::Record;
+use aspen_protocol::{ChangesFrom, ChangesRequest, Consistency};
 
 use crate::arguments::to_key;
 use crate::client::Client;
-use crate::error::*;
-use crate::scan::ScanOptions;
+use crate::error::Error;
+use crate::get::only;
 
 /// A key's retained changes, paginated.
+#[derive(Debug)]
 pub struct Versions {
     client: Client,
     request: ChangesRequest,
-    is_through: bool,
+    is_exhausted: bool,
 }
 
 impl Client {
     /// Returns a key's retained changes, each with its timestamp, cause and previous record.
-    pub fn versions(&self, key: impl AsRef<[u8]>) -> Result<Versions, RequestError> {
+    pub fn versions(&self, key: impl AsRef<[u8]>) -> Result<Versions, Error> {
         let key = to_key(key)?;
         let request = ChangesRequest {
             shard: self.router().shard(key.as_bytes()),
@@ -35,38 +33,23 @@ impl Client {
             wait_ms: 0,
             consistency: Consistency::Linearizable,
         };
-        Ok(Versions { client: self.clone(), request, is_through: false })
+        Ok(Versions { client: self.clone(), request, is_exhausted: false })
     }
-
-    /// Returns a key's record as of a point in time, or `None` if it did not exist.
-    pub async fn get_at(
-        &self,
-        key: impl AsRef<[u8]>,
-        at: At,
-    ) -> Result<Option<Record>, RequestError> {
-        let options = ScanOptions { at: Some(at), ..ScanOptions::default() };
-        Ok(self.scan(only(&to_key(key)?), options).await?.pop().map(|item| item.record))
-    }
-}
-
-/// Returns the range that contains only this key.
-fn only(key: &Key) -> KeyRange {
-    KeyRange::from(key.as_bytes()..).up_to(key, false)
 }
 
 impl Versions {
     /// Returns the next changes, oldest first, or `None` at the end. Skips changes that have
     /// expired in the meantime. Can be retried after an error.
-    pub async fn next_page(&mut self) -> Result<Option<Vec<ChangeSet>>, RequestError> {
-        while !self.is_through {
+    pub async fn next_page(&mut self) -> Result<Option<Vec<ChangeSet>>, Error> {
+        while !self.is_exhausted {
             let page = match self.client.read_changes(self.request.clone()).await {
-                Err(RequestError::Compacted { horizon: Some(_), .. }) => {
+                Err(error) if error.horizon().is_some() => {
                     self.request.from = ChangesFrom::Start;
                     continue;
                 }
                 page => page?,
             };
-            self.is_through = !page.more;
+            self.is_exhausted = !page.more;
             self.request.from = ChangesFrom::After(page.through);
             if !page.sets.is_empty() {
                 return Ok(Some(page.sets));

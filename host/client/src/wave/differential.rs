@@ -1,4 +1,4 @@
-//! Differential tests of our WAVE parser and printer against `wasm-wave`.
+//! Differential tests of our value conversions against those of `wasm-wave`.
 //!
 //! Guarantees that `wasm-wave` parses our output, and that input it accepts has the same meaning
 //! here. `wave_differs_on_purpose` lists the exceptions.
@@ -10,7 +10,7 @@ use proptest::sample::{Index, select};
 use wasm_wave::value::{Type as WaveType, Value};
 use wasm_wave::wasm::WasmValue;
 
-use super::tests::{any_type, any_val, boxed, field};
+use super::tests::{any_type, any_val, boxed};
 use super::{parse_wave, print};
 
 /// Fragments that an edit inserts: punctuation, escapes, keywords and whitespace.
@@ -149,7 +149,8 @@ proptest! {
                 Ok(val) => prop_assert_eq!(val, want, "{}", text),
                 Err(error) => {
                     let error = error.to_string();
-                    prop_assert!(error.contains("within its range"), "{}: {}", text, error);
+                    let float = error.contains("expected f32") || error.contains("expected f64");
+prop_assert!(float && print(&want).contains("inf"), "{}: {}", text, error);
                 }
             }
         }
@@ -166,22 +167,5 @@ fn wave_differs_on_purpose() {
     };
     let bytes = || Type::List(Box::new(Type::U8));
     check(bytes(), r#""abc""#, Some(r#""abc""#), None);
-    check(Type::String, r#""\x41""#, Some(r#""A""#), None);
-    check(Type::String, "\"a\nb\"", Some(r#""a\nb""#), None);
-    check(Type::String, "\"\"\"\na\n\"\"\"", None, Some(r#""a""#));
-    check(
-        Type::Option(boxed(Type::Enum(vec!["ok".into()])).unwrap()),
-        "ok",
-        Some("some(%ok)"),
-        None,
-    );
-    check(
-        Type::Record(vec![field("a", Type::Option(bytes().into()))]),
-        "{}",
-        Some("{a: none}"),
-        None,
-    );
     check(Type::F64, "1e400", None, Some("inf"));
-    check(Type::F64, "NaN", Some("nan"), None);
-    check(Type::U8, "+07", Some("7"), None);
 }

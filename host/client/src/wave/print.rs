@@ -1,76 +1,98 @@
-//! Printing a value as WAVE.
+//! Formats a [`Val`] with the `wasm-wave` writer.
+
+use std::borrow::Cow;
 
 use aspen_core::val::Val;
+use wasm_wave::wasm::{WasmTypeKind as Kind, WasmValue};
 
-/// Formats a value as WAVE. Bytes that form text without control characters are quoted.
+/// Formats a value as WAVE. Bytes that are printable text are formatted as a string.
 pub fn print(val: &Val) -> String {
-    match val {
-        Val::Bool(truth) => truth.to_string(),
-        Val::S8(number) => number.to_string(),
-        Val::U8(number) => number.to_string(),
-        Val::S16(number) => number.to_string(),
-        Val::U16(number) => number.to_string(),
-        Val::S32(number) => number.to_string(),
-        Val::U32(number) => number.to_string(),
-        Val::S64(number) => number.to_string(),
-        Val::U64(number) => number.to_string(),
-        Val::F32(bits) => f32::from_bits(*bits).to_string().to_lowercase(),
-        Val::F64(bits) => f64::from_bits(*bits).to_string().to_lowercase(),
-        Val::Char(letter) => quoted('\'', &letter.to_string()),
-        Val::String(text) => quoted('"', text),
-        Val::Bytes(bytes) => match std::str::from_utf8(bytes) {
-            Ok(text) if !text.contains(is_no_text) => quoted('"', text),
-            _ => in_marks("[", bytes.iter().map(u8::to_string), "]"),
-        },
-        Val::List(vals) => in_marks("[", vals.iter().map(print), "]"),
-        Val::Tuple(vals) => in_marks("(", vals.iter().map(print), ")"),
-        Val::Record(fields) if fields.is_empty() => "{:}".into(),
-        Val::Record(fields) => {
-            let fields = fields.iter().map(|(name, val)| format!("{name}: {}", print(val)));
-            in_marks("{", fields, "}")
+    wasm_wave::to_string(&Wave(val.clone())).unwrap_or_else(|error| format!("({error})"))
+}
+
+/// Formats encoded values, separated by commas.
+pub fn print_encoded(bytes: &bytes::Bytes) -> String {
+    match aspen_core::val::decode_vals(bytes) {
+        Ok(vals) => vals.iter().map(print).collect::<Vec<_>>().join(", "),
+        Err(error) => format!("({error})"),
+    }
+}
+
+#[derive(Clone)]
+struct Wave(Val);
+
+type Items<'a, T> = Box<dyn Iterator<Item = T> + 'a>;
+
+/// The trait requires a child to have its parent's type, so the child is cloned.
+fn child<'a>(val: &Val) -> Cow<'a, Wave> {
+    Cow::Owned(Wave(val.clone()))
+}
+
+fn is_text(bytes: &[u8]) -> bool {
+    let is_binary = |c: char| c.is_control() && !matches!(c, '\n' | '\r' | '\t');
+    std::str::from_utf8(bytes).is_ok_and(|text| !text.contains(is_binary))
+}
+
+/// Defines `kind` and the accessors from one table, so that they cannot disagree.
+macro_rules! accessors {
+    ($($kind:ident $name:ident -> $ty:ty { $($case:pat $(if $guard:expr)? => $val:expr),+ })*) => {
+        #[allow(unused_variables)] // only the accessors use the patterns' bindings
+        fn kind(&self) -> Kind {
+            match &self.0 { $($($case $(if $guard)? => Kind::$kind,)+)* }
         }
-        Val::Variant(case, val) => case_of(&label(case), val),
-        Val::Enum(case) => label(case),
-        Val::Option(None) => "none".into(),
-        Val::Option(val) => case_of("some", val),
-        Val::Result(Ok(val)) => case_of("ok", val),
-        Val::Result(Err(val)) => case_of("err", val),
-        Val::Flags(flags) => in_marks("{", flags.iter().cloned(), "}"),
-    }
+
+        $(fn $name(&self) -> $ty {
+            match &self.0 {
+                $($case => $val,)+
+                _ => unreachable!("the writer calls only the accessor that matches `kind`"),
+            }
+        })*
+    };
 }
 
-fn in_marks(open: &str, parts: impl Iterator<Item = String>, close: &str) -> String {
-    format!("{open}{}{close}", parts.collect::<Vec<_>>().join(", "))
-}
+impl WasmValue for Wave {
+    type Type = wasm_wave::value::Type;
 
-fn case_of(case: &str, val: &Option<Box<Val>>) -> String {
-    val.as_ref().map_or(case.into(), |val| format!("{case}({})", print(val)))
-}
-
-/// Returns a case name, prefixed with `%` if it is a WAVE keyword.
-fn label(case: &str) -> String {
-    match case {
-        "true" | "false" | "some" | "none" | "ok" | "err" | "inf" | "nan" => format!("%{case}"),
-        case => case.into(),
-    }
-}
-
-fn is_no_text(letter: char) -> bool {
-    letter.is_control() && !matches!(letter, '\n' | '\r' | '\t')
-}
-
-fn quoted(quote: char, text: &str) -> String {
-    let mut out = String::from(quote);
-    for letter in text.chars() {
-        match letter {
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            letter if letter == quote || letter == '\\' => out.extend(['\\', letter]),
-            letter if letter.is_control() => out += &letter.escape_unicode().to_string(),
-            letter => out.push(letter),
+    accessors! {
+        Bool unwrap_bool -> bool { Val::Bool(val) => *val }
+        S8 unwrap_s8 -> i8 { Val::S8(val) => *val }
+        U8 unwrap_u8 -> u8 { Val::U8(val) => *val }
+        S16 unwrap_s16 -> i16 { Val::S16(val) => *val }
+        U16 unwrap_u16 -> u16 { Val::U16(val) => *val }
+        S32 unwrap_s32 -> i32 { Val::S32(val) => *val }
+        U32 unwrap_u32 -> u32 { Val::U32(val) => *val }
+        S64 unwrap_s64 -> i64 { Val::S64(val) => *val }
+        U64 unwrap_u64 -> u64 { Val::U64(val) => *val }
+        F32 unwrap_f32 -> f32 { Val::F32(bits) => f32::from_bits(*bits) }
+        F64 unwrap_f64 -> f64 { Val::F64(bits) => f64::from_bits(*bits) }
+        Char unwrap_char -> char { Val::Char(val) => *val }
+        String unwrap_string -> Cow<'_, str> {
+            Val::String(text) => text.into(),
+            Val::Bytes(bytes) if is_text(bytes) => String::from_utf8_lossy(bytes)
+        }
+        List unwrap_list -> Items<'_, Cow<'_, Self>> {
+            Val::List(vals) => Box::new(vals.iter().map(child)),
+            Val::Bytes(bytes) => Box::new(bytes.iter().map(|byte| child(&Val::U8(*byte))))
+        }
+        Tuple unwrap_tuple -> Items<'_, Cow<'_, Self>> {
+            Val::Tuple(vals) => Box::new(vals.iter().map(child))
+        }
+        Record unwrap_record -> Items<'_, (Cow<'_, str>, Cow<'_, Self>)> {
+            Val::Record(all) => Box::new(all.iter().map(|(name, val)| (name.into(), child(val))))
+        }
+        Variant unwrap_variant -> (Cow<'_, str>, Option<Cow<'_, Self>>) {
+            Val::Variant(case, val) => (case.into(), val.as_deref().map(child))
+        }
+        Enum unwrap_enum -> Cow<'_, str> { Val::Enum(case) => case.into() }
+        Option unwrap_option -> Option<Cow<'_, Self>> {
+            Val::Option(val) => val.as_deref().map(child)
+        }
+        Result unwrap_result -> Result<Option<Cow<'_, Self>>, Option<Cow<'_, Self>>> {
+            Val::Result(Ok(val)) => Ok(val.as_deref().map(child)),
+            Val::Result(Err(val)) => Err(val.as_deref().map(child))
+        }
+        Flags unwrap_flags -> Items<'_, Cow<'_, str>> {
+            Val::Flags(flags) => Box::new(flags.iter().map(Cow::from))
         }
     }
-    out.push(quote);
-    out
 }

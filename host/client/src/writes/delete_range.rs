@@ -5,18 +5,21 @@
 //! the range shrink, and concurrently written keys may or may not be deleted. After an error,
 //! repeat the call to resume.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use aspen_core::entry::Command;
 use aspen_core::ids::ShardId;
 use aspen_core::key::KeyRange;
-use aspen_core::protocol::{Command, Consistency, Item, Request, Response, ScanRequest};
 use aspen_core::transaction::{Transact, WriteOp};
-use futures::future::try_join_all;
+use aspen_core::view::Item;
+use aspen_protocol::{Consistency, ScanRequest};
+use futures::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
 use crate::client::Client;
-use crate::error::*;
+use crate::error::{Error, ErrorKind};
 
 /// Keys per step. Applying them blocks the shard's other writes for about a millisecond.
 const STEP_KEYS: usize = 128;
@@ -30,44 +33,63 @@ const PAGE_KEYS: u32 = 7 * STEP_KEYS as u32;
 
 /// Minimum interval between steps across all shards, since they share CPU cores. A million keys
 /// take a minute.
-const STEP_EVERY: Duration = Duration::from_millis(8);
+const STEP_INTERVAL: Duration = Duration::from_millis(8);
 
 impl Client {
     /// Deletes every key in a range and returns the count. Calls `removed` after each step.
+    ///
+    /// # Errors
+    /// `OutcomeUnknown` if some keys may have been deleted; repeat the call to finish.
     pub async fn delete_range(
         &self,
         range: impl Into<KeyRange>,
         removed: impl Fn(u64) + Sync,
-    ) -> Result<u64, WriteError> {
+    ) -> Result<u64, Error> {
         let (range, next_step) = (range.into(), Mutex::new(Instant::now()));
-        let each = self
-            .shards_of(&range)
-            .into_iter()
-            .map(|shard| self.empty(shard, &range, &next_step, &removed));
-        Ok(try_join_all(each).await?.into_iter().sum())
+        let (has_deleted, has_failed) = (AtomicBool::new(false), AtomicBool::new(false));
+        let removed = |keys| {
+            has_deleted.store(true, Ordering::Relaxed);
+            removed(keys);
+        };
+        let (range, next_step, removed, has_failed) = (&range, &next_step, &removed, &has_failed);
+        let each = self.shards_of(range).into_iter().map(|shard| async move {
+            let deleted = self.delete_on(shard, range, next_step, has_failed, removed).await;
+            deleted.inspect_err(|_| has_failed.store(true, Ordering::Relaxed))
+        });
+        // Wait for every shard: canceling a step in flight would leave its outcome unknown.
+        let results = join_all(each).await;
+        let mut errors = results.iter().filter_map(|result| result.as_ref().err());
+        if let Some(error) = errors.find(|error| error.kind() == ErrorKind::OutcomeUnknown) {
+            return Err(error.clone());
+        }
+        let total: Result<u64, Error> = results.into_iter().sum();
+        total.map_err(|error| error.partial_if(has_deleted.load(Ordering::Relaxed)))
     }
 
-    async fn empty(
+    /// Deletes the range on one shard. Stops early if another shard has failed.
+    async fn delete_on(
         &self,
         shard: ShardId,
         range: &KeyRange,
         next_step: &Mutex<Instant>,
+        has_failed: &AtomicBool,
         removed: &(impl Fn(u64) + Sync),
-    ) -> Result<u64, WriteError> {
-        let (mut rest, mut all, mut rested) = (range.clone(), 0, Instant::now());
+    ) -> Result<u64, Error> {
+        let (mut rest, mut all, mut resume_at) = (range.clone(), 0, Instant::now());
         loop {
-            let Response::Page(page) = self.ask(shard, &first_keys(shard, rest.clone())).await?
-            else {
-                return Err(RequestError::Protocol.into());
-            };
+            let page = self.send(shard, first_keys(shard, rest.clone())).await?;
+            let page = page.map_err(|_| Error::protocol())?;
             for items in steps(&page.items) {
                 if all > 0 {
-                    sleep_until(book(next_step).max(rested)).await;
+                    sleep_until(reserve_slot(next_step).max(resume_at)).await;
+                }
+                if has_failed.load(Ordering::Relaxed) {
+                    return Ok(all);
                 }
                 let keys = items.iter().map(|item| WriteOp::Delete { key: item.key.clone() });
-                let begun = Instant::now();
+                let started = Instant::now();
                 self.must_propose(shard, &Command::Transact(Transact::writes(keys))).await?;
-                rested = Instant::now() + begun.elapsed();
+                resume_at = Instant::now() + started.elapsed();
                 removed(items.len() as u64);
                 all += items.len() as u64;
             }
@@ -92,26 +114,16 @@ fn steps(mut items: &[Item]) -> impl Iterator<Item = &[Item]> {
 }
 
 /// Reserves and returns the next time slot for a step.
-fn book(next_step: &Mutex<Instant>) -> Instant {
+fn reserve_slot(next_step: &Mutex<Instant>) -> Instant {
     let mut next = next_step.lock().unwrap_or_else(PoisonError::into_inner);
-    *next = Instant::now().max(*next + STEP_EVERY);
+    *next = Instant::now().max(*next + STEP_INTERVAL);
     *next
 }
 
-/// Asks for the records of the next steps.
-fn first_keys(shard: ShardId, range: KeyRange) -> Request {
+/// Returns the request for the records of the next steps.
+fn first_keys(shard: ShardId, range: KeyRange) -> ScanRequest {
     let (reads, consistency, view) = (vec![], Consistency::Linearizable, None);
     let (limit, bytes) = (PAGE_KEYS, u32::MAX);
     let (reverse, keys_only) = (false, false);
-    Request::Scan(ScanRequest {
-        shard,
-        range,
-        reverse,
-        keys_only,
-        limit,
-        bytes,
-        reads,
-        consistency,
-        view,
-    })
+    ScanRequest { shard, range, reverse, keys_only, limit, bytes, reads, consistency, view }
 }

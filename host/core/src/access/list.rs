@@ -111,40 +111,41 @@ pub enum AccessChange {
 /// An access list change was rejected.
 #[derive(Clone, Snafu, PartialEq, Eq)]
 pub enum AccessError {
-    #[snafu(display("role {role}: make it first with `aspen access role {role} PERMISSION...`"))]
+    #[snafu(display("role {role}: create it with `aspen auth role {role} PERMISSION...`"))]
     NoRole { role: Name },
     #[snafu(display("principal {principal}"))]
     NoPrincipal { principal: Name },
-    #[snafu(display("role {role} is held by {principal}"))]
+    #[snafu(display("role {role} is still assigned to {principal}"))]
     RoleHeld { role: Name, principal: Name },
-    #[snafu(display("a budget is at least 1 unit per second"))]
+    #[snafu(display("budget must be at least 1 unit per second"))]
     ZeroBudget,
     #[snafu(display(
-        "principal {principal} has two valid keys already: end the overlap first with \
-         `aspen access rotate {principal} --finish`"
+        "principal {principal} already has two valid keys: complete the rotation with `aspen auth \
+         rotate {principal} --finish`"
     ))]
     Rotating { principal: Name },
     /// An invitation is used once per key, so a new key would make it usable again.
-    #[snafu(display("{principal} is an invitation: create another with `aspen access invite`"))]
+    #[snafu(display("{principal} is an invitation: create a new one with `aspen auth invite`"))]
     Invitation { principal: Name },
     /// Only rotation can change a principal's key, so permissions are not reassigned by mistake.
     #[snafu(display(
-        "principal {principal} has another key: use `aspen access rotate`, or take another name"
+        "principal {principal} already exists with a different key: use `aspen auth rotate` or \
+         choose another name"
     ))]
     OtherKey { principal: Name },
-    #[snafu(display("that key is principal {principal} already"))]
+    #[snafu(display("key already belongs to principal {principal}"))]
     KnownKey { principal: Name },
-    #[snafu(display("that key is not one of a client"))]
+    #[snafu(display("invalid client public key"))]
     BadKey,
-    #[snafu(display("a {of} without {lacks} can do nothing: remove it instead"))]
-    Nothing { of: &'static str, lacks: &'static str },
+    #[snafu(display("a {of} must have {required}: remove it instead"))]
+    Nothing { of: &'static str, required: &'static str },
     /// Ensures that at least one administrator remains.
-    #[snafu(display("nobody takes their own permissions away: let another administrator do it"))]
+    #[snafu(display("cannot revoke your own permissions: another administrator must do so"))]
     Own,
     /// The pattern cannot match a valid name.
     #[snafu(display("{source}"), context(false))]
     BadNames { source: NameError },
-    #[snafu(display("{what} are {count}, limit is {limit}"))]
+    #[snafu(display("too many {what} ({count}); the limit is {limit}"))]
     TooMany { what: &'static str, count: usize, limit: usize },
 }
 
@@ -153,7 +154,7 @@ debug_is_text!(AccessError);
 impl AccessList {
     /// Returns a cluster's initial list, in which previously admitted keys have the `admin` role.
     pub fn founded(keys: impl IntoIterator<Item = Caller>) -> AccessList {
-        let admin = Name::new("admin").expect("it is a name");
+        let admin = Name::new("admin").expect("the literal is a valid name");
         let name = |number| match number {
             1 => Name::new("founder"),
             _ => Name::new(format!("founder-{number}")),
@@ -258,9 +259,9 @@ impl AccessList {
             Some(list.grant(principal))
         };
         let (before, after) = (grant(self), grant(&next));
-        let stays = |after: &Grant, until| after.is_admin() && after.until == until;
-        let is_own =
-            before.is_some_and(|before| !after.is_some_and(|after| stays(&after, before.until)));
+        let is_still_admin = |after: &Grant, until| after.is_admin() && after.until == until;
+        let is_own = before
+            .is_some_and(|before| !after.is_some_and(|after| is_still_admin(&after, before.until)));
         let cuts_own_key = matches!(change, AccessChange::RotateKey { principal, key, overlap_ms }
             if self.find(by) == Some(principal) && *key != by && *overlap_ms < OWN_ROTATION_MS_MIN);
         ensure!(!is_own && !cuts_own_key, OwnSnafu);
@@ -277,7 +278,10 @@ impl AccessList {
     fn apply(&mut self, change: &AccessChange, now: Timestamp) -> Result<(), AccessError> {
         match change {
             AccessChange::SetRole { role, permissions } => {
-                ensure!(!permissions.is_empty(), NothingSnafu { of: "role", lacks: "permissions" });
+                ensure!(
+                    !permissions.is_empty(),
+                    NothingSnafu { of: "role", required: "permissions" }
+                );
                 self.roles.insert(role.clone(), permissions.clone());
             }
             AccessChange::RemoveRole { role } => {
@@ -306,7 +310,10 @@ impl AccessList {
                 if let Some(role) = unknown {
                     return NoRoleSnafu { role: role.clone() }.fail();
                 }
-                ensure!(!next.roles.is_empty(), NothingSnafu { of: "principal", lacks: "roles" });
+                ensure!(
+                    !next.roles.is_empty(),
+                    NothingSnafu { of: "principal", required: "roles" }
+                );
                 self.principals.insert(principal.clone(), next);
             }
             AccessChange::SetKeyScope { names, keys } if keys.is_empty() => {
@@ -375,11 +382,11 @@ impl AccessList {
         let roles = self.principals.values().map(|principal| principal.roles.len()).max();
         let counts = [
             ("roles", self.roles.len(), ROLES_MAX),
-            ("permissions of a role", permissions, PERMISSIONS_MAX),
-            ("patterns of names with a key scope", self.key_scopes.len(), ROLES_MAX),
-            ("patterns of keys in a key scope", key_scope, PERMISSIONS_MAX),
+            ("permissions in a role", permissions, PERMISSIONS_MAX),
+            ("alias patterns with a key scope", self.key_scopes.len(), ROLES_MAX),
+            ("key patterns in a key scope", key_scope, PERMISSIONS_MAX),
             ("principals", self.principals.len(), PRINCIPALS_MAX),
-            ("roles of a principal", roles.unwrap_or(0), PRINCIPAL_ROLES_MAX),
+            ("roles for a principal", roles.unwrap_or(0), PRINCIPAL_ROLES_MAX),
         ];
         match counts.into_iter().find(|(_, count, limit)| count > limit) {
             Some((what, count, limit)) => TooManySnafu { what, count, limit }.fail(),
@@ -393,7 +400,7 @@ impl fmt::Display for AccessChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             AccessChange::SetRole { role, permissions } => {
-                write!(f, "role {role} may {}", spaced(permissions))
+                write!(f, "role {role} grants {}", spaced(permissions))
             }
             AccessChange::RemoveRole { role } => write!(f, "role {role} removed"),
             AccessChange::SetPrincipal { principal, key, roles, lasts_ms, budget } => {
@@ -402,13 +409,13 @@ impl fmt::Display for AccessChange {
                     write!(f, ", roles {}", spaced(roles))?;
                 }
                 match lasts_ms {
-                    Some(Some(lasts_ms)) => write!(f, ", for {lasts_ms} ms")?,
-                    Some(None) => write!(f, ", for ever")?,
+                    Some(Some(lasts_ms)) => write!(f, ", expires in {lasts_ms} ms")?,
+                    Some(None) => write!(f, ", no expiration")?,
                     None => {}
                 }
                 match budget {
-                    Some(Some(budget)) => write!(f, ", {budget} units a second")?,
-                    Some(None) => write!(f, ", any number of units")?,
+                    Some(Some(budget)) => write!(f, ", {budget} units per second")?,
+                    Some(None) => write!(f, ", unlimited budget")?,
                     None => {}
                 }
                 key.map_or(Ok(()), |key| write!(f, ", key {key}"))
@@ -420,10 +427,10 @@ impl fmt::Display for AccessChange {
                 write!(f, "principal {principal} removed")
             }
             AccessChange::SetKeyScope { names, keys } if keys.is_empty() => {
-                write!(f, "functions of {names} may touch what their deployer may touch")
+                write!(f, "functions in {names} inherit their deployer's key scope")
             }
             AccessChange::SetKeyScope { names, keys } => {
-                write!(f, "functions of {names} may touch {}", spaced(keys))
+                write!(f, "functions in {names} may access {}", spaced(keys))
             }
         }
     }

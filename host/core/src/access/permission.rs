@@ -66,14 +66,14 @@ impl RunMode {
 #[derive(Clone, Snafu, PartialEq, Eq)]
 pub enum PermissionError {
     #[snafu(display(
-        "{text} is not a permission: those are admin, observe, join, backup, read:KEYS, \
-         write:KEYS, call:COMPONENT:FUNCTION (or query, dry-run), deploy:NAMES and sign:NAMES, \
-         such as read:orders/* or call:shop:sell"
+        "{text} is not a permission: expected admin, observe, join, backup, read:KEYS, write:KEYS, \
+         call:COMPONENT:FUNCTION (or query, dry-run), deploy:NAMES or sign:NAMES, for example \
+         read:orders/* or call:shop:sell"
     ))]
     Unknown { text: String },
     #[snafu(display("{source}"))]
     BadPattern { source: PatternError },
-    #[snafu(display("{text} is not a public key of a node: that has 64 hexadecimal digits"))]
+    #[snafu(display("{text} is not a valid node public key: expected 64 hexadecimal digits"))]
     BadKey { text: String },
     /// The pattern cannot match a valid name.
     #[snafu(display("{source}"), context(false))]

@@ -14,12 +14,12 @@ use bytes::Bytes;
 
 use crate::access::{Tenant, is_within_share};
 use crate::apply::context::Context;
+use crate::entry::{Outcome, Upload};
 use crate::function::Functions;
 use crate::ids::{ComponentHash, Name, Owner};
 use crate::limits::{
     ALIAS_HISTORY_MAX, ALIASES_MAX, COMPONENT_BYTES_MAX, COMPONENTS_MAX, LARGE_COMPONENTS_MAX,
 };
-use crate::protocol::{Outcome, Upload};
 use crate::refusal::{Refusal, Resource};
 use crate::state::{CatalogItem, State};
 use crate::view::{Alias, AliasTarget, Canary, HostError};

@@ -14,8 +14,8 @@ use crate::apply::writer::Writer;
 use crate::bug::{Bug, is_injected};
 use crate::change::Cause;
 use crate::codec::encode;
+use crate::entry::Outcome;
 use crate::ids::{Revision, ShardId, Timestamp, TxnId};
-use crate::protocol::Outcome;
 use crate::refusal::Refusal;
 use crate::state::State;
 use crate::transaction::Operation;
@@ -57,7 +57,7 @@ pub fn decide<S: State>(
         *committed = time;
     }
     state.resident_mut().locks.decide(*txn, decided);
-    let prepared = release(state, txn).expect("the locks have the prepare: see above");
+    let prepared = release(state, txn).expect("the transaction is prepared, as checked above");
     let commit = Commit { shard: context.shard, txn: *txn, branch, time };
     let outcome = write(state, &commit, &prepared, |revision| {
         encode(&match answer {

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
+use crate::entry::Outcome;
 use crate::function::CallReport;
-use crate::protocol::Outcome;
 use crate::refusal::Refusal;
 
 /// The result of one entry.

@@ -45,14 +45,14 @@ impl<'a> GuardedView<'a> {
         self.met.get().or_else(|| writes.iter().find_map(|write| self.locks.holder(write.key())))
     }
 
-    fn note(&self, by: Option<TxnId>) {
+    fn record(&self, by: Option<TxnId>) {
         self.met.set(self.met.get().or(by));
     }
 }
 
 impl View for GuardedView<'_> {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
-        self.note(self.locks.writer(key));
+        self.record(self.locks.writer(key));
         self.view.get(key)
     }
 
@@ -62,7 +62,7 @@ impl View for GuardedView<'_> {
         reverse: bool,
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError> {
-        self.note(self.locks.writer_in(range));
+        self.record(self.locks.writer_in(range));
         self.view.scan(range, reverse, visit)
     }
 

@@ -13,11 +13,11 @@ use bytes::Bytes;
 
 use crate::apply::context::Context;
 use crate::apply::evaluate::evaluate;
+use crate::entry::{DryRun, Outcome, QueryReply};
 use crate::function::{Call, CallResult, Functions};
 use crate::ids::Version;
 use crate::key::{Key, KeyRange};
 use crate::limits::QUERY_READS_MAX;
-use crate::protocol::{DryRun, Outcome, QueryReply};
 use crate::state::Header;
 use crate::two_phase::Locks;
 use crate::view::{Components, HostError, Record, View};
@@ -67,7 +67,7 @@ impl<'a> ReadTrace<'a> {
         (self.reads.into_inner().into_iter().collect(), self.more.get())
     }
 
-    fn note(&self, key: &Key, record: Option<&Record>) {
+    fn record(&self, key: &Key, record: Option<&Record>) {
         let mut reads = self.reads.borrow_mut();
         let version = Record::version_of(record);
         if reads.len() < QUERY_READS_MAX {
@@ -81,7 +81,7 @@ impl<'a> ReadTrace<'a> {
 impl View for ReadTrace<'_> {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
         let record = self.view.get(key)?;
-        self.note(key, record.as_ref());
+        self.record(key, record.as_ref());
         Ok(record)
     }
 
@@ -93,7 +93,7 @@ impl View for ReadTrace<'_> {
     ) -> Result<(), HostError> {
         self.view.scan(range, reverse, &mut |key, record| {
             if let Ok(key) = Key::new(Bytes::copy_from_slice(key)) {
-                self.note(&key, Some(&record));
+                self.record(&key, Some(&record));
             }
             visit(key, record)
         })

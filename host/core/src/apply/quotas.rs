@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 use crate::apply::context::Context;
 use crate::bug::{Bug, is_injected};
+use crate::entry::Outcome;
 use crate::key::{Key, Pattern, Value};
-use crate::protocol::Outcome;
 use crate::refusal::{QuotaUnit, Refusal};
 use crate::state::{Amount, CatalogItem, Quota, QuotaLimit, State};
 use crate::transaction::{Operation, Transact, WriteOp};

@@ -10,9 +10,9 @@ use crate::apply::components::restore_deployer;
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
 use crate::digest::DigestBuilder;
+use crate::entry::{Outcome, RestoredPart};
 use crate::ids::LeaseId;
 use crate::limits::SCHEDULES_MAX;
-use crate::protocol::{Outcome, RestoredPart};
 use crate::refusal::Refusal;
 use crate::state::{Resident, State};
 use crate::view::HostError;
@@ -43,7 +43,7 @@ pub fn restore<S: State>(
         digest.bytes(key.as_bytes()).bytes(record.value.as_bytes()).number(record.version.get());
         state.set(key, record.clone())?;
         header.keys += 1;
-        state.resident_mut().quotas.note(key, None, Some(&record.value));
+        state.resident_mut().quotas.record(key, None, Some(&record.value));
         if record.lease != LeaseId::NONE {
             state.resident_mut().leases.attach(record.lease, key);
         }

@@ -10,10 +10,10 @@ use crate::apply::context::Context;
 use crate::apply::effect::Effect;
 use crate::apply::evaluate::resolve;
 use crate::bug::{Bug, is_injected};
+use crate::entry::Outcome;
 use crate::function::Functions;
 use crate::ids::{Name, Owner};
 use crate::limits::SCHEDULES_MAX;
-use crate::protocol::Outcome;
 use crate::refusal::{Refusal, Resource};
 use crate::state::{CatalogItem, LastRun, NewSchedule, Schedule, ScheduledRun, State};
 use crate::view::HostError;
@@ -116,14 +116,15 @@ pub fn run<S: State>(
         Some(refusal) => Err(refusal.clone()),
         None => {
             let called = effect.called_mut();
-            let called = called.expect("a call without reads has no conflict: refused, or it ran");
+            let called = called.expect("a call without a read set cannot conflict");
             called.scheduled = Some(Box::new((schedule.call.clone(), schedule.caller)));
             Ok(called.ended.clone())
         }
     };
-    let schedule = match is_injected(Bug::RunAgain) {
-        true => Schedule { every_ms: schedule.every_ms.or(Some(1_000)), ..schedule },
-        false => schedule,
+    let schedule = if is_injected(Bug::RunAgain) {
+        Schedule { every_ms: schedule.every_ms.or(Some(1_000)), ..schedule }
+    } else {
+        schedule
     };
     replace(state, name, schedule.after_run(LastRun { time: context.time, ended }));
     Ok(effect)

@@ -12,12 +12,12 @@ use crate::apply::{guard, quotas, reads};
 use crate::bug::{Bug, is_injected};
 use crate::change::Cause;
 use crate::codec::encode;
+use crate::entry::Outcome;
 use crate::ids::{Caller, LeaseId, Owner, Timestamp};
 use crate::key::Key;
 use crate::limits::{
     CHANGE_OVERHEAD_BYTES, CHANGE_SET_BYTES_MAX, LEASE_KEYS_MAX, LEASES_MAX, RESULTS_BYTES_MAX,
 };
-use crate::protocol::Outcome;
 use crate::refusal::{Refusal, Resource};
 use crate::state::{Leases, Resident, State};
 use crate::transaction::{Expiry, Operation, Transact, WriteOp};

@@ -6,12 +6,12 @@
 
 use crate::apply::components::{self, Deploy};
 use crate::apply::context::Context;
+use crate::entry::{Outcome, UploadPart};
 use crate::function::Functions;
 use crate::ids::{ComponentHash, Name, Owner, Timestamp};
 use crate::limits::{
     LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_MAX, UPLOAD_PART_BYTES_MAX, UPLOADS_MAX,
 };
-use crate::protocol::{Outcome, UploadPart};
 use crate::refusal::{Refusal, Resource};
 use crate::state::{State, UploadId, upload_row};
 use crate::view::HostError;
@@ -74,8 +74,8 @@ pub fn finish<S: State>(
     };
     let whole = staged.assemble(state.view())?;
     remove(state, &upload)?;
-    let whole =
-        whole.ok_or_else(|| HostError::new("putting an upload together", "a part is gone"))?;
+    let whole = whole
+        .ok_or_else(|| HostError::new("assembling a multipart upload", "a part is missing"))?;
     if ComponentHash::of(&whole) != component {
         return incomplete;
     }

@@ -96,7 +96,7 @@ impl<'a, S: State> Writer<'a, S> {
         match changes.into_kept() {
             Some(changes) => {
                 let set = ChangeSet { shard, revision, time, cause: cause(), changes };
-                change_log.note(&set, now);
+                change_log.record(&set, now);
                 self.state.log_changes(set);
             }
             None => change_log.begin_after(revision, now),
@@ -148,7 +148,7 @@ impl<'a, S: State> Writer<'a, S> {
             changes.add(key, before.as_ref(), Some(Image { value, ..after }));
         }
         let value_before = before.as_ref().map(|before| &before.value);
-        self.state.resident_mut().quotas.note(key, value_before, Some(&record.value));
+        self.state.resident_mut().quotas.record(key, value_before, Some(&record.value));
         self.state.set(key, record)?;
         if before.is_none() {
             self.header.keys += 1;
@@ -166,7 +166,7 @@ impl<'a, S: State> Writer<'a, S> {
         self.state.remove(key)?;
         self.header.keys -= 1;
         let resident = self.state.resident_mut();
-        resident.quotas.note(key, Some(&before.value), None);
+        resident.quotas.record(key, Some(&before.value), None);
         resident.tombstones.bury(key, self.revision);
         resident.leases.detach(before.lease, key);
         self.changed = true;
@@ -216,7 +216,7 @@ impl<'a, S: State> Writer<'a, S> {
         self.digest.number(4).number(lease.get());
         let keys = self.state.resident_mut().leases.end(lease);
         for key in &keys {
-            let before = self.state.get(key)?.expect("a key on a lease exists");
+            let before = self.state.get(key)?.expect("every key attached to a lease exists");
             self.remove(key, &before)?;
         }
         Ok(keys.len() as u64)

@@ -20,9 +20,9 @@ use bytes::Bytes;
 
 use crate::codec::{decode, encode};
 use crate::cross_shard::split::Split;
+use crate::entry::Outcome;
 use crate::ids::{Owner, ShardId, Timestamp, TxnId};
 use crate::limits::RESULTS_BYTES_MAX;
-use crate::protocol::Outcome;
 use crate::refusal::Refusal;
 use crate::transaction::{Conflicts, OperationResult, Transact, got_bytes};
 use crate::two_phase::{Branch, CommitReply, Decide, Decision, Finish, Prepare, Vote};
@@ -97,7 +97,7 @@ impl Coordinator {
     /// Creates an attempt for `split`, which must include the coordinator's shard. On commit, the
     /// client receives `answer`, or the operation results if it is `None`.
     pub fn new(txn: TxnId, split: Split, answer: Option<CommitReply>) -> Self {
-        assert!(split.parts.contains_key(&txn.coordinator), "the coordinator takes part");
+        assert!(split.parts.contains_key(&txn.coordinator), "the coordinator is a participant");
         let (owner, answers, time, unfinished) = Default::default();
         Self { txn, owner, split, answer, answers, time, phase: Phase::Preparing, unfinished }
     }

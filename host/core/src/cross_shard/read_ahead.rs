@@ -21,9 +21,9 @@ use bytes::Bytes;
 use crate::ids::{ComponentHash, Name, Revision, ShardId};
 use crate::key::{Key, KeyRange};
 use crate::limits::{READ_BYTES_MAX, TXN_OPS_MAX};
-use crate::protocol::Page;
 use crate::refusal::Refusal;
 use crate::transaction::Read;
+use crate::view::Page;
 use crate::view::{Alias, Components, HostError, Record, View};
 
 /// The reads that are known so far, as a view for the next run.
@@ -106,9 +106,10 @@ impl ReadAhead {
             last.map(|last| rest.beyond(&last.key, reverse))
         };
         let lefts = pages.iter().filter_map(left);
-        scan.rest = match reverse {
-            false => lefts.min_by(|a, b| a.start.cmp(&b.start)),
-            true => lefts.max_by(|a, b| a.end.cmp(&b.end)),
+        scan.rest = if reverse {
+            lefts.max_by(|a, b| a.end.cmp(&b.end))
+        } else {
+            lefts.min_by(|a, b| a.start.cmp(&b.start))
         };
         let piece = match (&scan.rest, reverse) {
             (None, _) => rest.clone(),
@@ -129,9 +130,10 @@ impl ReadAhead {
         for (key, record) in &items {
             self.bytes += key.as_bytes().len() + record.value.as_bytes().len();
         }
-        match reverse {
-            false => scan.items.extend(items),
-            true => scan.items.extend(items.into_iter().rev()),
+        if reverse {
+            scan.items.extend(items.into_iter().rev())
+        } else {
+            scan.items.extend(items)
         }
         self.check()
     }
@@ -166,7 +168,7 @@ impl ReadAhead {
 
     fn needs(&self, need: Need) -> HostError {
         *self.need.borrow_mut() = Some(need);
-        HostError::new("reading ahead", "it is not known yet")
+        HostError::new("reading ahead", "the key has not been fetched yet")
     }
 }
 

@@ -20,7 +20,7 @@ pub const CAUSE: &str = "failed: ";
 pub const FUEL_CAUSE: &str = "in function ";
 
 /// The remedy for accessing keys on other shards.
-const ONE_TAG: &str = "give all keys of the call one {tag}, or call with --across";
+const ONE_TAG: &str = "use the same {tag} in all keys, or call with --cross-shard";
 
 /// A guest failure. It is the same on every replica and does not affect later calls.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,36 +95,36 @@ impl fmt::Display for GuestFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::OutOfFuel => write!(f, "out of fuel"),
-            Self::Unreachable => write!(f, "panicked, or called too deep"),
+            Self::Unreachable => write!(f, "panicked or overflowed the call stack"),
             Self::OutOfMemory => write!(f, "out of memory"),
             Self::OutOfBounds => write!(f, "access out of bounds"),
             Self::Arithmetic => write!(f, "arithmetic trap"),
             Self::BadIndirectCall => write!(f, "bad indirect call"),
-            Self::BadInterface => write!(f, "broke the component model's rules"),
+            Self::BadInterface => write!(f, "violated the component model ABI"),
             Self::TooManyWrites => {
                 write!(f, "wrote more than {TXN_OPS_MAX} keys or {TXN_BYTES_MAX} bytes")
             }
-            Self::KeyOrValueLength => write!(f, "used a key or value of a length not allowed"),
+            Self::KeyOrValueLength => write!(f, "used a key or value with an invalid length"),
             Self::WrongShard { key, shard } => {
-                write!(f, "touched key {key} of shard {shard}: {ONE_TAG}")
+                write!(f, "accessed key {key} on shard {shard}: {ONE_TAG}")
             }
             Self::RangeSpansShards { keys } => {
-                write!(f, "scanned {keys}, which may have keys on other shards: {ONE_TAG}")
+                write!(f, "scanned {keys}, which may span multiple shards: {ONE_TAG}")
             }
             Self::OtherTag { keys } => write!(
                 f,
-                "touched {keys}, which has another tag than the call's key and may live on \
-                 another shard: {ONE_TAG}"
+                "accessed {keys}, which does not share the call's tag and may be on another shard: \
+                 {ONE_TAG}"
             ),
             Self::RevisionUnknown => write!(
                 f,
-                "asked for the revision in a cross-shard call, where each shard assigns its own \
-                 at commit: number events with a counter key instead"
+                "requested the revision in a cross-shard call, where each shard assigns its own at \
+                 commit: use a counter key instead"
             ),
-            Self::ResultTooLarge => write!(f, "result is above {VALS_BYTES_MAX} bytes"),
+            Self::ResultTooLarge => write!(f, "result exceeds {VALS_BYTES_MAX} bytes"),
             Self::Trap => write!(f, "trapped"),
             Self::OutOfScope { keys } => {
-                write!(f, "touched {keys}, outside its key scope: see `aspen access scope --help`")
+                write!(f, "accessed {keys}, outside its key scope: see `aspen auth scope --help`")
             }
         }
     }
@@ -142,8 +142,8 @@ mod tests {
         };
         let panic = "failed: panicked at src/lib.rs:3:5: no account";
         check(GuestFault::Unreachable, &["a", panic], "panicked at src/lib.rs:3:5: no account");
-        check(GuestFault::Unreachable, &[panic, "a"], "panicked, or called too deep");
-        check(GuestFault::Unreachable, &[], "panicked, or called too deep");
+        check(GuestFault::Unreachable, &[panic, "a"], "panicked or overflowed the call stack");
+        check(GuestFault::Unreachable, &[], "panicked or overflowed the call stack");
         check(GuestFault::OutOfBounds, &["failed: x"], "access out of bounds: x");
         check(GuestFault::OutOfFuel, &["failed: x"], "out of fuel");
         check(GuestFault::ResultTooLarge, &["failed: x"], &GuestFault::ResultTooLarge.to_string());

@@ -36,7 +36,7 @@ impl ComponentHash {
 
 /// The error for a string that is not 64 hexadecimal digits.
 #[derive(Snafu, PartialEq, Eq)]
-#[snafu(display("a component's hash has 64 hexadecimal digits"))]
+#[snafu(display("component hash must be 64 hexadecimal digits"))]
 pub struct HashError;
 
 debug_is_text!(HashError);

@@ -29,7 +29,7 @@ const NUMBER_BITS: u32 = 48;
 
 /// The error for a string that is not a valid lease id.
 #[derive(Clone, Copy, PartialEq, Eq, Snafu)]
-#[snafu(display("expected a lease such as 7:2, as `aspen lease grant` prints it"))]
+#[snafu(display("expected a lease ID such as 7:2, as printed by `aspen lease grant`"))]
 pub struct LeaseIdError;
 
 debug_is_text!(LeaseIdError);

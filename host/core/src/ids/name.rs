@@ -20,11 +20,11 @@ pub struct Name(String);
 #[derive(Clone, Snafu, PartialEq, Eq)]
 pub enum NameError {
     /// Empty, or too long.
-    #[snafu(display("name is {bytes} bytes, allowed are 1 to {NAME_BYTES_MAX}"))]
+    #[snafu(display("name is {bytes} bytes; the valid range is 1 to {NAME_BYTES_MAX}"))]
     Length { bytes: usize },
     /// The name contains an invalid character.
     #[snafu(display(
-        "name {name:?} must start with a-z and hold only a-z, 0-9, '-', '_', '.' and '/'"
+        "name {name:?} must start with a-z and contain only a-z, 0-9, '-', '_', '.' and '/'"
     ))]
     Character {
         /// The text, within the allowed length.

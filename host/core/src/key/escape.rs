@@ -11,7 +11,7 @@ use crate::error_text::debug_is_text;
 /// The error for an invalid escape sequence.
 #[derive(Clone, Snafu, PartialEq, Eq)]
 #[snafu(display(
-    r#"\{found} is not an escape: those are \n \r \t \" \' \xNN \u{{N}}, and \\ for a backslash"#
+    r#"\{found} is not an escape: expected \n \r \t \" \' \xNN \u{{N}}, or \\ for a backslash"#
 ))]
 pub struct EscapeError {
     found: String,
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn text_stands_for_itself_but_for_backslashes() {
+    fn text_is_literal_except_for_backslashes() {
         let check = |text: &str, want: &str| {
             assert_eq!(unescape(text).unwrap(), want.as_bytes(), "{text}");
         };

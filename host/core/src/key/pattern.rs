@@ -26,15 +26,15 @@ pub struct Pattern {
 #[derive(Clone, Snafu, PartialEq, Eq)]
 pub enum PatternError {
     /// The pattern is empty.
-    #[snafu(display("a pattern is empty: * stands for all"))]
+    #[snafu(display("pattern is empty: use * to match everything"))]
     Empty,
     /// A star that is not the last character.
-    #[snafu(display(r"{text}: a * stands at the end alone; write \x2a for the character"))]
+    #[snafu(display(r"{text}: * is only allowed at the end; write \x2a for a literal *"))]
     Star { text: String },
     #[snafu(display("{source}"))]
     Escape { source: EscapeError },
     /// The pattern exceeds the maximum key length.
-    #[snafu(display("a pattern is {bytes} bytes, limit is {KEY_BYTES_MAX}"))]
+    #[snafu(display("pattern is {bytes} bytes; the limit is {KEY_BYTES_MAX}"))]
     Long { bytes: usize },
 }
 
@@ -96,10 +96,7 @@ impl Pattern {
 
     /// Returns true if this pattern matches everything that `other` does.
     pub fn includes(&self, other: &Pattern) -> bool {
-        match self.is_prefix {
-            true => other.begin.starts_with(&self.begin),
-            false => self == other,
-        }
+        if self.is_prefix { other.begin.starts_with(&self.begin) } else { self == other }
     }
 }
 

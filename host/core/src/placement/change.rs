@@ -52,13 +52,13 @@ pub enum PlacementError {
     #[snafu(display("shard {shard}"))]
     NoShard { shard: ShardId },
     /// The cluster has reached its node limit.
-    #[snafu(display("the cluster has {NODES_MAX} nodes, no more fit"))]
+    #[snafu(display("cluster has reached the limit of {NODES_MAX} nodes"))]
     Full,
     /// The address does not match `hex@host:port`.
     #[snafu(display("{address:?} is not a node address (hex@host:port)"))]
     BadAddress { address: String },
     /// The key already belongs to another node.
-    #[snafu(display("that key is node {node} at {address}; remove it first"))]
+    #[snafu(display("key already belongs to node {node} at {address}; remove it first"))]
     KnownKey {
         /// The node with that key.
         node: NodeId,
@@ -66,11 +66,11 @@ pub enum PlacementError {
         address: String,
     },
     /// The node is the last one.
-    #[snafu(display("{node} is the only node; removing it would end the cluster"))]
+    #[snafu(display("{node} is the only node and cannot be removed"))]
     OnlyNode { node: NodeId },
     /// Too few nodes are responding.
     #[snafu(display(
-        "without {node} only {working} of {of} replicas of {shard} would answer: no majority"
+        "removing {node} would leave {working} of {of} replicas of {shard} reachable: no quorum"
     ))]
     NoMajority {
         /// The node to be removed.
@@ -83,20 +83,20 @@ pub enum PlacementError {
     },
     /// A healthy node would be removed while another is down.
     #[snafu(display(
-        "{node} is healthy and {down} does not answer: start or remove {down} first, or use --force"
+        "{node} is healthy but {down} is unreachable: start or remove {down} first, or use --force"
     ))]
     OtherDown { node: NodeId, down: NodeId },
     /// No other node can take the replicas of a healthy node.
     #[snafu(display(
-        "without {node} a shard would have only {replicas} of its replicas: add a node first, or \
+        "removing {node} would reduce a shard's replica count to {replicas}: add a node first, or \
          use --force"
     ))]
     FewerReplicas { node: NodeId, replicas: usize },
     /// The shard already has a move in progress.
-    #[snafu(display("{shard} is on its way already: wait until its replicas have arrived"))]
+    #[snafu(display("{shard} is already being moved: wait for the move to complete"))]
     OnItsWay { shard: ShardId },
     /// The node has a replica already.
-    #[snafu(display("{shard} has a replica on {node} already"))]
+    #[snafu(display("{shard} already has a replica on {node}"))]
     Already { shard: ShardId, node: NodeId },
     /// The node has no replica to move.
     #[snafu(display("{shard} has no replica on {node}"))]
@@ -105,7 +105,7 @@ pub enum PlacementError {
     #[snafu(display("{node} is being removed"))]
     Leaves { node: NodeId },
     /// A shard cannot have this many replicas.
-    #[snafu(display("a shard has 1, 3 or 5 replicas, not {factor}"))]
+    #[snafu(display("replication factor must be 1, 3 or 5, not {factor}"))]
     Factor { factor: u8 },
 }
 

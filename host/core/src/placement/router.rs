@@ -52,7 +52,7 @@ pub struct ShardRouter {
 
 /// The error for an unsupported shard count.
 #[derive(Debug, Snafu)]
-#[snafu(display("a cluster has 1 to {SHARDS_MAX} shards, not {shards}"))]
+#[snafu(display("a cluster must have 1 to {SHARDS_MAX} shards, not {shards}"))]
 pub struct ShardCountError {
     shards: u16,
 }
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn range_behind_a_whole_tag_is_on_one_shard() {
+    fn range_with_a_complete_tag_is_on_one_shard() {
         let router = ShardRouter::new(8).unwrap();
         let check = |range: KeyRange, want: Option<&str>| {
             let want = want.map(|key| router.shard(key.as_bytes()));
@@ -157,7 +157,7 @@ mod tests {
         assert!(ShardRouter::new(0).is_err());
         assert_eq!(
             ShardRouter::new(257).unwrap_err().to_string(),
-            "a cluster has 1 to 256 shards, not 257"
+            "a cluster must have 1 to 256 shards, not 257"
         );
     }
 }

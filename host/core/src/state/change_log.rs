@@ -106,7 +106,7 @@ impl ChangeLog {
     }
 
     /// Records a change set at entry time `now`, discarding the oldest if over the limit.
-    pub fn note(&mut self, set: &ChangeSet, now: Timestamp) {
+    pub fn record(&mut self, set: &ChangeSet, now: Timestamp) {
         let bytes = set.bytes() as u64;
         let Retention { ms, bytes: bytes_max } = self.retention;
         let has_capacity = |part: &&mut Part| {
@@ -205,7 +205,7 @@ mod tests {
     fn change_log_keeps_its_bytes_and_forgets_the_oldest() {
         let mut log = log(u64::MAX, 1 << 20);
         for revision in 1..=3000 {
-            log.note(&set(revision, revision), Timestamp::new(revision));
+            log.record(&set(revision, revision), Timestamp::new(revision));
             let status = log.status();
             assert!(status.bytes <= 1 << 20);
             assert!(revision < 900 || status.bytes > (1 << 20) * 9 / 10, "{status:?}");
@@ -220,7 +220,7 @@ mod tests {
     fn change_log_keeps_its_time_and_forgets_without_changes_too() {
         let mut log = log(1000, u64::MAX);
         for revision in 1..=5000 {
-            log.note(&set(revision, revision), Timestamp::new(revision));
+            log.record(&set(revision, revision), Timestamp::new(revision));
         }
         assert!((3990..=4000).contains(&log.horizon().get()), "{:?}", log.horizon());
         log.forget(Timestamp::new(6001));
@@ -235,12 +235,12 @@ mod tests {
         assert!(!log.is_on());
         log.retain(on, Revision::new(9), Timestamp::new(9));
         assert_eq!((log.is_on(), log.horizon()), (true, Revision::new(9)));
-        log.note(&set(10, 10), Timestamp::new(10));
+        log.record(&set(10, 10), Timestamp::new(10));
         log.retain(Retention { ms: 5, ..on }, Revision::new(10), Timestamp::new(10));
         assert_eq!(
             log.horizon(),
             Revision::new(9),
-            "a change of the retention alone forgets nothing"
+            "changing the retention does not itself compact"
         );
     }
 }

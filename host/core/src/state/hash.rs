@@ -145,7 +145,8 @@ impl Parts {
     /// bytes that it reads.
     fn component(&mut self, view: &dyn View, hash: &ComponentHash) -> Result<(), HostError> {
         let bytes = view.components().component(hash)?;
-        let bytes = bytes.ok_or_else(|| HostError::new("hashing a component", "it is missing"))?;
+        let bytes =
+            bytes.ok_or_else(|| HostError::new("hashing a component", "component is missing"))?;
         self.add(Part::Component, &[hash.as_bytes()]);
         self.bytes += bytes.len() as u64;
         Ok(())

@@ -8,11 +8,11 @@
 //!
 //! A key's TTL is a private lease, granted by the write and removed with the key. Expiration
 //! depends only on entry time and happens only when an entry is applied, so all replicas agree and
-//! reads never consult a clock. The leader proposes [`crate::protocol::Command::Tick`] when
+//! reads never consult a clock. The leader proposes [`crate::entry::Command::Tick`] when
 //! something is due and there are no other entries.
 //!
 //! Clients cannot renew leases while a shard is unavailable. The first entry after an outage
-//! ([`crate::protocol::Command::Resume`]) restores the lost time, up to ten seconds per lease:
+//! ([`crate::entry::Command::Resume`]) restores the lost time, up to ten seconds per lease:
 //!
 //! ```text
 //!             gap
@@ -222,13 +222,13 @@ impl Leases {
     /// Checks invariants after an entry. `attached` lists the keys whose records have a lease.
     pub fn check(&self, attached: impl Iterator<Item = (LeaseId, Key)>) {
         let stored: BTreeSet<(LeaseId, Key)> = attached.collect();
-        assert_eq!(self.attached, stored, "leases and records name the same keys");
+        assert_eq!(self.attached, stored, "leases and records agree on the attached keys");
         let due: BTreeSet<_> = self.by_id.iter().map(|(id, l)| (l.image.due, *id)).collect();
         assert_eq!(due, self.by_due);
         assert_eq!(self.held.total(), self.by_id.len());
         for (id, lease) in &self.by_id {
             assert_eq!(lease.keys, self.keys(*id).count(), "{id}: number of keys");
-            assert!(!lease.image.is_private || lease.keys == 1, "{id} has no key any more");
+            assert!(!lease.image.is_private || lease.keys == 1, "{id} has no keys left");
         }
     }
 }

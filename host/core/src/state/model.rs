@@ -55,11 +55,11 @@ impl Model {
         assert_eq!(self.components.len(), components);
         for (name, alias) in &self.aliases {
             for component in alias.components() {
-                assert!(self.components.contains_key(component), "{name} points nowhere");
+                assert!(self.components.contains_key(component), "alias {name} is dangling");
             }
         }
         for hash in self.components.keys().filter(|hash| !parts.contains(hash)) {
-            assert!(self.aliases.values().any(|alias| alias.mentions(hash)), "{hash} has no name");
+            assert!(self.aliases.values().any(|alias| alias.mentions(hash)), "{hash} has no alias");
         }
     }
 }
@@ -134,7 +134,7 @@ impl State for Model {
     }
 
     fn remove_alias(&mut self, name: &Name) -> Result<(), HostError> {
-        assert!(self.aliases.remove(name).is_some(), "only present names are removed");
+        assert!(self.aliases.remove(name).is_some(), "only existing aliases are removed");
         Ok(())
     }
 

@@ -172,7 +172,7 @@ impl Quotas {
     }
 
     /// Accounts for a write, given the old and new values.
-    pub(crate) fn note(&mut self, key: &Key, before: Option<&Value>, after: Option<&Value>) {
+    pub(crate) fn record(&mut self, key: &Key, before: Option<&Value>, after: Option<&Value>) {
         let key = key.as_bytes();
         let (before, after) = (Amount::of(key, before), Amount::of(key, after));
         if before == after {

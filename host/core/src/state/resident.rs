@@ -78,7 +78,7 @@ impl Resident {
         self.next_tick().into_iter().chain(self.schedules.next_due()).min()
     }
 
-    /// Returns the entry time at which the next [`crate::protocol::Command::Tick`] is due.
+    /// Returns the entry time at which the next [`crate::entry::Command::Tick`] is due.
     pub fn next_tick(&self) -> Option<Timestamp> {
         let Resident { leases, uploads, change_log, quotas, .. } = self;
         let count = quotas.first_uncounted().map(|_| Timestamp::default());

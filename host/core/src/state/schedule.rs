@@ -6,7 +6,7 @@
 //!                                        missed: run once, late; then in step again
 //! ```
 //!
-//! Only entry time determines when a schedule is due. [`crate::protocol::Command::RunSchedule`]
+//! Only entry time determines when a schedule is due. [`crate::entry::Command::RunSchedule`]
 //! runs it as an ordinary call with its author's current permissions. A single entry applies the
 //! writes and records the run, so each run happens exactly once, even across leader changes. Missed
 //! runs are coalesced into one late run. Out of scope: cross-shard calls.
@@ -117,7 +117,7 @@ impl Schedule {
         ComponentHash::of(&encode(self))
     }
 
-    /// Returns true if the schedule waits for [`crate::protocol::Command::Unpause`].
+    /// Returns true if the schedule waits for [`crate::entry::Command::Unpause`].
     pub fn is_paused(&self) -> bool {
         self.due.get() / PAUSE_MS == 1
     }

@@ -129,7 +129,7 @@ impl Sessions {
     }
 
     /// Looks up a request in the session of `caller`.
-    pub fn look(&self, request: &RequestId, caller: &Caller) -> RequestStatus {
+    pub fn status(&self, request: &RequestId, caller: &Caller) -> RequestStatus {
         let session = self.by_id.get(&request.session).filter(|s| s.caller == *caller);
         let Some(session) = session else { return RequestStatus::NoSession };
         if request.sequence <= session.floor {
@@ -146,7 +146,7 @@ impl Sessions {
         let RequestId { session: id, sequence, acknowledged } = *request;
         // The request itself may have closed its session.
         let Some(session) = self.by_id.get_mut(&id) else { return };
-        debug_assert!(sequence > session.floor, "look() found it new");
+        debug_assert!(sequence > session.floor, "the request was checked to be new");
         let (owner, bytes_before) = (session.owner, session.bytes);
         if session.used != now {
             self.by_age.remove(&(session.used, id, owner));
@@ -266,16 +266,16 @@ mod tests {
     #[test]
     fn repeat_gets_the_first_outcome_until_acknowledged() {
         let mut sessions = open();
-        assert_eq!(sessions.look(&request(1, 0), &Caller::LOCAL), RequestStatus::New);
+        assert_eq!(sessions.status(&request(1, 0), &Caller::LOCAL), RequestStatus::New);
         sessions.keep(&request(1, 0), Timestamp::new(1), Bytes::from_static(b"one"));
         assert_eq!(
-            sessions.look(&request(1, 0), &Caller::LOCAL),
+            sessions.status(&request(1, 0), &Caller::LOCAL),
             RequestStatus::Repeat(Bytes::from_static(b"one"))
         );
         sessions.keep(&request(2, 2), Timestamp::new(2), Bytes::from_static(b"two"));
-        assert_eq!(sessions.look(&request(1, 0), &Caller::LOCAL), RequestStatus::Forgotten);
+        assert_eq!(sessions.status(&request(1, 0), &Caller::LOCAL), RequestStatus::Forgotten);
         assert_eq!(
-            sessions.look(&request(2, 0), &Caller::LOCAL),
+            sessions.status(&request(2, 0), &Caller::LOCAL),
             RequestStatus::Repeat(Bytes::from_static(b"two"))
         );
     }
@@ -286,28 +286,37 @@ mod tests {
         for sequence in 1..=SESSION_WINDOW as u64 + 1 {
             sessions.keep(&request(sequence, 0), Timestamp::new(1), Bytes::from_static(b"x"));
         }
-        assert_eq!(sessions.look(&request(1, 0), &Caller::LOCAL), RequestStatus::Forgotten);
-        assert!(matches!(sessions.look(&request(2, 0), &Caller::LOCAL), RequestStatus::Repeat(_)));
-        sessions.keep(&request(9_999, 0), Timestamp::new(1), vec![0; SESSION_BYTES_MAX].into());
-        assert_eq!(sessions.look(&request(1_000, 0), &Caller::LOCAL), RequestStatus::Forgotten);
+        assert_eq!(sessions.status(&request(1, 0), &Caller::LOCAL), RequestStatus::Forgotten);
         assert!(matches!(
-            sessions.look(&request(9_999, 0), &Caller::LOCAL),
+            sessions.status(&request(2, 0), &Caller::LOCAL),
+            RequestStatus::Repeat(_)
+        ));
+        sessions.keep(&request(9_999, 0), Timestamp::new(1), vec![0; SESSION_BYTES_MAX].into());
+        assert_eq!(sessions.status(&request(1_000, 0), &Caller::LOCAL), RequestStatus::Forgotten);
+        assert!(matches!(
+            sessions.status(&request(9_999, 0), &Caller::LOCAL),
             RequestStatus::Repeat(_)
         ));
     }
 
     #[test]
-    fn acknowledging_the_future_forgets_only_the_past() {
+    fn acknowledging_unused_numbers_discards_only_earlier_outcomes() {
         let mut sessions = open();
         sessions.keep(&request(5, u64::MAX), Timestamp::new(1), Bytes::from_static(b"five"));
-        assert!(matches!(sessions.look(&request(5, 0), &Caller::LOCAL), RequestStatus::Repeat(_)));
-        assert_eq!(sessions.look(&request(6, 0), &Caller::LOCAL), RequestStatus::New);
+        assert!(matches!(
+            sessions.status(&request(5, 0), &Caller::LOCAL),
+            RequestStatus::Repeat(_)
+        ));
+        assert_eq!(sessions.status(&request(6, 0), &Caller::LOCAL), RequestStatus::New);
     }
 
     #[test]
-    fn session_serves_its_owner_alone() {
+    fn session_is_private_to_its_owner() {
         let sessions = open();
-        assert_eq!(sessions.look(&request(1, 0), &Caller::new([1; 32])), RequestStatus::NoSession);
+        assert_eq!(
+            sessions.status(&request(1, 0), &Caller::new([1; 32])),
+            RequestStatus::NoSession
+        );
     }
 
     #[test]
@@ -316,17 +325,17 @@ mod tests {
         sessions.expire(Timestamp::new(SESSION_IDLE_MS));
         assert_eq!(sessions.len(), 1);
         sessions.expire(Timestamp::new(SESSION_IDLE_MS + 1));
-        assert_eq!(sessions.look(&request(1, 0), &Caller::LOCAL), RequestStatus::NoSession);
+        assert_eq!(sessions.status(&request(1, 0), &Caller::LOCAL), RequestStatus::NoSession);
     }
 
     #[test]
-    fn longest_idle_session_gives_way_to_a_new_one() {
+    fn longest_idle_session_is_evicted() {
         let mut sessions = Sessions::default();
         for id in 1..=SESSIONS_MAX as u64 + 1 {
             sessions.open(SessionId::new(id), Caller::LOCAL, Owner::ADMIN, Timestamp::new(id));
         }
         assert_eq!(sessions.len(), SESSIONS_MAX);
-        assert_eq!(sessions.look(&request(1, 0), &Caller::LOCAL), RequestStatus::NoSession);
+        assert_eq!(sessions.status(&request(1, 0), &Caller::LOCAL), RequestStatus::NoSession);
     }
 
     #[test]

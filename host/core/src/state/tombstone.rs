@@ -33,7 +33,7 @@ impl Tombstones {
         self.restore(key.clone(), revision);
         self.changed.insert(key.clone(), Some(revision));
         while self.by_key.len() > TOMBSTONES_MAX {
-            let (oldest, key) = self.by_age.pop_first().expect("there are more than the limit");
+            let (oldest, key) = self.by_age.pop_first().expect("the count exceeds the limit");
             self.horizon = self.horizon.max(oldest);
             self.by_key.remove(&key);
             self.changed.insert(key, None);
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn oldest_tombstone_gives_way_and_lifts_the_horizon() {
+    fn evicting_the_oldest_tombstone_advances_the_horizon() {
         let mut tombstones = Tombstones::default();
         let key = |n: usize| Key::try_from(format!("{n:06}").as_str()).unwrap();
         for n in 1..=TOMBSTONES_MAX {
@@ -107,7 +107,7 @@ mod tests {
         assert_eq!(tombstones.removed(&key(2)), None);
         tombstones.take_changes();
         tombstones.bury(&key(1), Revision::new(90_001));
-        assert_eq!(tombstones.horizon(), Revision::new(1), "there was room");
+        assert_eq!(tombstones.horizon(), Revision::new(1), "below the limit");
         tombstones.bury(&key(2), Revision::new(90_002));
         tombstones.raise(&key(2));
         let changes = [(key(1), Some(Revision::new(90_001))), (key(2), None), (key(3), None)];

@@ -185,17 +185,20 @@ mod tests {
         };
         let new = TransactionBuilder::new;
         let long = "k".repeat(KEY_BYTES_MAX + 1);
-        check(new().read("", 1).write(&long, ""), "key is 0 bytes, allowed are 1 to 1024");
-        check(new().write(&long, ""), "key is 1025 bytes, allowed are 1 to 1024");
-        check(new().unchanged("b".."a", Revision::new(1)), "a range starts at or after its end");
+        check(new().read("", 1).write(&long, ""), "key is 0 bytes; the valid range is 1 to 1024");
+        check(new().write(&long, ""), "key is 1025 bytes; the valid range is 1 to 1024");
+        check(
+            new().unchanged("b".."a", Revision::new(1)),
+            "range start must be less than range end",
+        );
         let many = (0..=TXN_OPS_MAX).fold(new(), |builder, _| builder.delete("k"));
         check(
             many,
-            "transaction has 0 reads and 1025 writes, limit is 1024 together: split the \
+            "transaction has 0 reads and 1025 writes; the limit is 1024 in total: split the \
              transaction",
         );
         for ttl_ms in [0, LEASE_TTL_MS_MAX + 1] {
-            let want = format!("time to live is {ttl_ms} ms, allowed are 1 to {LEASE_TTL_MS_MAX}");
+            let want = format!("TTL is {ttl_ms} ms; the valid range is 1 to {LEASE_TTL_MS_MAX}");
             check(new().write_expiring("k", "", Expiry::After(ttl_ms)), &want);
         }
     }

@@ -56,9 +56,10 @@ impl Conflicts {
         let key = conflict.key.as_bytes().len();
         let bytes =
             conflict.record.as_ref().map_or(0, |record| key + record.value.as_bytes().len());
-        match bytes <= self.space {
-            true => self.space -= bytes,
-            false => conflict.record = None,
+        if bytes <= self.space {
+            self.space -= bytes
+        } else {
+            conflict.record = None
         }
         self.found.push(conflict);
     }
@@ -73,10 +74,10 @@ impl fmt::Display for ConflictError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "key {}: expected {}", self.key, self.expected)?;
         match self.actual.version {
-            Version::ABSENT => write!(f, ", is absent"),
+            Version::ABSENT => write!(f, ", found no key"),
             version => write!(
                 f,
-                ", is version {} of mod revision {}",
+                ", found version {} at mod revision {}",
                 version.get(),
                 self.actual.mod_revision.get()
             ),

@@ -13,13 +13,13 @@ pub(super) const FORMAT: u8 = 1;
 #[snafu(visibility(pub(super)))]
 pub enum ValError {
     /// The input is truncated.
-    #[snafu(display("values are cut short"))]
+    #[snafu(display("encoded values are truncated"))]
     Short,
     /// Bytes follow the last value.
-    #[snafu(display("{bytes} bytes follow the last value"))]
+    #[snafu(display("encoded values have {bytes} trailing bytes"))]
     Trailing { bytes: usize },
     /// The format is unrecognized or too new.
-    #[snafu(display("values have format {format}, this binary reads {FORMAT}"))]
+    #[snafu(display("values have format {format}, but this binary supports format {FORMAT}"))]
     Format {
         /// The first byte.
         format: u8,
@@ -28,13 +28,13 @@ pub enum ValError {
     #[snafu(display("values are malformed"))]
     Malformed,
     /// Nested too deep.
-    #[snafu(display("values are nested deeper than {VAL_DEPTH_MAX}"))]
+    #[snafu(display("values are nested more than {VAL_DEPTH_MAX} levels deep"))]
     Deep,
     /// Too many values.
     #[snafu(display("more than {VAL_NODES_MAX} values"))]
     Many,
     /// Too many bytes.
-    #[snafu(display("values are {bytes} bytes, limit is {VALS_BYTES_MAX}"))]
+    #[snafu(display("values are {bytes} bytes; the limit is {VALS_BYTES_MAX}"))]
     Large { bytes: usize },
 }
 

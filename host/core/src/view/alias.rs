@@ -54,7 +54,7 @@ impl AliasTarget {
 impl Alias {
     /// Returns the current component.
     pub fn now(&self) -> &AliasTarget {
-        self.history.last().expect("a name always points to something")
+        self.history.last().expect("an alias always has a target")
     }
 
     /// Resolves the component for a call with this key. The result depends only on the key's tag.

@@ -23,7 +23,7 @@ fn role(role: &str, permissions: &[&str]) -> AccessChange {
 }
 
 #[test]
-fn list_begins_with_those_who_could_do_everything_and_keeps_an_administrator() {
+fn list_starts_with_existing_keys_and_keeps_an_administrator() {
     let mut list = AccessList::founded([caller(1), caller(2)]);
     let now = Timestamp::new(1_000);
     let mut change = |change: AccessChange, by: u8| list.change(&change, caller(by), now);
@@ -44,7 +44,7 @@ fn list_begins_with_those_who_could_do_everything_and_keeps_an_administrator() {
 }
 
 #[test]
-fn change_of_the_list_is_whole_or_refused() {
+fn access_list_changes_are_atomic() {
     let mut list = AccessList::founded([caller(1)]);
     let before = list.clone();
     let mut refused = |change: AccessChange, want: &str| {
@@ -52,13 +52,16 @@ fn change_of_the_list_is_whole_or_refused() {
         assert!(error.contains(want), "{error}");
         assert_eq!(list, before);
     };
-    refused(set("new", 2, &["none"]), "role none: make it first");
-    refused(set("new", 1, &["admin"]), "that key is principal founder already");
-    refused(set("founder", 2, &["admin"]), "founder has another key");
-    refused(set("new", 2, &[]), "a principal without roles can do nothing");
-    refused(set("new", 0, &["admin"]), "not one of a client");
-    refused(role("new", &[]), "a role without permissions can do nothing");
-    refused(AccessChange::RemoveRole { role: name("admin") }, "role admin is held by founder");
+    refused(set("new", 2, &["none"]), "role none: create it with");
+    refused(set("new", 1, &["admin"]), "key already belongs to principal founder");
+    refused(set("founder", 2, &["admin"]), "founder already exists with a different key");
+    refused(set("new", 2, &[]), "a principal must have roles");
+    refused(set("new", 0, &["admin"]), "invalid client public key");
+    refused(role("new", &[]), "a role must have permissions");
+    refused(
+        AccessChange::RemoveRole { role: name("admin") },
+        "role admin is still assigned to founder",
+    );
     let (principal, roles) = (name("nobody"), vec![name("admin")]);
     refused(
         AccessChange::SetPrincipal { principal, key: None, roles, lasts_ms: None, budget: None },
@@ -69,7 +72,7 @@ fn change_of_the_list_is_whole_or_refused() {
     let many: Vec<String> = (0..65).map(|number| format!("read:{number}")).collect();
     refused(
         role("wide", &many.iter().map(String::as_str).collect::<Vec<_>>()),
-        "are 65, limit is 64",
+        "(65); the limit is 64",
     );
 }
 
@@ -111,7 +114,7 @@ fn principal_has_the_permissions_of_its_roles_until_its_time_is_over() {
     list.change(&change, caller(1), now).unwrap();
     let held = &list.principals[&name("p")];
     assert_eq!((held.roles.len(), held.until, held.budget), (1, None, Some(7)));
-    assert_eq!(list.events.last().unwrap().what, "principal p, roles a, for ever");
+    assert_eq!(list.events.last().unwrap().what, "principal p, roles a, no expiration");
     assert_eq!(list.events.last().unwrap().by, "founder");
 }
 

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use aspen_core::access::{AccessChange, AuditKind, Grant, Permission, Signature};
-use aspen_core::authorize::authorize;
+use aspen_core::entry::{Command, Outcome, Upload, UploadPart};
 use aspen_core::function::Call;
 use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, LeaseId, LogIndex, Name, ProfileId, RequestId, Revision,
@@ -18,12 +18,13 @@ use aspen_core::ids::{
 };
 use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::placement::PlacementChange;
-use aspen_core::protocol::{
-    At, ChangesFrom, ChangesRequest, Command, Consistency, JoinProof, Outcome, Query, Request,
-    ScanRequest, Upload, UploadPart,
-};
 use aspen_core::state::{FirstRun, NewSchedule, Retention};
 use aspen_core::transaction::{Expectation, Operation, Read, Transact, WriteOp};
+use aspen_core::view::At;
+use aspen_protocol::authorize::authorize;
+use aspen_protocol::{
+    ChangesFrom, ChangesRequest, Consistency, JoinProof, Query, Request, ScanRequest,
+};
 use proptest::prelude::*;
 
 mod list;
@@ -219,8 +220,8 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         (Request::Describe { component: "shop".parse().unwrap() }, vec!["call:shop:sell"]),
         (Request::History { name: name("shop") }, vec!["deploy:shop"]),
         (Request::Component { component: hash(), offset: 0 }, vec!["backup"]),
-        (Request::Notes { shard, after: LogIndex::new(0), of: None }, vec!["deploy:any"]),
-        (Request::Note { shard, request }, vec![]),
+        (Request::CallLogs { shard, after: LogIndex::new(0), of: None }, vec!["deploy:any"]),
+        (Request::CallLog { shard, request }, vec![]),
         (Request::Statistics { shard }, vec!["observe"]),
         (Request::SwitchProfile { shard, profile: ProfileId::FIRST }, vec!["admin"]),
         (Request::Lease { shard, lease: LeaseId::new(1) }, vec![]),
@@ -232,7 +233,7 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         (Request::Changes(changes), vec!["read:p/*"]),
         (Request::ChangeLog { shard }, vec!["observe"]),
         (Request::OpenHistorical { shard, range: range.clone(), at }, vec!["read:p/*"]),
-        (Request::Passed { shard, range, time: Timestamp::new(1) }, vec!["read:p/*"]),
+        (Request::Watermark { shard, range, time: Timestamp::new(1) }, vec!["read:p/*"]),
         (Request::ReplayCall { shard, revision, component: hash() }, vec!["read"]),
         (Request::ChangeAccess(removal), vec!["admin"]),
     ]
@@ -308,10 +309,10 @@ fn permission_is_read_as_it_is_printed() {
     refused("join:n4", "64 hexadecimal digits");
     refused("admin:x", "is not a permission");
     refused("eat", "read:orders/*");
-    refused("read:", "a pattern is empty");
-    refused("read:a*b", "a * stands at the end alone");
+    refused("read:", "pattern is empty");
+    refused("read:a*b", "* is only allowed at the end");
     refused(r"read:\q", "is not an escape");
-    refused(&format!("read:{}*", "k".repeat(1025)), "1025 bytes, limit is 1024");
+    refused(&format!("read:{}*", "k".repeat(1025)), "1025 bytes; the limit is 1024");
     refused(&format!("call:sha256:{}", hash()), "must start with a-z");
     refused("call:a:b:c", "must start with a-z");
     refused("deploy:a b", "must start with a-z");
@@ -325,19 +326,28 @@ fn any_bytes() -> impl Strategy<Value = Vec<u8>> {
 proptest! {
     /// The keys are all short strings over a few bytes, including those next to the range's.
     #[test]
-    fn pattern_around_a_range_has_its_keys_and_is_the_narrowest(start in any_bytes(), end in any_bytes(), has_end in any::<bool>()) {
+    fn pattern_around_a_range_has_its_keys_and_is_the_narrowest(
+        start in any_bytes(),
+        end in any_bytes(),
+        has_end in any::<bool>(),
+    ) {
         let end = has_end.then(|| end.into());
         let range = KeyRange { start: start.into(), end };
         prop_assume!(!range.is_empty());
         let letters = [0, 1, 2, 254, 255];
         let longer = |keys: &Vec<Vec<u8>>| -> Vec<Vec<u8>> {
-            keys.iter().flat_map(|key| letters.map(|letter| [&key[..], &[letter]].concat())).collect()
+            keys.iter()
+                .flat_map(|key| letters.map(|letter| [&key[..], &[letter]].concat()))
+                .collect()
         };
         let mut all = vec![vec![vec![]]];
         (0..5).for_each(|_| all.push(longer(all.last().unwrap())));
-        let keys: Vec<Vec<u8>> = all.concat().into_iter().filter(|key| !key.is_empty() && range.contains(key)).collect();
+        let keys: Vec<Vec<u8>> =
+            all.concat().into_iter().filter(|key| !key.is_empty() && range.contains(key)).collect();
         prop_assume!(!keys.is_empty());
-        let has = |pattern: &Pattern, key: &[u8]| pattern.includes(&Pattern::of_key(&Key::new(key.to_vec()).unwrap()));
+        let has = |pattern: &Pattern, key: &[u8]| {
+            pattern.includes(&Pattern::of_key(&Key::new(key.to_vec()).unwrap()))
+        };
         let around = Pattern::around(&range);
         prop_assert!(keys.iter().all(|key| has(&around, key)), "{around} {range:?}");
         // No longer prefix covers all of them.

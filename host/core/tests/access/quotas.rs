@@ -1,9 +1,9 @@
 //! Quotas in apply. After each entry `Model::check` counts all keys again.
 
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{ShardId, Timestamp, TxnId};
 use aspen_core::limits::{QUOTA_COUNT_KEYS_MAX, QUOTAS_MAX};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Amount, Quota, QuotaLimit, Quotas, State};
 use aspen_core::transaction::{Expiry, Transact, WriteOp};
@@ -90,7 +90,7 @@ fn quota_counts_old_keys_in_steps_while_they_change() {
 }
 
 #[test]
-fn quota_keeps_space_for_a_prepare_until_its_end() {
+fn quota_reserves_space_for_a_prepared_transaction() {
     let txn = |nonce| TxnId { begun: Timestamp::new(1_000), coordinator: ShardId::new(1), nonce };
     let prepare = |shard: &mut Shard, nonce, key| {
         let otherwise = Some(vec![set(key, "").into(), set(&format!("b{nonce}"), "").into()]);
@@ -135,12 +135,17 @@ fn quota_with_a_wrong_count_is_found() {
 
 proptest! {
     #[test]
-    fn quotas_over_a_key_are_those_of_its_prefixes(prefixes in prop::collection::btree_set("[ab]{0,4}", 0..12), key in "[ab]{1,5}") {
+    fn quotas_apply_to_keys_by_prefix(
+        prefixes in prop::collection::btree_set("[ab]{0,4}", 0..12),
+        key in "[ab]{1,5}",
+    ) {
         let mut quotas = Quotas::default();
         prefixes.iter().for_each(|prefix| quotas.restore(quota(&format!("{prefix}*"), 1)));
         let wanted = prefixes.iter().rev().filter(|prefix| key.starts_with(*prefix));
         let found = quotas.over(key.as_bytes());
-        prop_assert!(found.iter().map(|quota| quota.prefix.begin()).eq(wanted.map(String::as_bytes)));
+        prop_assert!(
+            found.iter().map(|quota| quota.prefix.begin()).eq(wanted.map(String::as_bytes))
+        );
     }
 
     #[test]

@@ -2,15 +2,13 @@
 
 use aspen_core::change::{Cause, ChangeSet};
 use aspen_core::codec::encode;
+use aspen_core::entry::{Command, DryRun, Outcome, QueryReply};
 use aspen_core::function::{CallEndKind, CallNote, FunctionStatistics, GuestFault};
 use aspen_core::ids::{Fuel, LeaseId, LogIndex, Owner, Revision, Timestamp, Version};
-use aspen_core::protocol::{
-    ChangesPage, Command, DryRun, ErrorReply, LeaseInfo, NodeActivity, NodeMetrics, Outcome,
-    QueryReply, Response,
-};
-use aspen_core::redact::Redactor;
 use aspen_core::refusal::{QuotaUnit, Refusal};
 use aspen_core::transaction::{Actual, ConflictError, Expectation, WriteOp};
+use aspen_protocol::redact::Redactor;
+use aspen_protocol::{ChangesPage, ErrorReply, LeaseInfo, NodeActivity, NodeMetrics, Response};
 
 use super::{SHARD, call, caller, grant, hash, key, write};
 
@@ -51,7 +49,7 @@ fn naming(text: &str) -> Vec<Response> {
         Response::Error(ErrorReply::ValueNotKept { key: key(text) }),
         Response::Statistics(functions.clone()),
         Response::Metrics(Box::new(NodeMetrics { functions, ..NodeMetrics::default() })),
-        Response::Notes(vec![CallNote { ended, lines: vec![], ..note(1, "shop") }]),
+        Response::CallLogs(vec![CallNote { ended, lines: vec![], ..note(1, "shop") }]),
     ]);
     all
 }
@@ -94,11 +92,11 @@ fn note(by: u8, component: &str) -> CallNote {
 }
 
 #[test]
-fn answer_has_only_what_its_client_may_see() {
+fn response_contains_only_what_the_client_may_see() {
     let see = |response| redacted(&["dry-run:shop", "deploy:till", "read:a*"], response);
     let notes = vec![note(1, "other"), note(2, "other"), note(2, "till")];
     let kept = vec![CallNote { lines: vec![], ..note(1, "other") }, note(2, "till")];
-    assert_eq!(see(Response::Notes(notes)), Response::Notes(kept));
+    assert_eq!(see(Response::CallLogs(notes)), Response::CallLogs(kept));
 
     let lease = |keys: &[&str]| {
         let keys = keys.iter().map(|text| key(text)).collect();

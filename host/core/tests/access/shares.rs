@@ -1,6 +1,7 @@
 //! Owners and shares in apply: a tenant neither uses nor crowds out what others hold.
 
 use aspen_core::access::{Tenant, share_of};
+use aspen_core::entry::{Command, Outcome, Upload, UploadPart};
 use aspen_core::function::{Call, GuestFault};
 use aspen_core::ids::CallerPrincipal;
 use aspen_core::ids::{
@@ -8,7 +9,6 @@ use aspen_core::ids::{
     TxnId,
 };
 use aspen_core::limits::*;
-use aspen_core::protocol::{Command, Outcome, Upload, UploadPart};
 use aspen_core::refusal::{Refusal, Resource};
 use aspen_core::state::{FirstRun, NewSchedule, RequestStatus, Sessions, State};
 use aspen_core::transaction::{Expiry, Operation, OperationResult, Transact, WriteOp};
@@ -68,7 +68,7 @@ fn call_by_name(alias: &str) -> Call {
 }
 
 #[test]
-fn lease_serves_its_owner_and_administrators_alone() {
+fn lease_is_restricted_to_its_owner_and_administrators() {
     let shard = &mut Shard::new();
     for holder in ["ada", "admin"] {
         let lease = grant(act(shard, holder));
@@ -138,7 +138,7 @@ fn tenant_displaces_only_its_own_sessions_and_outcomes() {
         assert!(sessions.held().0.held(owner("eve")) <= share_of(SESSIONS_MAX));
     }
     assert_eq!(sessions.held().1.held(owner("eve")), share_of(SESSIONS_BYTES_MAX));
-    assert_eq!(sessions.look(&request(1), &Caller::LOCAL), RequestStatus::Repeat("kept".into()));
+    assert_eq!(sessions.status(&request(1), &Caller::LOCAL), RequestStatus::Repeat("kept".into()));
 }
 
 #[test]

@@ -5,11 +5,11 @@
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
 use aspen_core::cross_shard::{Action, Coordinator, CoordinatorReply, Event, Split};
+use aspen_core::entry::{Command, Entry, Outcome};
 use aspen_core::function::NoFunctions;
 use aspen_core::ids::{Caller, RequestId, SessionId, ShardId, Timestamp, TxnId, Version};
 use aspen_core::key::{Key, Value};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Command, Entry, Outcome};
 use aspen_core::state::{Model, State};
 use aspen_core::transaction::{Operation, Read, Transact, WriteOp};
 use aspen_core::two_phase::{CommitReply, Decide, Decision};

@@ -8,6 +8,7 @@ use aspen_core::access::Tenant;
 use aspen_core::apply::apply;
 use aspen_core::change::{Change, Image};
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Entry, Outcome, Upload};
 use aspen_core::function::{Call, CallEnd, CallInput, CallResult, Functions, GuestFault};
 use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, Fuel, Name, ProfileId, RequestId, Revision, SessionId,
@@ -15,7 +16,6 @@ use aspen_core::ids::{
 };
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Command, Entry, Outcome, Upload};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Model, State};
 use aspen_core::transaction::{Expectation, OperationResult, Read, Transact, WriteOp};

@@ -1,14 +1,17 @@
 //! [`Arguments`]: the arguments of a call, checked against the type of the function.
 //!
 //! Guarantees that mistyped arguments are rejected before they reach the guest.
+//!
+//! Structured arguments and results cost [`value_fuel`] in addition to the per-byte cost. Raw bytes
+//! (`func(list<u8>) -> result<list<u8>, string>`) are exempt.
 
 use aspen_core::val::{Val, decode_vals};
 use bytes::Bytes;
 use wasmtime::component::Val as GuestVal;
 
 use super::convert::lower;
-use super::value_fuel::value_fuel;
 use crate::compile::compiler::Function;
+use crate::profile::prices::{SLOW_BYTE_FUEL, VALUE_FUEL};
 
 /// Arguments in the form that the function takes.
 pub(crate) enum Arguments {
@@ -31,4 +34,17 @@ pub(crate) fn arguments(function: &Function, args: &Bytes) -> Option<Arguments> 
     let fuel = vals.iter().map(value_fuel).sum();
     let vals = vals.iter().zip(params).map(|(val, param)| lower(val, &param.ty));
     Some(Arguments::Typed(vals.collect::<Option<_>>()?, fuel))
+}
+
+/// Returns the fuel cost of constructing a value and all its elements.
+pub(super) fn value_fuel(val: &Val) -> u64 {
+    let inside = match val {
+        Val::Bytes(bytes) => SLOW_BYTE_FUEL * bytes.len() as u64,
+        Val::List(vals) | Val::Tuple(vals) => vals.iter().map(value_fuel).sum(),
+        Val::Record(fields) => fields.iter().map(|(_, val)| value_fuel(val)).sum(),
+        Val::Variant(_, Some(val)) | Val::Option(Some(val)) => value_fuel(val),
+        Val::Result(Ok(Some(val)) | Err(Some(val))) => value_fuel(val),
+        _ => 0,
+    };
+    VALUE_FUEL + inside
 }

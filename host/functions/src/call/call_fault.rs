@@ -50,7 +50,7 @@ pub(super) fn call_fault(
         return Ok(if is_starved { GuestFault::OutOfMemory } else { fault });
     }
     if !state.is_started {
-        return Err(HostError::new("making an instance", error.into_boxed_dyn_error()));
+        return Err(HostError::new("instantiating a component", error.into_boxed_dyn_error()));
     }
     // Wasmtime has no distinct type for errors raised while lifting values from a guest.
     let is_too_large = error.root_cause().to_string().starts_with(TOO_MUCH_DATA);
@@ -70,13 +70,13 @@ pub(super) fn cause(error: &wasmtime::Error, state: &CallState) -> Option<String
         Some(Trap::UnreachableCodeReached) => {
             let frames = error.downcast_ref::<WasmBacktrace>()?.frames().iter();
             match slots_exceeded(frames.map(|at| (at.module().name(), at.func_name()))) {
-                Some(slots) => Some(format!("called too deep, beyond {slots} slots")),
+                Some(slots) => Some(format!("call stack overflow: exceeded {slots} slots")),
                 None if state.has_logged_cause || state.is_refused_memory => None,
                 None => running_functions(error).map(|place| format!("aborted {place}")),
             }
         }
         Some(Trap::MemoryOutOfBounds) => {
-            let text = "an address below zero, as when the stack in its memory is full";
+            let text = "negative address, probably a stack overflow in linear memory";
             is_below_zero(error).then(|| text.into())
         }
         Some(trap) if guest_fault(*trap) != Some(GuestFault::BadInterface) => None,
@@ -84,7 +84,7 @@ pub(super) fn cause(error: &wasmtime::Error, state: &CallState) -> Option<String
             let text = error.root_cause().to_string();
             let text = text.strip_prefix("wasm trap: ").unwrap_or(&text);
             let of_allocator = text.strip_prefix("realloc return: ");
-            let text = of_allocator.map_or(text.into(), |text| format!("its allocator: {text}"));
+            let text = of_allocator.map_or(text.into(), |text| format!("guest allocator: {text}"));
             (!text.starts_with(TOO_MUCH_DATA)).then_some(text)
         }
     }

@@ -210,7 +210,7 @@ mod tests {
         for (val, ty, wrong) in samples() {
             let lowered = lower(&val, &ty);
             assert_eq!(lowered.and_then(|lowered| lift(lowered, &ty)), Some(val.clone()));
-            assert!(lower(&wrong, &ty).is_none(), "{wrong:?} is no {ty}");
+            assert!(lower(&wrong, &ty).is_none(), "{wrong:?} is not a {ty}");
         }
     }
 

@@ -86,7 +86,7 @@ impl<'a> Counts<'a> {
     pub(super) fn check(&self, limits: &Limits) -> Result<(), ComponentError> {
         at_most("core modules", self.modules.len() as u64, limits.core_instances)?;
         at_most("core instances", self.instances.len() as u64, limits.core_instances)?;
-        at_most("imports and exports of functions", self.canonicals, limits.canonicals)?;
+        at_most("function imports and exports", self.canonicals, limits.canonicals)?;
         at_most("functions", self.functions, limits.functions)?;
         at_most("memories", self.memories, MEMORIES_MAX)?;
         at_most("tables", self.tables, limits.tables)?;

@@ -10,7 +10,7 @@ use wasmparser::BinaryReaderError;
 #[snafu(visibility(pub(super)))]
 pub enum ComponentError {
     /// The input is not WebAssembly.
-    #[snafu(display("this is not a WebAssembly component: `aspen build` makes one"))]
+    #[snafu(display("file is not a WebAssembly component: build one with `aspen build`"))]
     NotWasm,
     /// The bytes are a core module, which has no types.
     #[snafu(display(
@@ -18,7 +18,7 @@ pub enum ComponentError {
     ))]
     CoreModule,
     /// A limit was exceeded.
-    #[snafu(display("component has {found} {what}, limit is {limit}"))]
+    #[snafu(display("component has {found} {what}; the limit is {limit}"))]
     TooMuch {
         /// The resource that exceeds its limit.
         what: &'static str,
@@ -29,8 +29,8 @@ pub enum ComponentError {
     },
     /// The initial memory exceeds the per-call limit.
     #[snafu(display(
-        "component has {found} bytes of memory at the start, limit is {limit}; the usual reason is \
-         a large stack: link with -z stack-size=65536 (zig: --stack 65536)"
+        "component starts with {found} bytes of memory; the limit is {limit}. The usual cause is a \
+         large stack: link with -z stack-size=65536 (zig: --stack 65536)"
     ))]
     Memory {
         /// The initial size in bytes.
@@ -46,7 +46,7 @@ pub enum ComponentError {
     },
     /// The component requires WebAssembly proposals that are disabled.
     #[snafu(display(
-        "component uses a part of WebAssembly that functions may not use: {source}{}; {remedy}",
+        "component uses an unsupported WebAssembly feature: {source}{}; {remedy}",
         function.as_ref().map(|name| format!(", in function {name:?}")).unwrap_or_default()
     ))]
     Feature {
@@ -58,29 +58,32 @@ pub enum ComponentError {
     },
     /// A nested component contains code.
     #[snafu(display(
-        "component holds another component with code of its own, as `wac plug`, `wasm-tools \
-         compose` and componentize-qjs make them: upload one program, built for aspen:function \
-         alone"
+        "component contains a nested component with its own code, as produced by `wac plug`, \
+         `wasm-tools compose` and componentize-qjs: upload a single component that targets only \
+         aspen:function"
     ))]
     Composition,
     /// The component contains a nested component.
     #[snafu(display(
-        "component holds another component: export functions from the world itself, not from an \
-         interface"
+        "component contains a nested component: export functions from the world itself, not from \
+         an interface"
     ))]
     Nested,
     /// A large component runs code during instantiation.
-    #[snafu(display("component has a start function, which one of more than 2 MiB may not have"))]
+    #[snafu(display("components larger than 2 MiB cannot have a start function"))]
     Start,
     /// An import that Aspen does not offer.
-    #[snafu(display("component imports {name:?}, which Aspen does not offer; {remedy}"))]
+    #[snafu(display("component imports {name:?}, which Aspen does not provide; {remedy}"))]
     ForeignImport {
         /// The import.
         name: String,
         remedy: String,
     },
     /// An import has a known name but the wrong type.
-    #[snafu(display("component imports {function:?} of {name}, which is not in wit/aspen.wit so"))]
+    #[snafu(display(
+        "component imports {function:?} from {name}, which does not match \
+        wit/aspen.wit"
+    ))]
     ImportType {
         /// The interface.
         name: String,
@@ -88,7 +91,7 @@ pub enum ComponentError {
         function: String,
     },
     /// The component exports no function.
-    #[snafu(display("component exports no function"))]
+    #[snafu(display("component exports no functions"))]
     NoFunction,
     /// A function that cannot be called.
     #[snafu(display("function {function:?} cannot be called: {why}"))]

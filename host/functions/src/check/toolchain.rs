@@ -40,12 +40,13 @@ impl Toolchain {
     pub(super) fn without_wasi(self) -> &'static str {
         match self {
             Toolchain::JavaScript => {
-                "give componentize-js disableFeatures: ['clocks', 'fetch-event', 'http', 'random', \
-                 'stdio']"
+                "run componentize-js with disableFeatures: ['clocks', 'fetch-event', 'http', \
+                 'random', 'stdio']"
             }
-            Toolchain::Python => "give componentize-py --stub-wasi",
+            Toolchain::Python => "run componentize-py with --stub-wasi",
             Toolchain::Rust => {
-                "build with `aspen build`, for wasm32-unknown-unknown and not wasm32-wasip2"
+                "build with `aspen build`, which targets wasm32-unknown-unknown instead of \
+                 wasm32-wasip2"
             }
             Toolchain::Go | Toolchain::Other => {
                 "build for a target without an operating system, such as wasm32-unknown-unknown"
@@ -58,10 +59,10 @@ impl Toolchain {
         let is_simd = message.contains("SIMD");
         match self {
             _ if message.contains("memory64") => "compile for wasm32, not wasm64",
-            Toolchain::Rust if is_simd => "leave out the flag -C target-feature=+simd128",
-            Toolchain::Rust => "leave out the flags -C target-feature and -C target-cpu",
+            Toolchain::Rust if is_simd => "remove the flag -C target-feature=+simd128",
+            Toolchain::Rust => "remove the flags -C target-feature and -C target-cpu",
             _ if is_simd => "compile without SIMD (clang: -mno-simd128, zig: -mcpu=mvp)",
-            _ => "compile for the first version of WebAssembly (clang, zig: -mcpu=mvp)",
+            _ => "compile for WebAssembly 1.0 (clang, zig: -mcpu=mvp)",
         }
     }
 }

@@ -9,14 +9,13 @@ pub type UnsupportedReason = &'static str;
 /// type definition can double in size at each nesting level.
 pub const TYPE_PARTS_MAX: usize = 1000;
 
-pub const ASYNCHRONOUS: UnsupportedReason =
-    "it is asynchronous: leave out `async`, for a call waits for nothing";
+pub const ASYNCHRONOUS: UnsupportedReason = "it is asynchronous: remove `async`";
 pub const RESOURCE: UnsupportedReason = "it uses a resource: use a record";
 pub const FUTURE: UnsupportedReason = "it uses a future or a stream: use a list";
 pub const MAP: UnsupportedReason = "it uses a map: use list<tuple<K, V>>";
-pub const FIXED_LIST: UnsupportedReason = "it uses a list of fixed length: use a tuple, or list<T>";
+pub const FIXED_LIST: UnsupportedReason = "it uses a fixed-length list: use a tuple or list<T>";
 pub const ERROR_CONTEXT: UnsupportedReason = "it uses an error context: use a string";
 pub const PARTS: UnsupportedReason =
-    "its types have more than 1000 parts: pass fewer fields, or bytes";
-pub const DEPTH: UnsupportedReason = "its types are nested too deep";
-pub const OTHER: UnsupportedReason = "it uses a type that Aspen has no values for";
+    "its types have more than 1000 elements: use fewer fields, or pass bytes";
+pub const DEPTH: UnsupportedReason = "its types are nested too deeply";
+pub const OTHER: UnsupportedReason = "it uses an unsupported type";

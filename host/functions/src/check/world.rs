@@ -30,13 +30,18 @@ pub(super) fn check_import(
     toolchain: impl Fn() -> Toolchain,
 ) -> Result<(), ComponentError> {
     let offered = offered(name);
-    let remedy = || match name.starts_with("wasi:") {
-        true => format!(
-            "a function has no clock, files or randomness of its own, but aspen:function/context: \
-             {}",
-            toolchain().without_wasi()
-        ),
-        false => "offered are aspen:function/store@0.1.0 and aspen:function/context@0.1.0".into(),
+    let remedy = || {
+        if name.starts_with("wasi:") {
+            format!(
+                "functions have no file access and must get time and randomness from \
+             aspen:function/context: {}",
+                toolchain().without_wasi()
+            )
+        } else {
+            "the available interfaces are aspen:function/store@0.1.0 and \
+            aspen:function/context@0.1.0"
+                .into()
+        }
     };
     let item = types.component_item_for_import(name);
     let Some(ComponentEntityType::Instance(id)) = item.map(|item| item.ty) else {
@@ -81,7 +86,7 @@ pub(super) fn exports(
     for name in names {
         let item = types.component_item_for_export(name);
         let Some(ComponentEntityType::Func(id)) = item.map(|item| item.ty) else { continue };
-        at_most("bytes in the name of a function", name.len() as u64, NAME_BYTES_MAX)?;
+        at_most("bytes in a function name", name.len() as u64, NAME_BYTES_MAX)?;
         let found = signature(types, name, id);
         let function = found.map_err(|why| UnsupportedSnafu { function: name, why }.build())?;
         functions.push(function);

@@ -125,7 +125,7 @@ impl Worker {
 fn run(shared: &CacheState, queue: &Receiver<(ComponentHash, Bytes)>) {
     while let Ok((hash, bytes)) = queue.recv() {
         if let Err(error) = shared.get(&hash, || Ok(Some(bytes))) {
-            tracing::warn!(component = %hash, %error, "compiling ahead failed");
+            tracing::warn!(component = %hash, %error, "precompilation failed");
         }
     }
 }
@@ -186,7 +186,7 @@ impl Claim<'_> {
     ) -> Result<CompileResult, HostError> {
         let Some(bytes) = bytes()? else { return Ok(None) };
         let compiler = self.shared.compilers.of(Class::of(bytes.len()));
-        let compiled = compiler.make_ready(self.hash, &bytes)?.map(Arc::new);
+        let compiled = compiler.prepare(self.hash, &bytes)?.map(Arc::new);
         self.compiled = Some(compiled.clone());
         Ok(compiled)
     }
@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn least_recently_used_component_goes_first() {
+    fn least_recently_used_component_is_evicted_first() {
         let mut slots = Slots::default();
         let hash = |number: usize| ComponentHash::of(&number.to_le_bytes());
         for number in 0..=COMPONENTS_READY_MAX {

@@ -23,7 +23,7 @@ pub(super) fn load(engine: &Engine, dir: &Path, hash: &ComponentHash) -> Option<
     let path = path(engine, dir, hash);
     let bytes = fs::read(&path).ok()?;
     let Some(code) = verify(&bytes) else {
-        tracing::warn!(path = %path.display(), "compiled code is corrupt, compiling again");
+        tracing::warn!(path = %path.display(), "cached code is corrupt; recompiling");
         return None;
     };
     // SAFETY: this node owns the directory, the checksum matches, and the file name shows that this
@@ -31,7 +31,7 @@ pub(super) fn load(engine: &Engine, dir: &Path, hash: &ComponentHash) -> Option<
     match unsafe { Component::deserialize(engine, code) } {
         Ok(component) => Some(component),
         Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "compiled code does not load");
+            tracing::warn!(path = %path.display(), %error, "cannot load cached code");
             None
         }
     }
@@ -52,7 +52,7 @@ pub(super) fn path(engine: &Engine, dir: &Path, hash: &ComponentHash) -> PathBuf
 pub(crate) fn store(engine: &Engine, dir: &Path, hash: &ComponentHash, code: &[u8]) {
     let path = path(engine, dir, hash);
     if let Err(error) = write(dir, &path, code) {
-        tracing::warn!(path = %path.display(), %error, "compiled code cannot be kept");
+        tracing::warn!(path = %path.display(), %error, "cannot cache compiled code");
     }
 }
 

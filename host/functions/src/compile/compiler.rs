@@ -91,7 +91,7 @@ impl Compiler {
 
     /// Returns a runnable component, or `None` if it cannot run. All replicas reach the same
     /// result.
-    pub(super) fn make_ready(
+    pub(super) fn prepare(
         &self,
         hash: &ComponentHash,
         bytes: &[u8],

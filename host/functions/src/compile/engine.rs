@@ -61,7 +61,7 @@ pub(super) fn engine(class: Class, level: Level) -> wasmtime::Result<Engine> {
     let level = level.of(class);
     // The pool may not fit in a limited address space. Calls are then slower but behave the same.
     Engine::new(&config(class, level, true)).or_else(|error| {
-        tracing::warn!(%error, "no memory pool, calls will be slower");
+        tracing::warn!(%error, "cannot allocate the memory pool; calls will be slower");
         Engine::new(&config(class, level, false))
     })
 }

@@ -17,7 +17,7 @@ pub enum CompileError {
         seconds: u64,
     },
     /// Compiling takes too much memory.
-    #[snafu(display("component takes more than {mib} MiB of memory to compile"))]
+    #[snafu(display("component requires more than {mib} MiB of memory to compile"))]
     TooLarge {
         /// The memory allowed.
         mib: u64,
@@ -35,13 +35,13 @@ pub enum CompileError {
         status: ExitStatus,
     },
     /// Other uploads are being compiled; a retry may succeed.
-    #[snafu(display("the node is busy compiling other components, try again"))]
+    #[snafu(display("node is busy compiling other components; try again later"))]
     Busy,
     /// The request was canceled.
-    #[snafu(display("the upload was given up"))]
+    #[snafu(display("upload was canceled"))]
     GivenUp,
     /// The process cannot be started; a retry may succeed.
-    #[snafu(display("cannot start a process to compile in: {source}"))]
+    #[snafu(display("cannot start the compiler process: {source}"))]
     Start {
         /// The OS error.
         source: io::Error,

@@ -74,9 +74,8 @@ impl<'a, W: Iterator<Item = Write<'a>>> Merge<'a, W> {
     /// Returns the next write whose key precedes the stored `key` and is therefore new.
     fn created_before(&mut self, key: &[u8]) -> Option<(&'a Key, &'a Value)> {
         let reverse = self.reverse;
-        let (created, value) = self.writes.next_if(|(written, _)| match reverse {
-            false => written.as_bytes() < key,
-            true => written.as_bytes() > key,
+        let (created, value) = self.writes.next_if(|(written, _)| {
+            if reverse { written.as_bytes() > key } else { written.as_bytes() < key }
         })?;
         Some((created, value.as_ref().expect("only stored keys are deleted")))
     }
@@ -215,12 +214,14 @@ mod tests {
             }
             let mut overlay = Overlay::new(Revision::new(9));
             for (number, is_put) in writes {
-                match is_put {
-                    true => overlay.put(name(number), value("new")).unwrap(),
-                    false => drop(overlay.delete(&model, name(number)).unwrap()),
+                if is_put {
+                    overlay.put(name(number), value("new")).unwrap()
+                } else {
+                    overlay.delete(&model, name(number)).unwrap();
                 }
             }
-            let range = KeyRange { start: Bytes::from(vec![start]), end: Some(Bytes::from(vec![end])) };
+            let range =
+                KeyRange { start: Bytes::from(vec![start]), end: Some(Bytes::from(vec![end])) };
             let merged = scan(&overlay, &model, &range, reverse, limit, &mut |_| Ok(())).unwrap();
             let mut after = model.clone();
             for number in 0..20 {

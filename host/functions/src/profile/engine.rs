@@ -77,9 +77,10 @@ pub(crate) fn config(class: Class, level: OptLevel, pool: bool) -> Config {
     config.native_unwind_info(false);
     // The simulation has no threads.
     config.parallel_compilation(!cfg!(madsim));
-    config.allocation_strategy(match pool {
-        true => InstanceAllocationStrategy::Pooling(pooling(class)),
-        false => InstanceAllocationStrategy::OnDemand,
+    config.allocation_strategy(if pool {
+        InstanceAllocationStrategy::Pooling(pooling(class))
+    } else {
+        InstanceAllocationStrategy::OnDemand
     });
     config
 }

@@ -74,7 +74,8 @@ fn boundary(name: String, component: bytes::Bytes) -> Case {
 pub fn add(cases: &mut Vec<Case>) {
     for (name, after) in AFTER {
         let core = format!(
-            r#"(memory 1) (table 9 funcref) (elem (i32.const 0) func $nothing) (func $nothing) {BURN}
+            r#"(memory 1) (table 9 funcref) (elem (i32.const 0) func $nothing)
+                (func $nothing) {BURN}
             (func (export "run") (param i32) (local i32) (call $burn (local.get 0)) {after})"#
         );
         cases.push(boundary(format!("fuel before {name}"), typed(&core, r#"(param "n" u32)"#, "")));
@@ -101,7 +102,8 @@ pub fn add(cases: &mut Vec<Case>) {
     }
     for (name, body) in DEPTHS {
         let core = format!(
-            r#"(table 1 funcref) (elem (i32.const 0) func $f) (func $f (export "run") (param $n i32) {body})"#
+            r#"(table 1 funcref) (elem (i32.const 0) func $f)
+                (func $f (export "run") (param $n i32) {body})"#
         );
         let case = boundary(format!("depth {name}"), typed(&core, r#"(param "n" u32)"#, ""));
         cases.push(Case { ask: Ask::Boundary(70_000), ..case });

@@ -146,11 +146,13 @@ fn interfaces(cases: &mut Vec<Case>) {
     let after = wasm(
         r#"(component (core module $m (func (export "run")) (func (export "after") unreachable))
             (core instance $i (instantiate $m))
-            (func (export "run") (canon lift (core func $i "run") (post-return (core func $i "after")))))"#,
+            (func (export "run") (canon lift (core func $i "run")
+                (post-return (core func $i "after")))))"#,
     );
     add("trap after the result", after);
     let refuse = typed(
-        r#"(memory (export "m") 1) (func (export "r") (param i32 i32 i32 i32) (result i32) (i32.const -1))
+        r#"(memory (export "m") 1)
+            (func (export "r") (param i32 i32 i32 i32) (result i32) (i32.const -1))
         (func (export "run") (param i32 i32))"#,
         r#"(param "a" string)"#,
         r#"(memory (core memory $i "m")) (realloc (core func $i "r"))"#,
@@ -161,7 +163,8 @@ fn interfaces(cases: &mut Vec<Case>) {
 pub fn add(cases: &mut Vec<Case>) {
     for (name, body) in TRAPS {
         let core = format!(
-            r#"(memory 1) (table 3 funcref) (data $d "d") (elem (i32.const 0) func $run) (elem $e func $run)
+            r#"(memory 1) (table 3 funcref) (data $d "d") (elem (i32.const 0) func $run)
+                (elem $e func $run)
             (func $run (export "run") {body})"#
         );
         cases.push(Case::new(format!("fault {name}"), plain(&core)));

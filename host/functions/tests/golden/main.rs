@@ -226,9 +226,9 @@ fn check(level: Level) {
     let is_writing = env::var("ASPEN_GOLDEN").is_ok_and(|value| value == "write");
     assert!(
         different.is_empty() || (is_writing && version != PROFILE_VERSION),
-        "{level:?}: calls come to something else than they did in profile {version}. Replicas of \
-         different versions would disagree: if this is wanted, it needs a new PROFILE_VERSION, and \
-         then ASPEN_GOLDEN=write. {different}"
+        "{level:?}: outcomes differ from profile {version}, so replicas of different versions \
+         would diverge. If this is intended, increment PROFILE_VERSION and run with \
+         ASPEN_GOLDEN=write. {different}"
     );
     if is_writing && level == Level::None {
         let mut text = format!("profile {PROFILE_VERSION}\n");
@@ -237,7 +237,7 @@ fn check(level: Level) {
         return;
     }
     if !is_writing {
-        assert_eq!(version, PROFILE_VERSION, "expected.txt is of another profile");
+        assert_eq!(version, PROFILE_VERSION, "expected.txt is for a different profile");
         let unknown: Vec<_> = new.keys().filter(|name| !old.contains_key(*name)).collect();
         assert!(unknown.is_empty(), "not in expected.txt, write it again: {unknown:?}");
     }

@@ -21,7 +21,8 @@ const SMALL: [(&str, &str); 6] = [
     ),
     (
         "grown in two steps",
-        r#"(memory 33) (func (export "run") (drop (memory.grow (i32.const 1))) (drop (memory.grow (i32.const 2))))"#,
+        r#"(memory 33) (func (export "run") (drop (memory.grow (i32.const 1)))
+            (drop (memory.grow (i32.const 2))))"#,
     ),
 ];
 
@@ -30,7 +31,8 @@ const LARGE: [(&str, &str); 7] = [
     ("with 33 pages", "(memory 33)"),
     (
         "with 80 bytes of data",
-        r#"(memory 1) (data (i32.const 0) "0123456789012345678901234567890123456789") (data (i32.const 65496) "0123456789012345678901234567890123456789")"#,
+        r#"(memory 1) (data (i32.const 0) "0123456789012345678901234567890123456789")
+            (data (i32.const 65496) "0123456789012345678901234567890123456789")"#,
     ),
     ("with a segment that is not used", r#"(memory 1) (data "01234567")"#),
     ("with three elements", "(table 9 funcref) (elem (i32.const 1) func 0 0 0)"),
@@ -53,7 +55,8 @@ pub fn add(cases: &mut Vec<Case>) {
     // fuel.
     let spent = r#"(memory (export "memory") 1)
         (func (export "run") (param $left i32) (result i32)
-            (loop (if (local.get $left) (then (local.set $left (i32.sub (local.get $left) (i32.const 1))) (br 1))))
+            (loop (if (local.get $left)
+                (then (local.set $left (i32.sub (local.get $left) (i32.const 1))) (br 1))))
             (memory.grow (i32.const 255)))"#;
     let case = Case::new(
         "memory paid for at the end",

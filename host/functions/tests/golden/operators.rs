@@ -251,7 +251,7 @@ pub fn bits(ty: &str, expression: &str) -> String {
         "i64" => expression.to_string(),
         "f32" => format!("(i64.extend_i32_u (i32.reinterpret_f32 {expression}))"),
         "f64" => format!("(i64.reinterpret_f64 {expression})"),
-        _ => panic!("{ty} is no type"),
+        _ => panic!("{ty} is not a type"),
     }
 }
 

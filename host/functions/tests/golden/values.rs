@@ -12,11 +12,14 @@ use crate::operators::{bits, mix};
 const TYPES: &str = r#"
     (type $enum' (enum "red" "green" "blue")) (export $enum "color" (type $enum'))
     (type $few' (flags "a" "b" "c")) (export $few "few" (type $few'))
-    (type $more' (flags "f0" "f1" "f2" "f3" "f4" "f5" "f6" "f7" "f8")) (export $more "more" (type $more'))
+    (type $more' (flags "f0" "f1" "f2" "f3" "f4" "f5" "f6" "f7" "f8"))
+        (export $more "more" (type $more'))
     (type $many' (flags "g0" "g1" "g2" "g3" "g4" "g5" "g6" "g7" "g8" "g9" "g10" "g11" "g12" "g13"
         "g14" "g15" "g16")) (export $many "many" (type $many'))
-    (type $point' (record (field "x" u8) (field "y" s64) (field "z" f32))) (export $point "point" (type $point'))
-    (type $shape' (variant (case "none") (case "circle" f64) (case "line" (tuple u8 u16)) (case "text" string)))
+    (type $point' (record (field "x" u8) (field "y" s64) (field "z" f32)))
+        (export $point "point" (type $point'))
+    (type $shape' (variant (case "none") (case "circle" f64) (case "line" (tuple u8 u16))
+        (case "text" string)))
     (export $shape "shape" (type $shape'))
     (type $deep' (record (field "points" (list $point)) (field "shape" (option $shape))
         (field "colors" (list (tuple $enum $few)))))
@@ -43,7 +46,8 @@ fn component(core: &str, ty: &str) -> Bytes {
 /// `func(list<T>) -> list<T>` that returns its argument.
 fn echo(ty: &str) -> Bytes {
     let core = r#"(func (export "run") (param i32 i32) (result i32)
-        (i32.store (i32.const 0) (local.get 0)) (i32.store (i32.const 4) (local.get 1)) (i32.const 0))"#;
+        (i32.store (i32.const 0) (local.get 0)) (i32.store (i32.const 4) (local.get 1))
+            (i32.const 0))"#;
     component(core, &format!(r#"(param "a" (list {ty})) (result (list {ty}))"#))
 }
 
@@ -53,7 +57,8 @@ fn flat(ty: &str, core_types: &str) -> Bytes {
     let mixes: String =
         types.map(|(at, ty)| mix(&bits(ty, &format!("(local.get {at})")))).collect();
     let core = format!(
-        r#"(func (export "run") (param {core_types}) (result i64) (local $h i64) {mixes} (local.get $h))"#
+        r#"(func (export "run") (param {core_types}) (result i64) (local $h i64) {mixes}
+            (local.get $h))"#
     );
     component(&core, &format!(r#"(param "a" {ty}) (result u64)"#))
 }
@@ -192,7 +197,8 @@ pub fn add(cases: &mut Vec<Case>) {
 fn raw(cases: &mut Vec<Case>) {
     let core = r#"(func (export "run") (param i32 i32) (result i32)
         (i32.store (i32.const 0) (i32.eqz (local.get 1)))
-        (i32.store (i32.const 4) (local.get 0)) (i32.store (i32.const 8) (local.get 1)) (i32.const 0))"#;
+        (i32.store (i32.const 4) (local.get 0)) (i32.store (i32.const 8) (local.get 1))
+            (i32.const 0))"#;
     let ty = r#"(param "a" (list u8)) (result (result (list u8) (error string)))"#;
     let component = component(core, ty);
     for (name, bytes) in [("bytes", vec![1; 1000]), ("no bytes", vec![])] {

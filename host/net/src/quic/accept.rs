@@ -118,10 +118,10 @@ async fn connection(
             serve::run(connection, stream, from, handler, silent_dials).await;
         }
         (admission, streams) => {
-            let no_hello = || Rejection(CloseCode::Busy, "no hello".to_owned());
+            let no_hello = || Rejection(CloseCode::Busy, "no hello frame received".to_owned());
             let turned = admission.ok().and_then(Result::err).unwrap_or_else(no_hello);
             let Rejection(code, reason) = turned;
-            debug!(from = %from.id, ?code, reason, "connection turned away");
+            debug!(from = %from.id, ?code, reason, "connection rejected");
             connection.close(code.to_varint(), shorten(&reason).as_bytes());
             // Drop these last: a stream that closes before its connection reports no reason.
             drop(streams);
@@ -202,7 +202,7 @@ impl Places {
         handler.admit(from, purpose).map_err(Rejection::refused)?;
         let owner = if is_client { handler.owner(from.id) } else { Owner::ADMIN };
         let slot = if is_client { &self.clients } else { &self.nodes }.take(owner);
-        let whose = if owner.is_admin() { "" } else { " for this principal's share" };
+        let whose = if owner.is_admin() { "" } else { " for this principal" };
         slot.ok_or_else(|| Rejection(CloseCode::Busy, format!("too many connections{whose}")))
     }
 

@@ -29,16 +29,16 @@ pub enum CloseCode {
 #[derive(Debug, Snafu)]
 pub(super) enum ConnectionEnd {
     /// Nothing was accepted for `WRITE_STALL_MAX`.
-    #[snafu(display("peer takes no bytes"))]
+    #[snafu(display("peer stopped reading"))]
     Stalled,
     /// The peer finished its stream and left the connection open.
-    #[snafu(display("peer ended its stream"))]
+    #[snafu(display("peer closed the stream"))]
     Stream,
     /// Connecting and being admitted took longer than `DIAL_TIMEOUT`.
-    #[snafu(display("no connection in time"))]
+    #[snafu(display("connection attempt timed out"))]
     Timeout,
     /// The first frame was not a welcome.
-    #[snafu(display("peer did not welcome us"))]
+    #[snafu(display("peer did not complete the handshake"))]
     Unwelcome,
 }
 

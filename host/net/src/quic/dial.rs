@@ -38,7 +38,7 @@ pub(super) async fn run(endpoint: Endpoint, to: PeerAddr, purpose: Purpose, entr
         Err(_) => Err(unreachable(to, Arc::new(ConnectionEnd::Timeout))),
     };
     if opened.is_err() && begun.elapsed() >= IDLE_TIMEOUT {
-        entry.note_silence(begun);
+        entry.record_unanswered_dial(begun);
     }
     // Links must not keep the socket: `close` waits for us, and then frees it.
     drop(endpoint);
@@ -48,7 +48,7 @@ pub(super) async fn run(endpoint: Endpoint, to: PeerAddr, purpose: Purpose, entr
             entry.report(Ok(link.clone()));
             link.clone().run(opened).await;
             if link.was_left() {
-                entry.note_left();
+                entry.record_left();
             }
         }
         Err(error) => entry.report(Err(error)),

@@ -66,7 +66,7 @@ fn of_other_family(addr: SocketAddr) -> SocketAddr {
 }
 
 fn transport_config() -> QuicTransportConfig {
-    let idle = IDLE_TIMEOUT.try_into().expect("seconds fit into QUIC's milliseconds");
+    let idle = IDLE_TIMEOUT.try_into().expect("the timeout is within QUIC's range");
     QuicTransportConfig::builder()
         .max_concurrent_bidi_streams(VarInt::from_u32(1))
         .max_concurrent_uni_streams(VarInt::from_u32(0))

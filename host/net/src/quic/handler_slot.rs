@@ -22,7 +22,7 @@ impl HandlerSlot {
     /// Installs the handler. Installing a second one is a bug.
     pub fn set(&self, handler: Arc<dyn Handler>) {
         let before = lock(&self.0).replace(handler);
-        assert!(before.is_none(), "a transport serves one handler");
+        assert!(before.is_none(), "a handler is already installed");
     }
 
     /// Takes the handler out and drops it.

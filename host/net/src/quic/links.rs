@@ -99,12 +99,12 @@ impl LinkEntry {
     }
 
     /// Records that the dial started at `begun` received no response.
-    pub fn note_silence(&self, begun: Instant) {
+    pub fn record_unanswered_dial(&self, begun: Instant) {
         self.links.silent_dials.note(self.key.0.id, begun);
     }
 
     /// Records that the peer closed the link gracefully.
-    pub fn note_left(&self) {
+    pub fn record_left(&self) {
         lock(&self.links.left).insert(self.key.0);
     }
 }

@@ -104,15 +104,15 @@ pub(super) async fn run(
         },
         _ = connection.0.closed() => ServeEnd::Lost,
         () = &mut dismissed => ServeEnd::Dismissed,
-        () = silent_dials.next_of(from.id), if purpose != Purpose::Client => ServeEnd::Dismissed,
+        () = silent_dials.wait_for(from.id), if purpose != Purpose::Client => ServeEnd::Dismissed,
     };
     let (code, reason) = match end {
         ServeEnd::Malformed(error) => (CloseCode::Malformed, error.to_string()),
-        ServeEnd::Stalled => (CloseCode::Stalled, "replies are not taken".to_owned()),
-        ServeEnd::Dismissed => (CloseCode::Dismissed, "connect again".to_owned()),
+        ServeEnd::Stalled => (CloseCode::Stalled, "peer is not reading replies".to_owned()),
+        ServeEnd::Dismissed => (CloseCode::Dismissed, "reconnect required".to_owned()),
         ServeEnd::Lost => (CloseCode::Closing, String::new()),
     };
-    debug!(from = %from.id, ?purpose, ?code, reason, "connection ends");
+    debug!(from = %from.id, ?purpose, ?code, reason, "connection closed");
     connection.0.close(code.to_varint(), reason.as_bytes());
     writer.shutdown().await;
     answers.shutdown().await;

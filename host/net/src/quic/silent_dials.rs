@@ -31,7 +31,7 @@ impl SilentDials {
     }
 
     /// Waits until a dial to `peer` started after this call receives no response.
-    pub async fn next_of(&self, peer: PeerId) {
+    pub async fn wait_for(&self, peer: PeerId) {
         let (mut dials, now) = (self.0.subscribe(), Instant::now());
         // The only possible error is a missed notification, and the next dial sends another.
         while !dials.recv().await.is_ok_and(|(to, begun)| to == peer && begun >= now) {}

@@ -67,7 +67,7 @@ impl Handler for Script {
                     hanging.add_permits(1);
                     std::future::pending().await
                 }
-                PANIC => panic!("a handler with a bug, as the test wants it"),
+                PANIC => panic!("deliberate handler panic"),
                 HUGE => Bytes::from(vec![0; BODY_BYTES_MAX + 1]),
                 _ => body,
             }

@@ -5,19 +5,20 @@
 use std::time::Duration;
 
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{Caller, TxnId};
-use aspen_core::protocol::{Command, ErrorReply, Outcome};
 use aspen_core::refusal::Refusal;
 use aspen_core::two_phase::{CommitReply, Decide, Decision};
 use aspen_net::Backoff;
+use aspen_protocol::ErrorReply;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use crate::ask::ask;
-use crate::context::NodeContext;
+use crate::cross_shard::attempts::Attempts;
 use crate::limits::{FINISH_WAIT, LOCK_PATIENCE};
 use crate::peer::{LeaderReply, LeaderRequest};
 use crate::replica::{Replica, ReplicaError};
+use crate::replication::{LocalNode, send_to_leader};
 
 /// Returns the transaction whose locks kept an entry from being applied, if that is the outcome.
 pub fn locked_by(outcome: &[u8]) -> Option<TxnId> {
@@ -30,13 +31,13 @@ pub fn locked_by(outcome: &[u8]) -> Option<TxnId> {
 
 /// Waits for a blocking transaction to finish. Fails once `until` has passed.
 pub async fn wait_for(
-    node: &NodeContext,
+    node: &LocalNode,
     replica: &Replica,
     by: TxnId,
     until: Instant,
 ) -> Result<(), ErrorReply> {
     if Instant::now() >= until {
-        let reason = format!("transaction {by} is in progress on that shard");
+        let reason = format!("transaction {by} is still in progress on this shard");
         return Err(ErrorReply::Unavailable { reason });
     }
     unlocked(node, replica, by, until).await;
@@ -45,14 +46,14 @@ pub async fn wait_for(
 
 /// Waits for a transaction to release its locks on this replica, with `until` as the deadline.
 /// Resolves the locks if the wait is too long.
-pub async fn unlocked(node: &NodeContext, replica: &Replica, txn: TxnId, until: Instant) {
+pub async fn unlocked(node: &LocalNode, replica: &Replica, txn: TxnId, until: Instant) {
     let patient = Instant::now() + LOCK_PATIENCE;
     let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
     loop {
-        let look = move |locks: &aspen_core::two_phase::Locks| {
+        let inspect = move |locks: &aspen_core::two_phase::Locks| {
             locks.prepared(&txn).map(|held| held.prepare_id)
         };
-        let held = replica.reader.inspect(move |_, resident, _| Ok(look(&resident.locks))).await;
+        let held = replica.reader.inspect(move |_, resident, _| Ok(inspect(&resident.locks))).await;
         let Ok(Some(prepare_id)) = held else { return };
         let now = Instant::now();
         if now >= until {
@@ -66,9 +67,10 @@ pub async fn unlocked(node: &NodeContext, replica: &Replica, txn: TxnId, until: 
 }
 
 /// Fetches and applies the decision for an attempt. Runs on the leader of the locked shard.
-pub async fn resolve(node: &NodeContext, replica: &Replica, txn: TxnId, prepare_id: u64) {
-    let asked = ask(node, txn.coordinator, LeaderRequest::Settle(txn), FINISH_WAIT).await;
-    if let Some(LeaderReply::Settled(Some(decision))) = asked {
+pub async fn resolve(node: &LocalNode, replica: &Replica, txn: TxnId, prepare_id: u64) {
+    let response =
+        send_to_leader(node, txn.coordinator, LeaderRequest::Settle(txn), FINISH_WAIT).await;
+    if let Some(LeaderReply::Settled(Some(decision))) = response {
         let finish = Command::Finish(decision.finish(txn, replica.id, prepare_id));
         // If this fails, the next request that hits the lock retries it.
         let _: Result<Bytes, ReplicaError> =
@@ -79,16 +81,16 @@ pub async fn resolve(node: &NodeContext, replica: &Replica, txn: TxnId, prepare_
 /// Returns the decision for an attempt, or `None` if this node is still driving it. Aborts an
 /// abandoned attempt. Runs on the leader of the coordinator's shard.
 pub async fn settle(
-    node: &NodeContext,
-    home: &Replica,
+    attempts: &Attempts,
+    replica: &Replica,
     txn: TxnId,
 ) -> Result<Option<Decision>, ReplicaError> {
-    if node.attempts().has(&txn) {
+    if attempts.has(&txn) {
         return Ok(None);
     }
     let decide = Decide { txn, decision: Decision::Abort, answer: CommitReply::Results(vec![]) };
     let command = Command::Decide(decide);
-    let outcome = home.propose(home.encoded_entry(Caller::LOCAL, None, command)).await?;
+    let outcome = replica.propose(replica.encoded_entry(Caller::LOCAL, None, command)).await?;
     match decode(&outcome) {
         Ok(Outcome::Decided(decision)) => Ok(Some(decision)),
         _ => Ok(None),

@@ -6,50 +6,56 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
+use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, ShardId, TxnId};
-use aspen_core::protocol::Command;
 use aspen_core::two_phase::{Decision, Finish};
 use aspen_core::view::HostError;
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
 
-use crate::context::NodeContext;
-use crate::cross_shard::attempt::propose_on;
+use crate::cross_shard::attempts::Attempts;
+use crate::cross_shard::driver::propose_on;
 use crate::cross_shard::locks::resolve;
 use crate::limits::{FINISH_WAIT, SWEEP_EVERY};
 use crate::replica::{Replica, ReplicaError};
+use crate::replication::LocalNode;
 
 /// Transactions found by the previous sweep. Only those seen again are considered abandoned.
 type Sightings = BTreeSet<(ShardId, TxnId)>;
 
 /// Sweeps the shards that this node leads until the node is dropped.
-pub async fn sweep(node: Weak<NodeContext>) {
+pub async fn sweep(node: Weak<LocalNode>, attempts: Arc<Attempts>) {
     let mut before = Sightings::new();
     loop {
         tokio::time::sleep(SWEEP_EVERY).await;
         let Some(node) = node.upgrade() else { return };
         // An unresponsive shard must not delay the others.
-        let mut looks = FuturesUnordered::new();
+        let mut sweeps = FuturesUnordered::new();
         for replica in node.replicas().filter(|replica| node.serves(replica.id)) {
-            looks.push(sweep_shard(&node, replica, &before));
+            sweeps.push(sweep_shard(&node, &attempts, replica, &before));
         }
         let mut found = Sightings::new();
-        while let Some(of_shard) = looks.next().await {
+        while let Some(of_shard) = sweeps.next().await {
             found.extend(of_shard);
         }
-        drop(looks);
+        drop(sweeps);
         before = found;
     }
 }
 
 /// Returns a shard's unfinished transactions, and cleans up those also found by the last sweep.
-async fn sweep_shard(node: &NodeContext, replica: Arc<Replica>, before: &Sightings) -> Sightings {
+async fn sweep_shard(
+    node: &LocalNode,
+    attempts: &Attempts,
+    replica: Arc<Replica>,
+    before: &Sightings,
+) -> Sightings {
     let replica = &*replica;
     let Ok(UnfinishedTxns { locks, commits }) = UnfinishedTxns::of(replica).await else {
         return Sightings::new();
     };
-    let mut done = node.attempts().take_done(replica.id);
-    let is_left = |txn: &TxnId| before.contains(&(replica.id, *txn)) && !node.attempts().has(txn);
+    let mut done = attempts.take_done(replica.id);
+    let is_left = |txn: &TxnId| before.contains(&(replica.id, *txn)) && !attempts.has(txn);
     let found = locks.iter().map(|(txn, _)| txn).chain(commits.iter().map(|commit| &commit.txn));
     let found: Sightings = found.map(|txn| (replica.id, *txn)).collect();
     let mut work = FuturesUnordered::new();
@@ -90,7 +96,7 @@ struct UnfinishedCommit {
 
 impl UnfinishedTxns {
     async fn of(replica: &Replica) -> Result<UnfinishedTxns, HostError> {
-        let look = replica.reader.inspect(|_, resident, _| {
+        let inspect = replica.reader.inspect(|_, resident, _| {
             let all = &resident.locks;
             let locks = all.all_prepared().map(|(txn, held)| (*txn, held.prepare_id)).collect();
             let committed = all.all_decided().filter(|(_, decision)| **decision != Decision::Abort);
@@ -101,7 +107,7 @@ impl UnfinishedTxns {
             let commits = committed.map(commit).collect();
             Ok(UnfinishedTxns { locks, commits })
         });
-        look.await
+        inspect.await
     }
 }
 
@@ -113,7 +119,7 @@ enum Leftover {
 
 impl Leftover {
     /// Finishes the transaction. Returns its id if it is now committed on every shard.
-    async fn clean_up(self, node: &NodeContext, replica: &Replica) -> Option<TxnId> {
+    async fn clean_up(self, node: &LocalNode, replica: &Replica) -> Option<TxnId> {
         match self {
             Leftover::Lock(txn, prepare_id) => {
                 resolve(node, replica, txn, prepare_id).await;

@@ -1,54 +1,57 @@
 //! Retries a client's cross-shard transaction until it commits or is rejected.
 //!
 //! Guarantees that no later attempt at the same request can contradict the response. Out of scope:
-//! the steps of an attempt (`attempt.rs`).
+//! the steps of an attempt (`driver.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::codec::{decode, encode};
 use aspen_core::cross_shard::{Coordinator, CoordinatorReply, Split};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{ShardId, TxnId};
-use aspen_core::protocol::{Command, ErrorReply, Outcome, Response};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::Transact;
 use aspen_core::two_phase::CommitReply;
 use aspen_net::Backoff;
+use aspen_protocol::ErrorReply;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use crate::context::{NodeContext, find, led};
-use crate::cross_shard::attempt::{Attempt, Requester};
+use crate::cross_shard::attempts::Attempts;
+use crate::cross_shard::driver::{Attempt, Requester};
 use crate::cross_shard::locks::unlocked;
 use crate::limits::CROSS_SHARD_WAIT;
+use crate::replication::{LocalNode, local_leader, local_replica};
 
 /// Executes a cross-shard transaction with single-shard semantics. `shard` is the coordinator.
 pub async fn transact(
-    node: &Arc<NodeContext>,
+    node: &Arc<LocalNode>,
+    attempts: &Arc<Attempts>,
     requester: Requester,
     shard: ShardId,
     transact: &Transact,
-) -> Result<Response, ErrorReply> {
+) -> Result<Bytes, ErrorReply> {
     let split = match Split::new(&node.router(), transact) {
         Ok(split) => split,
-        Err(refusal) => return Ok(Response::Outcome(encode(&Outcome::Refused(refusal)))),
+        Err(refusal) => return Ok(encode(&Outcome::Refused(refusal))),
     };
     let shards: Vec<ShardId> = split.shards().collect();
     if shards.len() < 2 || !shards.contains(&shard) {
-        let reason = format!("the transaction is not one of {shard} and others");
+        let reason = format!("the transaction must span {shard} and at least one other shard");
         return Err(ErrorReply::Invalid { reason });
     }
     let until = Instant::now() + CROSS_SHARD_WAIT;
-    let outcome = commit(node, shard, &requester, &split, None, until).await?;
-    Ok(Response::Outcome(conclude(node, shard, &requester, outcome).await?))
+    let outcome = commit(node, attempts, shard, &requester, &split, None, until).await?;
+    conclude(node, shard, &requester, outcome).await
 }
 
 /// Returns an outcome that is safe to send to the client. An undecided `outcome` is first recorded
 /// in the coordinator's log. Otherwise a retry that the client sent after a timeout could still
 /// commit afterward.
 pub async fn conclude(
-    node: &NodeContext,
+    node: &LocalNode,
     shard: ShardId,
     requester: &Requester,
     outcome: Bytes,
@@ -62,13 +65,14 @@ pub async fn conclude(
     let Some(reported) = nothing_done else { return Ok(outcome) };
     let Requester { caller, request, .. } = *requester;
     let command = Command::Conclude(Box::new(reported));
-    let home = led(node, shard)?;
-    Ok(home.propose(home.encoded_entry(caller, Some(request), command)).await?)
+    let replica = local_leader(node, shard)?;
+    Ok(replica.propose(replica.encoded_entry(caller, Some(request), command)).await?)
 }
 
 /// Retries the commit until no other transaction blocks it. Returns the encoded outcome.
 pub async fn commit(
-    node: &Arc<NodeContext>,
+    node: &Arc<LocalNode>,
+    attempts: &Arc<Attempts>,
     shard: ShardId,
     requester: &Requester,
     split: &Split,
@@ -77,12 +81,12 @@ pub async fn commit(
 ) -> Result<Bytes, ErrorReply> {
     let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
     loop {
-        let home = led(node, shard)?;
-        let txn = TxnId { begun: home.now(), coordinator: shard, nonce: rand::random() };
+        let replica = local_leader(node, shard)?;
+        let txn = TxnId { begun: replica.now(), coordinator: shard, nonce: rand::random() };
         let (reply, replied) = oneshot::channel();
         let coordinator =
             Coordinator::new(txn, split.clone(), answer.clone()).owned_by(requester.owner);
-        let guard = node.attempts().begin(txn).await;
+        let guard = attempts.begin(txn).await;
         let attempt = Attempt { node: node.clone(), guard, requester: *requester };
         tokio::spawn(attempt.drive(coordinator, reply));
         let (at, by) = match replied.await {
@@ -90,17 +94,17 @@ pub async fn commit(
             Ok(CoordinatorReply::Outcome(_)) => (shard, None),
             Ok(CoordinatorReply::Locked(at, by)) => (at, Some(by)),
             Ok(CoordinatorReply::Silent(silent)) => {
-                let reason = format!("{silent} does not answer");
+                let reason = format!("{silent} is not responding");
                 return Err(ErrorReply::Unavailable { reason });
             }
             Ok(CoordinatorReply::Unknown) | Err(_) => return Err(ErrorReply::OutcomeUnknown),
         };
         if Instant::now() >= until {
-            let reason = "other transactions hold the keys".into();
+            let reason = "the keys are locked by other transactions".into();
             return Err(ErrorReply::Unavailable { reason });
         }
-        if let (Some(by), Ok(home)) = (by, find(node, at)) {
-            unlocked(node, &home, by, until).await;
+        if let (Some(by), Ok(replica)) = (by, local_replica(node, at)) {
+            unlocked(node, &replica, by, until).await;
         }
         // Add jitter so that the same two transactions do not collide again.
         sleep(backoff.pause().mul_f64(rand::random_range(0.0..1.0))).await;

@@ -13,25 +13,27 @@
 //! times out or joins later compiles when it applies the entry. Out of scope: compilation itself
 //! (`aspen-functions`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::ids::{Caller, ComponentHash, NodeId};
-use aspen_core::protocol::{Consistency, ErrorReply};
 use aspen_core::state::Resident;
 use aspen_core::view::{HostError, View};
+use aspen_functions::CompileError;
+use aspen_protocol::{Consistency, ErrorReply};
 use bytes::Bytes;
 use futures::future::join_all;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::context::NodeContext;
-use crate::functions::check::check;
-use crate::limits::{COMPILE_AHEAD_WAIT, PARTS_AGAIN, PARTS_WAIT};
+use crate::limits::{COMPILE_AHEAD_WAIT, PARTS_POLL, PARTS_WAIT};
 use crate::peer::{CompileReply, ComponentSource, PeerReplica};
 use crate::replica::{Replica, failed};
+use crate::replication::LocalNode;
 
 /// Compiles a component locally, then on the shard's other replicas.
 pub async fn compile_everywhere(
-    node: &NodeContext,
+    node: &LocalNode,
     replica: &Replica,
     bytes: Bytes,
     source: ComponentSource,
@@ -46,15 +48,15 @@ pub async fn compile_everywhere(
         (member, compile_on(&peer, component, &source, wait).await)
     };
     let others = replica.members().into_iter().filter(|(member, _)| *member != node.id());
-    for (member, answer) in join_all(others.map(ask)).await {
-        match answer {
+    for (member, response) in join_all(others.map(ask)).await {
+        match response {
             Some(CompileReply::Ready) => {}
             Some(CompileReply::Unfit { reason }) => {
                 return Err(ErrorReply::BadComponent { reason: format!("on {member}: {reason}") });
             }
             Some(CompileReply::Lacks | CompileReply::Busy { .. }) | None => {
                 let shard = replica.id;
-                tracing::info!(%member, %component, %shard, ?answer, "not compiled ahead");
+                tracing::info!(%member, %component, %shard, ?response, "precompilation skipped");
             }
         }
     }
@@ -70,7 +72,7 @@ async fn compile_on(
 ) -> Option<CompileReply> {
     match peer.compile(component, ComponentSource::Compiled, wait).await {
         Some(CompileReply::Lacks) => peer.compile(component, source.clone(), wait).await,
-        answer => answer,
+        response => response,
     }
 }
 
@@ -79,7 +81,7 @@ async fn compile_on(
 /// bypass validation. An existing component has already been validated, possibly by an earlier
 /// attempt at this request.
 pub async fn check_staged(
-    node: &NodeContext,
+    node: &LocalNode,
     replica: &Replica,
     caller: Caller,
     component: ComponentHash,
@@ -102,7 +104,7 @@ pub async fn check_staged(
 
 /// Compiles a component locally at the leader's request.
 pub async fn compile(
-    node: &NodeContext,
+    node: &LocalNode,
     replica: &Replica,
     component: ComponentHash,
     source: ComponentSource,
@@ -137,7 +139,7 @@ async fn parts(replica: &Replica, caller: Caller, component: ComponentHash) -> O
         if Instant::now() >= until {
             return None;
         }
-        sleep(PARTS_AGAIN).await;
+        sleep(PARTS_POLL).await;
     }
 }
 
@@ -154,4 +156,37 @@ async fn staged(
         Some(staged) => replica.reader.read(|view, _| staged.assemble(view)),
         None => Ok(None),
     }
+}
+
+/// Validates and compiles a component locally. Compilation is canceled if the client disconnects or
+/// the node stops.
+///
+/// Guarantees that compilation is canceled when nothing is waiting for it. The compiler process
+/// caches the code in the data directory, so each node compiles only once.
+pub async fn check(node: &LocalNode, bytes: Bytes) -> Result<(), ErrorReply> {
+    let functions = node.functions().clone();
+    let waiting = Arc::new(());
+    let is_awaited = Arc::downgrade(&waiting);
+    let check = move || {
+        let bad = |reason: String| ErrorReply::BadComponent { reason };
+        let manifest = aspen_functions::check(&bytes).map_err(|error| bad(error.to_string()))?;
+        let is_canceled = || is_awaited.strong_count() == 0;
+        let compiled = functions.compile(&manifest.component, &bytes, &is_canceled);
+        compiled.map_err(|error| match error {
+            CompileError::Busy | CompileError::Start { .. } => {
+                ErrorReply::Unavailable { reason: error.to_string() }
+            }
+            _ => bad(error.to_string()),
+        })
+    };
+    let checked = run_blocking(check).await;
+    drop(waiting);
+    let failed = |_| ErrorReply::BadComponent { reason: "the compiler crashed".into() };
+    checked.map_err(failed)?
+}
+
+/// Runs `work` off the async threads, or inline in the single-threaded simulator.
+#[cfg_attr(madsim, expect(deprecated, reason = "madsim warns that it does not block"))]
+pub fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+    tokio::task::spawn_blocking(work)
 }

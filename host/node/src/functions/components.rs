@@ -1,42 +1,34 @@
-//! Serves component metadata: aliases, alias history, and a component's functions.
+//! Handlers for component metadata, call logs, statistics and function profiles.
 //!
-//! Guarantees linearizable responses. Reads from shard 0, because aliases and components are
-//! identical on all shards unless a client was interrupted while changing them.
+//! Guarantees linearizable responses. Metadata is read from shard 0, because aliases and components
+//! are identical on all shards unless a client was interrupted while changing them.
 
 use std::sync::Arc;
 
-use aspen_core::ids::{ComponentHash, ComponentRef, Name, ShardId};
+use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Outcome};
+use aspen_core::function::{CallNote, FunctionStatistics, Manifest};
+use aspen_core::ids::{Caller, ComponentHash, ComponentRef, Name, NodeId, ShardId};
 use aspen_core::limits::UPLOAD_PART_BYTES_MAX;
-use aspen_core::protocol::{
-    ComponentInfo, ComponentPart, Consistency, ErrorReply, Request, Response,
-};
 use aspen_core::view::{Alias, AliasTarget, HostError};
+use aspen_protocol::request::{CallLog, CallLogs, Component, Describe, SwitchProfile};
+use aspen_protocol::{ComponentInfo, ComponentPart, Consistency, ErrorReply};
+use futures::future::join_all;
 
-use crate::context::{NodeContext, find};
-use crate::functions::check::off_async;
+use crate::functions::compile_ahead::run_blocking;
 use crate::replica::{Replica, failed};
-
-/// Handles a component metadata request.
-pub async fn answer(node: &NodeContext, request: Request) -> Result<Response, ErrorReply> {
-    match request {
-        Request::Components => list(node).await,
-        Request::Component { component, offset } => part(node, component, offset).await,
-        Request::Describe { component } => describe(node, component).await,
-        Request::History { name } => history(node, name).await,
-        _ => Err(ErrorReply::Invalid { reason: "it is not about components".into() }),
-    }
-}
+use crate::replication::{LocalNode, local_replica, synced_leader};
 
 /// Returns the replica that serves component metadata, once it is up to date.
-async fn asked(node: &NodeContext) -> Result<Arc<Replica>, ErrorReply> {
-    let replica = find(node, ShardId::new(0))?;
+async fn catalog_replica(node: &LocalNode) -> Result<Arc<Replica>, ErrorReply> {
+    let replica = local_replica(node, ShardId::new(0))?;
     replica.ready(Consistency::Linearizable).await?;
     Ok(replica)
 }
 
 /// Returns each alias and the component it points to.
-async fn list(node: &NodeContext) -> Result<Response, ErrorReply> {
-    let read = asked(node).await?.reader.read(|view, _| {
+pub async fn aliases(node: &LocalNode) -> Result<Vec<ComponentInfo>, ErrorReply> {
+    let read = catalog_replica(node).await?.reader.read(|view, _| {
         let info = |(name, alias): (Name, Arc<Alias>)| {
             let AliasTarget { component, time, .. } = *alias.now();
             let bytes =
@@ -47,38 +39,41 @@ async fn list(node: &NodeContext) -> Result<Response, ErrorReply> {
         };
         let all =
             view.components().aliases()?.into_iter().map(info).collect::<Result<_, HostError>>()?;
-        Ok(Response::Components(all))
+        Ok(all)
     });
     read.map_err(failed)
 }
 
 /// Returns an alias's current and previous components.
-async fn history(node: &NodeContext, name: Name) -> Result<Response, ErrorReply> {
-    let replica = asked(node).await?;
+pub async fn history(node: &LocalNode, name: Name) -> Result<Alias, ErrorReply> {
+    let replica = catalog_replica(node).await?;
     let alias = replica.reader.read(|view, _| view.components().alias(&name)).map_err(failed)?;
     let not_found = || ErrorReply::NotFound { what: format!("component {name}") };
-    Ok(Response::History((*alias.ok_or_else(not_found)?).clone()))
+    Ok((*alias.ok_or_else(not_found)?).clone())
 }
 
 /// Returns a part of a component, up to [`UPLOAD_PART_BYTES_MAX`].
-async fn part(
-    node: &NodeContext,
-    component: ComponentHash,
-    offset: u64,
-) -> Result<Response, ErrorReply> {
-    let read = asked(node).await?.reader.read(|view, _| view.components().component(&component));
+pub async fn component_part(
+    node: &LocalNode,
+    Component { component, offset }: Component,
+) -> Result<ComponentPart, ErrorReply> {
+    let read =
+        catalog_replica(node).await?.reader.read(|view, _| view.components().component(&component));
     let Some(bytes) = read.map_err(failed)? else {
         return Err(ErrorReply::NotFound { what: format!("component {component}") });
     };
     let begin = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
     let end = bytes.len().min(begin.saturating_add(UPLOAD_PART_BYTES_MAX));
     let part = ComponentPart { total: bytes.len() as u64, bytes: bytes.slice(begin..end) };
-    Ok(Response::ComponentPart(part))
+    Ok(part)
 }
 
 /// Returns the functions of a component.
-async fn describe(node: &NodeContext, component: ComponentRef) -> Result<Response, ErrorReply> {
-    let found = asked(node).await?.reader.read(|view, _| {
+pub async fn describe(
+    node: &LocalNode,
+    Describe { component }: Describe,
+) -> Result<Manifest, ErrorReply> {
+    let found = catalog_replica(node).await?.reader.read(|view, _| {
         let hash: Option<ComponentHash> = match &component {
             ComponentRef::Hash(hash) => Some(*hash),
             ComponentRef::Name(name) => {
@@ -91,10 +86,70 @@ async fn describe(node: &NodeContext, component: ComponentRef) -> Result<Respons
         return Err(ErrorReply::NotFound { what: format!("component {component}") });
     };
     let functions = node.functions().clone();
-    let checked = off_async(move || functions.describe(&bytes)).await;
+    let checked = run_blocking(move || functions.describe(&bytes)).await;
     match checked {
-        Ok(Ok(manifest)) => Ok(Response::Manifest(manifest)),
+        Ok(Ok(manifest)) => Ok(manifest),
         Ok(Err(error)) => Err(ErrorReply::BadComponent { reason: error.to_string() }),
-        Err(_) => Err(ErrorReply::Failed { reason: "the compiler failed on it".into() }),
+        Err(_) => Err(ErrorReply::Failed { reason: "the compiler crashed".into() }),
     }
+}
+
+/// Switches `shard` to `profile`. Runs on the shard's leader.
+///
+/// Guarantees that the switch is proposed only after every member of the group confirms that it
+/// supports the profile. A node without that support, because it was downgraded or joined later,
+/// stops applying at that entry and reports an error (`core/apply`).
+pub async fn switch_profile(
+    node: &LocalNode,
+    SwitchProfile { shard, profile }: SwitchProfile,
+) -> Result<(), ErrorReply> {
+    let replica = synced_leader(node, shard).await?;
+    if replica.reader.status().header.profile == profile {
+        return Ok(());
+    }
+    let known = async |(member, (address, _)): (NodeId, (String, bool))| {
+        let profiles = if member == node.id() {
+            Some(node.functions().profiles())
+        } else {
+            replica.net.peer(&address).profiles().await
+        };
+        (member, profiles)
+    };
+    for (member, profiles) in join_all(replica.members().into_iter().map(known)).await {
+        let Some(profiles) = profiles else {
+            let reason = format!("cannot confirm that {member} supports {profile}: no response");
+            return Err(ErrorReply::Unavailable { reason });
+        };
+        if !profiles.contains(&profile) {
+            let reason = format!("{member} cannot run {profile}; upgrade that node");
+            return Err(ErrorReply::Invalid { reason });
+        }
+    }
+    let switch = replica.encoded_entry(Caller::LOCAL, None, Command::SwitchProfile(profile));
+    let outcome = replica.propose(switch).await?;
+    match decode(&outcome) {
+        Ok(Outcome::ProfileSwitched { .. }) => Ok(()),
+        _ => Err(ErrorReply::OutcomeUnknown),
+    }
+}
+
+/// Returns the retained call logs of a shard.
+pub async fn call_logs(node: &LocalNode, request: CallLogs) -> Result<Vec<CallNote>, ErrorReply> {
+    Ok(synced_leader(node, request.shard).await?.reader.notes(request.after, request.of.as_ref()))
+}
+
+/// Returns the log of one call, if it is retained.
+pub async fn call_log(
+    node: &LocalNode,
+    CallLog { shard, request }: CallLog,
+) -> Result<Vec<CallNote>, ErrorReply> {
+    Ok(synced_leader(node, shard).await?.reader.note_of(&request).into_iter().collect())
+}
+
+/// Returns a shard's per-function statistics.
+pub async fn statistics(
+    node: &LocalNode,
+    shard: ShardId,
+) -> Result<Vec<FunctionStatistics>, ErrorReply> {
+    Ok(synced_leader(node, shard).await?.reader.statistics())
 }

@@ -7,10 +7,10 @@
 
 use aspen_core::codec::{decode, encode};
 use aspen_core::digest::Digest;
+use aspen_core::entry::Command;
 use aspen_core::ids::{NodeId, ShardId, Timestamp, TxnId, ViewId};
 use aspen_core::key::KeyRange;
 use aspen_core::placement::Placement;
-use aspen_core::protocol::Command;
 use aspen_core::two_phase::Decision;
 use aspen_store::{LogId, Proposal, RaftEntry, StoredMembership, Vote};
 use aspen_tests::fuzz::{Counting, allocated, mutated};
@@ -22,8 +22,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::leader_message::{LeaderReply, LeaderRequest, ViewReply, ViewStep};
+use super::message::PlacementMap;
 use super::message::{ConfirmedShard, DigestReply, Envelope, PeerError, PeerMessage, ReadIndex};
-use super::placement_map::PlacementMap;
 use super::snapshot_message::{SnapshotChunk, SnapshotPart, SnapshotPartRequest, SnapshotProgress};
 
 #[global_allocator]

@@ -1,11 +1,12 @@
 //! Requests that only a shard's leader can serve.
 //!
-//! Out of scope: leader discovery (`ask.rs`) and the handlers (`peer_requests/leader.rs`).
+//! Out of scope: leader discovery (`replication/routing.rs`) and the handlers (`node/peers.rs`).
 
+use aspen_core::entry::Command;
 use aspen_core::ids::{NodeId, Owner, Timestamp, TxnId, ViewId};
 use aspen_core::key::KeyRange;
-use aspen_core::protocol::{Command, Request, Response};
 use aspen_core::two_phase::Decision;
+use aspen_protocol::{Request, Response};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 

@@ -4,15 +4,16 @@
 //! (`leader_message.rs`) and snapshot payloads (`snapshot_message.rs`).
 
 use aspen_core::digest::Digest;
-use aspen_core::ids::{ComponentHash, ShardId};
+use aspen_core::ids::{Caller, ComponentHash, NodeId, ShardId};
+use aspen_core::placement::Placement;
 use aspen_store::{LogId, TypeConfig};
+use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use serde::{Deserialize, Serialize};
 use snafu::Snafu;
 
-use super::compile_message::ComponentSource;
-use super::leader_message::LeaderRequest;
-use super::snapshot_message::{SnapshotChunk, SnapshotPartRequest};
+use crate::peer::leader_message::LeaderRequest;
+use crate::peer::snapshot_message::{SnapshotChunk, SnapshotPartRequest};
 
 /// A message to the replica of one shard on another node.
 #[derive(Debug, Serialize, Deserialize)]
@@ -109,12 +110,59 @@ pub enum PeerError {
     OtherCluster { cluster: u128 },
     #[snafu(display("the node has no replica of {shard}"))]
     NoShard { shard: ShardId },
-    #[snafu(display("the message was not understood: {reason}"))]
+    #[snafu(display("malformed message: {reason}"))]
     Malformed { reason: String },
     #[snafu(display("the replica has stopped: {reason}"))]
     Stopped { reason: String },
-    #[snafu(display("the replica lacks entries that it once acknowledged"))]
+    #[snafu(display("the replica is missing entries that it previously acknowledged"))]
     Promised,
     #[snafu(display("the sender is not a node of this cluster"))]
     NotMember,
+}
+
+/// Where a replica finds the component's bytes.
+///
+/// Guarantees that the reply indicates whether to try another source.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum ComponentSource {
+    /// In the node's compilation cache. On a miss, the node returns [`CompileReply::Lacks`].
+    Compiled,
+    /// Inline in the message.
+    Bytes(Bytes),
+    /// In the replica's own state, in parts that this client uploaded.
+    Parts(Caller),
+}
+
+/// A replica's response to a compile request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CompileReply {
+    /// The component is compiled.
+    Ready,
+    /// The node does not have the bytes.
+    Lacks,
+    /// The component cannot run on the node.
+    Unfit { reason: String },
+    /// The node may be able to compile the component later.
+    Busy { reason: String },
+}
+
+/// A placement and its epoch.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct PlacementMap {
+    /// The version of the map's key, or 0 if there is no map yet.
+    pub epoch: u64,
+    /// Nodes and replicas.
+    pub placement: Placement,
+}
+
+impl PlacementMap {
+    /// Returns the ids and addresses of the nodes that have a replica of `shard`.
+    pub fn replicas(&self, shard: ShardId) -> Vec<(NodeId, String)> {
+        let now: Vec<NodeId> = match shard {
+            ShardId::SYSTEM => self.placement.nodes.keys().copied().collect(),
+            shard => self.placement.replicas(shard).map(|it| it.now.clone()).unwrap_or_default(),
+        };
+        let address = |id: NodeId| Some((id, self.placement.address(id)?.to_string()));
+        now.into_iter().filter_map(address).collect()
+    }
 }

@@ -18,9 +18,8 @@ use futures::stream::{self, Stream, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{
-    RPCOption, RaftNetworkFactory, stream_append_sequential, v2::RaftNetworkV2,
-};
+use openraft::network::v2::RaftNetworkV2;
+use openraft::network::{RPCOption, RaftNetworkFactory, stream_append_sequential};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -29,13 +28,13 @@ use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{EntryPayload, RaftMetrics};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::client::{AskError, PeerReplica, ShardNetwork};
-use super::message::PeerMessage;
-use super::snapshot_message::{SnapshotChunk, SnapshotProgress};
 use crate::limits::{
     APPEND_BYTES_MAX, APPEND_WAIT, COMMIT_WAIT, SNAPSHOT_BYTES_PER_SECOND, SNAPSHOT_CHUNK_BYTES,
     SNAPSHOT_CHUNK_WAIT,
 };
+use crate::peer::client::{PeerReplica, SendError, ShardNetwork};
+use crate::peer::message::PeerMessage;
+use crate::peer::snapshot_message::{SnapshotChunk, SnapshotProgress};
 
 /// Raft's metrics, which exist only after its network does.
 type Metrics = Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>>;
@@ -77,11 +76,11 @@ impl RaftPeer {
     }
 }
 
-impl From<AskError> for RPCError<TypeConfig> {
-    fn from(error: AskError) -> Self {
+impl From<SendError> for RPCError<TypeConfig> {
+    fn from(error: SendError) -> Self {
         match &error {
             // The peer is reachable, so retry immediately.
-            AskError::Net {
+            SendError::Net {
                 source: NetError::Deadline { .. } | NetError::ConnectionLost { .. },
             } => RPCError::Network(NetworkError::new(&error)),
             _ => RPCError::Unreachable(Unreachable::new(&error)),
@@ -147,25 +146,25 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         // Read first: an entry that is acknowledged during the request proves nothing about it.
         let (acknowledged, previous) = (self.acknowledged(&request.vote), request.prev_log_id);
         let deadline = least.max(option.hard_ttl());
-        let answer =
-            self.replica.ask(Purpose::Raft, PeerMessage::Append(request), deadline).await?;
-        if matches!(answer, AppendEntriesResponse::Conflict)
+        let response =
+            self.replica.send(Purpose::Raft, PeerMessage::Append(request), deadline).await?;
+        if matches!(response, AppendEntriesResponse::Conflict)
             && let Some(acknowledged) = acknowledged.filter(|it| previous <= Some(*it))
         {
             if is_injected(Bug::IgnoreRollback) {
                 return Err(Unreachable::new(&std::fmt::Error).into());
             }
             let message = PeerMessage::Reverted { acknowledged };
-            self.replica.ask::<()>(Purpose::Raft, message, APPEND_WAIT).await?;
+            self.replica.send::<()>(Purpose::Raft, message, APPEND_WAIT).await?;
         }
         if whole > 0 {
-            tracing::trace!(target: "aspen::timeline", "a follower has answered");
+            tracing::trace!(target: "aspen::timeline", "follower responded");
         }
-        Ok(match answer {
+        Ok(match response {
             AppendEntriesResponse::Success if partial => {
                 AppendEntriesResponse::PartialSuccess(last)
             }
-            answer => answer,
+            response => response,
         })
     }
 
@@ -185,7 +184,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        Ok(self.replica.ask(Purpose::Raft, PeerMessage::Vote(request), option.hard_ttl()).await?)
+        Ok(self.replica.send(Purpose::Raft, PeerMessage::Vote(request), option.hard_ttl()).await?)
     }
 
     async fn pre_vote(
@@ -195,7 +194,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         Ok(self
             .replica
-            .ask(Purpose::Raft, PeerMessage::PreVote(request), option.hard_ttl())
+            .send(Purpose::Raft, PeerMessage::PreVote(request), option.hard_ttl())
             .await?)
     }
 
@@ -205,7 +204,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let message = PeerMessage::TransferLeader(request);
-        Ok(self.replica.ask(Purpose::Raft, message, option.hard_ttl()).await?)
+        Ok(self.replica.send(Purpose::Raft, message, option.hard_ttl()).await?)
     }
 
     async fn full_snapshot(
@@ -227,9 +226,9 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
                 let (bytes, checksum) = (file.bytes, file.checksum);
                 let chunk = SnapshotChunk { vote, meta, bytes, checksum, offset, data };
                 let message = PeerMessage::Snapshot(chunk);
-                let answer =
-                    self.replica.ask(Purpose::Snapshot, message, SNAPSHOT_CHUNK_WAIT).await;
-                match answer.map_err(unreachable)? {
+                let response =
+                    self.replica.send(Purpose::Snapshot, message, SNAPSHOT_CHUNK_WAIT).await;
+                match response.map_err(unreachable)? {
                     SnapshotProgress::Installed(response) => return Ok(response),
                     SnapshotProgress::More => offset += sent,
                 }

@@ -9,22 +9,23 @@
 //! If most nodes have moved, the first two steps restore the quorum that the third needs, since
 //! members with only each other's old addresses could never connect. One member reachable by all is
 //! enough. Secondhand addresses are only hints. Guarantees that only the holder of a node's key can
-//! change its address. Out of scope: address lookup (`context/access.rs`).
+//! change its address. Out of scope: address lookup (`peer/membership.rs`).
 
 use std::collections::BTreeSet;
 
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::ShardId;
 use aspen_core::placement::Placement;
-use aspen_net::{NetError, PeerAddr, Purpose, Transport};
+use aspen_net::{NetError, PeerAddr, PeerId, Purpose, Transport};
+use aspen_protocol::{ErrorReply, Response};
 use bytes::Bytes;
 use futures::future::join;
 use futures::stream::{FuturesUnordered, StreamExt};
 
-use crate::context::NodeContext;
-use crate::limits::{ADDRESSES_SHOWN_MAX, MAP_ASK_WAIT, PROBE_WAIT};
-use crate::peer::{Envelope, PeerError, PeerMessage, parse_address};
+use crate::limits::{ANNOUNCE_ADDRESSES_MAX, PEER_QUERY_WAIT, PROBE_WAIT};
+use crate::peer::{Envelope, Membership, PeerError, PeerMessage, parse_address};
 use crate::placement::map::update;
+use crate::replication::LocalNode;
 
 /// Returns true if a process with `node`'s key responds at its address, in which case a directory
 /// started elsewhere is a copy. `outsider` must use a different key from the node.
@@ -36,7 +37,7 @@ pub async fn is_running(node: &PeerAddr, outsider: &dyn Transport) -> bool {
 
 /// Announces this node's address to the members, including those at `hints`, and updates the map.
 /// Returns true once the map has the address.
-pub async fn announce_address(node: &NodeContext, hints: &[PeerAddr]) -> bool {
+pub async fn announce_address(node: &LocalNode, hints: &[PeerAddr]) -> bool {
     let address = node.address();
     let change = |placement: &mut Placement| {
         let placed = placement.nodes.get_mut(&node.id());
@@ -52,15 +53,15 @@ pub async fn announce_address(node: &NodeContext, hints: &[PeerAddr]) -> bool {
 }
 
 /// Notifies the members at all known addresses, and at any addresses they return.
-async fn report_all(node: &NodeContext, hints: &[PeerAddr]) {
-    let known = node.access().addresses().into_iter();
-    let known = known.flat_map(|member| [node.access().present(&member), member]);
+async fn report_all(node: &LocalNode, hints: &[PeerAddr]) {
+    let known = node.membership().addresses().into_iter();
+    let known = known.flat_map(|member| [node.membership().current_address(&member), member]);
     let mut named: Vec<PeerAddr> = known.chain(hints.iter().copied()).collect();
     let (mut reported, mut asked) = (BTreeSet::new(), FuturesUnordered::new());
     loop {
         for member in named {
             let is_other = member.id != node.opener().identity.address.id;
-            if is_other && reported.len() < ADDRESSES_SHOWN_MAX && reported.insert(member) {
+            if is_other && reported.len() < ANNOUNCE_ADDRESSES_MAX && reported.insert(member) {
                 asked.push(report(node, member));
             }
         }
@@ -72,17 +73,54 @@ async fn report_all(node: &NodeContext, hints: &[PeerAddr]) {
 /// Notifies one member and records the address it reports for itself. A response does not prove an
 /// address, because the transport may have used another route to the same key. Returns the
 /// addresses that the member knows.
-async fn report(node: &NodeContext, member: PeerAddr) -> Vec<PeerAddr> {
+async fn report(node: &LocalNode, member: PeerAddr) -> Vec<PeerAddr> {
     let (cluster, shard) = (node.cluster(), ShardId::SYSTEM);
     let message = PeerMessage::Moved { address: node.address() };
     let body = encode(&Envelope { cluster, shard, message });
     let wire = &node.opener().transport.wire;
-    let reply = wire.request(&member, Purpose::Raft, body, MAP_ASK_WAIT).await;
+    let reply = wire.request(&member, Purpose::Raft, body, PEER_QUERY_WAIT).await;
     let answer = reply.ok().and_then(|reply| decode::<Result<Vec<String>, PeerError>>(&reply).ok());
     let Some(Ok(named)) = answer else { return vec![] };
     let named: Vec<PeerAddr> = named.iter().filter_map(|address| parse_address(address)).collect();
     if let Some(present) = named.iter().find(|address| address.id == member.id) {
-        node.access().note_address(*present);
+        node.membership().record_address(*present);
     }
     named
+}
+
+/// Replaces each member address with the current one.
+///
+/// Guarantees that responses use the addresses at which this node reaches the members. The
+/// placement map and Raft memberships may still hold a member's old address, which clients could
+/// not reach.
+pub fn with_current_addresses(membership: &Membership, mut response: Response) -> Response {
+    let renew = |address: &mut String| {
+        if let Some(known) = parse_address(address) {
+            *address = membership.current_address(&known).to_string();
+        }
+    };
+    match &mut response {
+        Response::Cluster(info) => {
+            info.placement.nodes.values_mut().for_each(|node| renew(&mut node.address));
+        }
+        Response::View(view) => view.parts.iter_mut().for_each(|(_, address)| renew(address)),
+        Response::Error(ErrorReply::NotLeader { leader: Some((_, address)) }) => renew(address),
+        Response::Error(ErrorReply::NotHere { replicas, .. }) => {
+            replicas.iter_mut().for_each(|(_, address)| renew(address));
+        }
+        _ => {}
+    }
+    response
+}
+
+/// Records the address announced by a member, which is authenticated by its key. Returns the
+/// addresses of this node and the other members, since the sender may not know them.
+pub fn handle_address_change(node: &LocalNode, from: PeerId, address: &str) -> Vec<String> {
+    if let Some(address) = parse_address(address).filter(|address| address.id == from) {
+        tracing::info!("member address changed to {address}");
+        node.membership().record_address(address);
+    }
+    let members = node.membership().addresses().into_iter();
+    let members = members.chain([node.opener().identity.address]);
+    members.map(|member| node.membership().current_address(&member).to_string()).collect()
 }

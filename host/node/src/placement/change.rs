@@ -9,17 +9,18 @@ use std::sync::Mutex;
 
 use aspen_core::ids::{Caller, NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange, PlacementError};
-use aspen_core::protocol::{ErrorReply, JoinProof};
 use aspen_core::transaction::{Read, WriteOp};
 use aspen_net::PeerAddr;
+use aspen_protocol::request::Join;
+use aspen_protocol::{ErrorReply, JoinProof};
 use futures::future::join_all;
 
-use crate::context::{NodeContext, Operators, led_and_ready};
-use crate::peer::parse_address;
-use crate::placement::map::{OPERATORS_KEY, look_at_map};
-use crate::protocol::{PROTOCOL_KEY, may_join};
+use crate::peer::{Operators, parse_address};
+use crate::placement::map::{OPERATORS_KEY, reload_map};
+use crate::placement::version_gate::{PROTOCOL_KEY, may_join};
 use crate::replica::failed;
-use crate::system::{latest, read, stored, update_reading, write_of};
+use crate::replication::system::{latest, read, stored, update_reading, write_of};
+use crate::replication::{LocalNode, synced_leader};
 
 /// Details of a request to add a node.
 #[derive(Clone, Copy, Default)]
@@ -27,16 +28,41 @@ pub struct Joining {
     /// A client that may add one node.
     pub invited: Option<Caller>,
     /// The protocol version of the node.
-    pub knows: Option<u32>,
+    pub supported: Option<u32>,
     /// The key of the ticket in the node's directory.
     pub operator: Option<Caller>,
 }
 
+/// Applies an operator's change to the map. `invited` is the client, unless it is an administrator.
+pub async fn place(
+    node: &LocalNode,
+    invited: Option<Caller>,
+    request: PlacementChange,
+) -> Result<(u64, Option<NodeId>), ErrorReply> {
+    // This request carries no version, so the version gate rejects a node that it adds.
+    let supported = matches!(request, PlacementChange::AddNode { .. }).then_some(0);
+    change(node, request, Joining { invited, supported, operator: None }).await
+}
+
+/// Adds a node. Returns the map's epoch, the node's id and the cluster's initial administrators.
+pub async fn join(
+    node: &LocalNode,
+    invited: Option<Caller>,
+    Join { address, version, proof }: Join,
+) -> Result<(u64, NodeId, Vec<Caller>), ErrorReply> {
+    let joining =
+        Joining { invited, supported: Some(version), operator: proof.map(|it| it.operator) };
+    let (epoch, added) = change(node, PlacementChange::AddNode { address }, joining).await?;
+    let added = added.ok_or_else(|| ErrorReply::Invalid { reason: "no node was added".into() })?;
+    let clients = node.opener().identity.clients.iter();
+    Ok((epoch, added, clients.map(|key| Caller::new(*key.as_bytes())).collect()))
+}
+
 /// Fails unless the holder of the key in `address` has signed the proof.
-pub fn check_proof(node: &NodeContext, address: &str, proof: &JoinProof) -> Result<(), ErrorReply> {
+pub fn check_proof(node: &LocalNode, address: &str, proof: &JoinProof) -> Result<(), ErrorReply> {
     let message = JoinProof::message(node.cluster(), address, proof.operator);
     let has_signed = |it: PeerAddr| it.id.has_signed(message.as_bytes(), &proof.signature);
-    let reason = "the request to join is not signed by the key of the node".into();
+    let reason = "the join request is not signed with the node's key".into();
     if parse_address(address).is_some_and(has_signed) {
         Ok(())
     } else {
@@ -46,14 +72,14 @@ pub fn check_proof(node: &NodeContext, address: &str, proof: &JoinProof) -> Resu
 
 /// Changes the map on the system group's leader. Returns the epoch and any added node.
 pub async fn change(
-    node: &NodeContext,
+    node: &LocalNode,
     change: PlacementChange,
-    Joining { invited, knows, operator }: Joining,
+    Joining { invited, supported, operator }: Joining,
 ) -> Result<(u64, Option<NodeId>), ErrorReply> {
-    led_and_ready(node, ShardId::SYSTEM).await?;
-    look_at_map(node);
+    synced_leader(node, ShardId::SYSTEM).await?;
+    reload_map(node);
     if node.map().epoch == 0 {
-        let reason = "the cluster is being founded".into();
+        let reason = "the cluster is still bootstrapping".into();
         return Err(ErrorReply::Unavailable { reason });
     }
     let alive = match change {
@@ -62,15 +88,15 @@ pub async fn change(
     };
     let given = Mutex::new(None);
     let make = |placement: &mut Placement, also: &mut Vec<WriteOp>, reads: &mut Vec<Read>| {
-        if let Some(knows) = knows {
-            may_join(read::<u32>(node, PROTOCOL_KEY, reads)?, knows)?;
+        if let Some(supported) = supported {
+            may_join(read::<u32>(node, PROTOCOL_KEY, reads)?, supported)?;
         }
         let before = placement.clone();
         let added = placement.change(&change, &alive).map_err(refusal)?;
         if let Some(by) = invited {
             also.push(use_invitation(node, by, added)?);
         }
-        *given.lock().expect("no panic under the lock") = added;
+        *given.lock().expect("lock poisoned") = added;
         let mut is_changed = *placement != before;
         if let Some((added, operator)) = added.zip(operator) {
             let mut operators: Operators = read(node, OPERATORS_KEY, reads)?;
@@ -80,13 +106,13 @@ pub async fn change(
         Ok(is_changed)
     };
     let map = update_reading(node, PLACEMENT_KEY, make).await?;
-    let node = given.into_inner().expect("no panic under the lock");
+    let node = given.into_inner().expect("lock poisoned");
     Ok((map.epoch, node))
 }
 
 /// Fails if [`change`] would refuse an invited client now.
 pub async fn check_invitation(
-    node: &NodeContext,
+    node: &LocalNode,
     change: &PlacementChange,
     by: Caller,
 ) -> Result<(), ErrorReply> {
@@ -97,7 +123,7 @@ pub async fn check_invitation(
 /// Returns the write that records which node used an invitation. A retry finds the same id, whereas
 /// a removed node that rejoins would get a new one.
 fn use_invitation(
-    node: &NodeContext,
+    node: &LocalNode,
     by: Caller,
     added: Option<NodeId>,
 ) -> Result<WriteOp, ErrorReply> {
@@ -111,7 +137,7 @@ fn use_invitation(
 }
 
 /// Returns the nodes that are currently responding.
-async fn alive(node: &NodeContext) -> BTreeSet<NodeId> {
+async fn alive(node: &LocalNode) -> BTreeSet<NodeId> {
     let map = node.map();
     let net = node.opener().net(ShardId::SYSTEM);
     let ask = |(id, address): (NodeId, String)| {

@@ -10,16 +10,15 @@ use aspen_core::ids::ShardId;
 use aspen_store::StoreError;
 use tokio::time::sleep;
 
-use crate::ask::ask;
-use crate::context::{Members, NodeContext};
 use crate::error::NodeError;
-use crate::limits::{ASK_AGAIN, HOST_WAIT, PREPARE_WAIT};
-use crate::peer::{LeaderReply, LeaderRequest, parse_address};
+use crate::limits::{HOST_WAIT, LEADER_RETRY, PREPARE_WAIT};
+use crate::peer::{LeaderReply, LeaderRequest, Members, parse_address};
 use crate::placement::recover::{LostState, WAITS_FOR_SNAPSHOT, recover};
+use crate::replication::{LocalNode, send_to_leader};
 
 /// Opens the replica of `shard` if it is assigned to this node. Returns true if it is running.
-pub async fn open(node: &Arc<NodeContext>, shard: ShardId) -> bool {
-    let _alone = node.changing(shard).lock().await;
+pub async fn open(node: &Arc<LocalNode>, shard: ShardId) -> bool {
+    let _guard = node.changing(shard).lock().await;
     let is_here = shard == ShardId::SYSTEM || node.map().placement.hosts(node.id(), shard);
     if !is_here || node.is_stopping() || node.waiting(shard).is_some() {
         return false;
@@ -30,20 +29,20 @@ pub async fn open(node: &Arc<NodeContext>, shard: ShardId) -> bool {
     match open_replica(node, shard).await {
         Ok(()) => node.replica(shard).is_some(),
         Err(error) => {
-            node.set_waiting(shard, &format!("not there: {error}"));
+            node.set_waiting(shard, &format!("unavailable: {error}"));
             false
         }
     }
 }
 
 /// Like [`open`], at the request of a leader about to add this node under the map at `epoch`.
-pub async fn host(node: &Arc<NodeContext>, shard: ShardId, epoch: u64) -> bool {
+pub async fn host(node: &Arc<LocalNode>, shard: ShardId, epoch: u64) -> bool {
     let map = node.map_of(epoch, HOST_WAIT).await;
     map.epoch >= epoch && open(node, shard).await
 }
 
 /// Opens the replica of `shard`. If its state is lost, it waits for a copy from its peers, if any.
-pub async fn open_replica(node: &Arc<NodeContext>, shard: ShardId) -> Result<(), NodeError> {
+pub async fn open_replica(node: &Arc<LocalNode>, shard: ShardId) -> Result<(), NodeError> {
     match node.opener().open(shard).await {
         Ok(replica) => node.slot(shard).put(replica),
         Err(error) => wait_for_state(node, shard, error)?,
@@ -53,7 +52,7 @@ pub async fn open_replica(node: &Arc<NodeContext>, shard: ShardId) -> Result<(),
 
 /// Starts recovering the replica of `shard` if its state is lost and its peers have a copy.
 fn wait_for_state(
-    node: &Arc<NodeContext>,
+    node: &Arc<LocalNode>,
     shard: ShardId,
     error: NodeError,
 ) -> Result<(), NodeError> {
@@ -65,7 +64,7 @@ fn wait_for_state(
     if shard == ShardId::SYSTEM {
         let members = lost.members.iter().filter_map(|address| parse_address(address));
         let members = members.chain([node.opener().identity.address]);
-        node.access().set_members(Members::at(members));
+        node.membership().set_members(Members::at(members));
     }
     let weak = Arc::downgrade(node);
     node.tasks().spawn(recover(weak, shard, lost));
@@ -73,28 +72,31 @@ fn wait_for_state(
 }
 
 /// Deletes the replica of `shard` if neither the map nor the group's membership includes it.
-pub async fn clear(node: &NodeContext, shard: ShardId) {
-    let _alone = node.changing(shard).lock().await;
+pub async fn clear(node: &LocalNode, shard: ShardId) {
+    let _guard = node.changing(shard).lock().await;
     if node.map().placement.hosts(node.id(), shard) {
         return;
     }
-    let asked = ask(node, shard, LeaderRequest::Members, PREPARE_WAIT).await;
-    match asked {
+    let response = send_to_leader(node, shard, LeaderRequest::Members, PREPARE_WAIT).await;
+    match response {
         Some(LeaderReply::Members(members)) if !members.contains(&node.id()) => {}
         _ if is_injected(Bug::DeleteUnasked) => {}
-        _ => return sleep(ASK_AGAIN).await,
+        _ => return sleep(LEADER_RETRY).await,
     }
     match delete_replica(node, shard).await {
-        Ok(()) => tracing::info!("{shard} has moved away"),
+        Ok(()) => tracing::info!("{shard} has moved to another node"),
         // Retried at the next startup.
         Err(error) => {
-            node.set_waiting(shard, &format!("moved away, but not deleted: {error}"));
+            node.set_waiting(
+                shard,
+                &format!("no longer assigned here, but deletion failed: {error}"),
+            );
         }
     }
 }
 
 /// Deletes the replica of `shard`, except for its vote. It must not be a member of its group.
-async fn delete_replica(node: &NodeContext, shard: ShardId) -> Result<(), NodeError> {
+async fn delete_replica(node: &LocalNode, shard: ShardId) -> Result<(), NodeError> {
     let slot = node.slot(shard);
     if let Some(replica) = slot.take() {
         replica.close().await;

@@ -11,7 +11,8 @@
 //! ```
 //!
 //! Each step is small, idempotent and based on the current state, so after a crash the same loop
-//! resumes on this node or another. A leader copies at most [`MOVES_AT_ONCE`] shards at a time.
+//! resumes on this node or another. A leader copies at most [`CONCURRENT_MOVES_MAX`] shards at a
+//! time.
 //!
 //! Two rules keep moves safe. First, a leader adds a node only after that node confirms that it
 //! hosts a replica under the map at that epoch or later. Second, a node deletes a replica only when
@@ -25,24 +26,23 @@ use std::sync::{Arc, Weak};
 use aspen_core::ids::ShardId;
 use tokio::time::sleep;
 
-use crate::context::NodeContext;
-use crate::limits::{MOVES_AT_ONCE, PLACE_EVERY, PLACE_IDLE, PLACE_LOOKS};
+use crate::limits::{CONCURRENT_MOVES_MAX, PLACE_EVERY, PLACE_IDLE, PLACE_IDLE_PASSES};
 use crate::peer::PlacementMap;
-use crate::placement::founding::create_group;
+use crate::placement::bootstrap::create_group;
 use crate::placement::host::{clear, open};
-use crate::placement::steer::steer;
-use crate::placement::wanted::{WantedMembers, bootstrap_node, is_copied};
+use crate::placement::reconfigure::reconfigure;
+use crate::placement::target::{TargetMembers, bootstrap_node, is_copied};
 use crate::replica::Replica;
-use crate::tasks::ShardJobs;
+use crate::replication::{LocalNode, ShardJobs};
 
 /// The next step for a shard.
 enum Step {
     /// Open the replica.
     Open,
     /// Create the Raft group.
-    Found(Arc<Replica>),
+    Bootstrap(Arc<Replica>),
     /// Change the membership.
-    Steer(Arc<Replica>),
+    Reconfigure(Arc<Replica>),
     /// Delete the replica.
     Clear,
 }
@@ -76,7 +76,7 @@ enum Step {
 ///
 /// `Bug::DeleteUnasked` violates the rule against deleting based only on the map.
 /// `Bug::ForgetPromise` discards what a deleted replica must retain.
-pub async fn carry_out(node: Weak<NodeContext>) {
+pub async fn reconcile(node: Weak<LocalNode>) {
     let mut jobs = ShardJobs::default();
     let Some(mut maps) = node.upgrade().map(|node| node.map_changes()) else { return };
     // The epoch at which a full pass found no work, and the number of system-only passes since.
@@ -84,10 +84,8 @@ pub async fn carry_out(node: Weak<NodeContext>) {
     loop {
         // A step started since the last pass may need a follow-up, as in a new cluster.
         let is_still = jobs.is_empty() && idle.is_some();
-        let pause = match is_still && maps.borrow().placement.is_settled() {
-            true => PLACE_IDLE,
-            false => PLACE_EVERY,
-        };
+        let pause =
+            if is_still && maps.borrow().placement.is_settled() { PLACE_IDLE } else { PLACE_EVERY };
         tokio::select! {
             biased;
             Some((_, ())) = jobs.next() => continue,
@@ -100,15 +98,16 @@ pub async fn carry_out(node: Weak<NodeContext>) {
             continue;
         }
         let is_settled = map.placement.is_settled();
-        let is_idle =
-            |(epoch, looks): &(u64, u32)| is_settled && *epoch == map.epoch && *looks < PLACE_LOOKS;
-        let looked = idle.filter(is_idle);
-        let of_all = node.router().shards() * u16::from(looked.is_none());
-        let mut copying = match looked {
+        let is_idle = |(epoch, passes): &(u64, u32)| {
+            is_settled && *epoch == map.epoch && *passes < PLACE_IDLE_PASSES
+        };
+        let skipped = idle.filter(is_idle);
+        let of_all = node.router().shards() * u16::from(skipped.is_none());
+        let mut copying = match skipped {
             None => node.replicas().filter(|replica| is_copied(&node, replica)).count(),
             Some(_) => 0,
         };
-        idle = Some(looked.map_or((map.epoch, 0), |(epoch, looks)| (epoch, looks + 1)));
+        idle = Some(skipped.map_or((map.epoch, 0), |(epoch, passes)| (epoch, passes + 1)));
         for shard in (0..of_all).map(ShardId::new).chain([ShardId::SYSTEM]) {
             if jobs.is_busy(shard) {
                 idle = None;
@@ -123,12 +122,7 @@ pub async fn carry_out(node: Weak<NodeContext>) {
 }
 
 /// Returns the next step for a shard, if any. `copying` counts the copies in progress.
-fn due(
-    node: &NodeContext,
-    map: &PlacementMap,
-    shard: ShardId,
-    copying: &mut usize,
-) -> Option<Step> {
+fn due(node: &LocalNode, map: &PlacementMap, shard: ShardId, copying: &mut usize) -> Option<Step> {
     let is_here = shard == ShardId::SYSTEM || map.placement.hosts(node.id(), shard);
     let Some(replica) = node.replica(shard) else {
         return match node.waiting(shard) {
@@ -143,45 +137,45 @@ fn due(
         return None;
     }
     if bootstrap_node(map, shard) == Some(node.id()) && replica.members().is_empty() {
-        return Some(Step::Found(replica));
+        return Some(Step::Bootstrap(replica));
     }
     if !node.leads(shard) {
         return None;
     }
-    let wanted = WantedMembers::of(map, &replica);
-    let is_steady = wanted.are_reached(&replica);
-    if is_steady && !wanted.are_news(map, shard) {
+    let wanted = TargetMembers::of(map, &replica);
+    let is_steady = wanted.is_reached(&replica);
+    if is_steady && !wanted.is_unrecorded(map, shard) {
         return None;
     }
     let copies = !is_steady && shard != ShardId::SYSTEM && !is_copied(node, &replica);
-    if copies && *copying >= MOVES_AT_ONCE {
+    if copies && *copying >= CONCURRENT_MOVES_MAX {
         return None;
     }
     *copying += usize::from(copies);
-    Some(Step::Steer(replica))
+    Some(Step::Reconfigure(replica))
 }
 
 impl Step {
-    async fn run(self, node: &Arc<NodeContext>, map: &PlacementMap, shard: ShardId) {
+    async fn run(self, node: &Arc<LocalNode>, map: &PlacementMap, shard: ShardId) {
         match self {
             Step::Open => {
                 open(node, shard).await;
             }
-            Step::Found(replica) => {
+            Step::Bootstrap(replica) => {
                 if let Err(error) = create_group(node, &replica, map.replicas(shard)).await {
-                    tracing::error!("{shard} is not created: {error}");
+                    tracing::error!("cannot create {shard}: {error}");
                 }
             }
-            Step::Steer(replica) => {
+            Step::Reconfigure(replica) => {
                 // A leader that is partitioned and then removed never learns its last change's
                 // result.
                 let done = tokio::select! {
                     biased;
-                    done = steer(node, map, &replica) => done,
-                    () = lead_lost(node, shard) => Err("the lead is lost".into()),
+                    done = reconfigure(node, map, &replica) => done,
+                    () = leadership_lost(node, shard) => Err("leadership lost".into()),
                 };
                 if let Err(why) = done {
-                    tracing::debug!("{shard}: members not changed yet: {why}");
+                    tracing::debug!("{shard}: membership change deferred: {why}");
                 }
             }
             Step::Clear => clear(node, shard).await,
@@ -190,7 +184,7 @@ impl Step {
 }
 
 /// Waits until this node is no longer the shard's leader.
-async fn lead_lost(node: &NodeContext, shard: ShardId) {
+async fn leadership_lost(node: &LocalNode, shard: ShardId) {
     while node.leads(shard) {
         sleep(PLACE_EVERY).await;
     }

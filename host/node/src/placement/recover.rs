@@ -17,22 +17,22 @@ use aspen_net::PeerAddr;
 use aspen_store::{LogId, SnapshotInbox, StoreError};
 use snafu::{IntoError, ResultExt, Snafu, ensure};
 
-use crate::context::NodeContext;
 use crate::error::NodeError;
-use crate::limits::FETCH_AGAIN;
-use crate::peer::{AskError, PeerReplica, SnapshotPart, SnapshotPartRequest, parse_address};
+use crate::limits::FETCH_RETRY;
+use crate::peer::{PeerReplica, SendError, SnapshotPart, SnapshotPartRequest, parse_address};
+use crate::replication::LocalNode;
 
 /// The reason a recovery attempt failed.
 #[derive(Debug, Snafu)]
 enum RecoverError {
     /// The peer did not respond or rejected the request.
     #[snafu(display("{source}"))]
-    Ask { source: AskError },
+    Send { source: SendError },
     /// The peer has no sufficiently recent snapshot and is building one.
-    #[snafu(display("there is none of entry {at_least} or later yet"))]
+    #[snafu(display("no snapshot includes entry {at_least} yet"))]
     NotYet { at_least: u64 },
     /// The peer's snapshot was replaced during the transfer.
-    #[snafu(display("it was replaced meanwhile"))]
+    #[snafu(display("the snapshot was replaced during the transfer"))]
     Replaced,
     /// This node's disk failed.
     #[snafu(display("{source}"))]
@@ -56,7 +56,7 @@ pub struct LostState {
 impl LostState {
     /// Returns the members that can supply the state of `shard`, or `None` if there are none.
     pub fn of(
-        node: &NodeContext,
+        node: &LocalNode,
         shard: ShardId,
         purged: LogId,
     ) -> Result<Option<LostState>, StoreError> {
@@ -77,7 +77,7 @@ impl LostState {
 }
 
 /// Requests a snapshot from the other members until the replica of `shard` is running.
-pub async fn recover(node: Weak<NodeContext>, shard: ShardId, lost: LostState) {
+pub async fn recover(node: Weak<LocalNode>, shard: ShardId, lost: LostState) {
     for turn in 0.. {
         let Some(node) = node.upgrade() else { return };
         if node.waiting(shard).is_none() {
@@ -92,12 +92,12 @@ pub async fn recover(node: Weak<NodeContext>, shard: ShardId, lost: LostState) {
             }
         }
         drop(node);
-        tokio::time::sleep(FETCH_AGAIN).await;
+        tokio::time::sleep(FETCH_RETRY).await;
     }
 }
 
 async fn recover_from(
-    node: &Arc<NodeContext>,
+    node: &Arc<LocalNode>,
     shard: ShardId,
     address: &str,
     purged: LogId,
@@ -105,13 +105,13 @@ async fn recover_from(
     let opener = node.opener();
     let inbox = SnapshotInbox::open(&opener.dir(shard)).context(StoreSnafu)?;
     fetch(&inbox, &opener.net(shard).peer(address), purged.index).await?;
-    let _alone = node.changing(shard).lock().await;
+    let _guard = node.changing(shard).lock().await;
     if node.waiting(shard).is_none() {
         return Ok(());
     }
     match opener.open(shard).await {
         Ok(replica) => {
-            tracing::info!("{shard} has a snapshot from {address} and runs");
+            tracing::info!("{shard} recovered using a snapshot from {address}");
             node.slot(shard).put(replica);
             Ok(())
         }
@@ -130,7 +130,7 @@ async fn fetch(
 ) -> Result<(), RecoverError> {
     let ask = async |checksum, offset| {
         let part = from.snapshot_part(SnapshotPartRequest { at_least, checksum, offset }).await;
-        part.context(AskSnafu)?.ok_or(RecoverError::NotYet { at_least })
+        part.context(SendSnafu)?.ok_or(RecoverError::NotYet { at_least })
     };
     let SnapshotPart { meta, bytes, checksum, mut data } = ask(None, 0).await?;
     let reaches = meta.last_log_id.as_ref().map_or(0, |log_id| log_id.index);

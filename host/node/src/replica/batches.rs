@@ -7,22 +7,22 @@
 //!
 //! Guarantees that a lone entry is proposed immediately, that no entry waits for a timer or another
 //! batch, and that each caller gets its own entry's outcome. Each batch has a dedicated task,
-//! because any caller may be canceled. Out of scope: batch encoding (`aspen_core::protocol`) and
-//! version gating (`protocol.rs`).
+//! because any caller may be canceled. Out of scope: batch encoding (`aspen_core::entry`).
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use aspen_core::bug::{Bug, is_injected};
+use aspen_core::entry::encode_batch;
+use aspen_core::ids::LogIndex;
 use aspen_core::limits::PROPOSAL_ENTRIES_MAX;
-use aspen_core::protocol::pack;
-use aspen_store::Raft;
+use aspen_store::{Proposal, Raft};
 use bytes::Bytes;
+use openraft::errors::{ClientWriteError, RaftError};
 use tokio::sync::oneshot;
 
-use super::error::ReplicaError;
-use super::raft_write::raft_write;
-use crate::limits::PROPOSAL_BYTES_MAX;
+use crate::limits::{PROPOSAL_BYTES_MAX, WRITE_WAIT};
+use crate::replica::error::ReplicaError;
 
 /// A replica's proposal batches. Clones share the same queue.
 #[derive(Clone, Default)]
@@ -59,12 +59,12 @@ impl Batches {
 
     async fn propose_first(self, raft: Raft, is_alone: bool) {
         if !is_alone {
-            step_back().await;
+            yield_to_requests().await;
         }
         let Some(Batch { entries, mut callers, .. }) = self.queue().waiting.pop_front() else {
             return;
         };
-        let written = raft_write(&raft, pack(&entries)).await;
+        let written = raft_write(&raft, encode_batch(&entries)).await;
         self.queue().in_flight -= 1;
         if is_injected(Bug::MixedBatch) {
             callers.reverse();
@@ -84,36 +84,52 @@ impl Batches {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock().expect("no panic while the lock is held")
+        self.0.lock().expect("lock poisoned")
     }
 }
 
 impl Queue {
     /// Adds an entry to the last batch, or starts a new batch and returns the number in flight.
     fn add(&mut self, entry: Bytes, caller: OutcomeSender) -> Option<usize> {
-        let has_capacity = |pack: &Batch| {
-            pack.entries.len() < PROPOSAL_ENTRIES_MAX
-                && pack.bytes + entry.len() <= PROPOSAL_BYTES_MAX
+        let has_capacity = |batch: &Batch| {
+            batch.entries.len() < PROPOSAL_ENTRIES_MAX
+                && batch.bytes + entry.len() <= PROPOSAL_BYTES_MAX
         };
         let begins = !self.waiting.back().is_some_and(has_capacity);
         if begins {
             self.waiting.push_back(Batch::default());
             self.in_flight += 1;
         }
-        let pack = self.waiting.back_mut()?;
-        pack.bytes += entry.len();
-        pack.entries.push(entry);
-        pack.callers.push(caller);
+        let batch = self.waiting.back_mut()?;
+        batch.bytes += entry.len();
+        batch.entries.push(entry);
+        batch.callers.push(caller);
         begins.then_some(self.in_flight)
     }
 }
 
 /// Yields so that pending requests can add their entries.
-async fn step_back() {
+async fn yield_to_requests() {
     // Work takes no time in the simulator, so requests would never overlap.
-    match cfg!(madsim) {
-        true => tokio::time::sleep(std::time::Duration::from_millis(2)).await,
-        false => tokio::task::yield_now().await,
+    if cfg!(madsim) {
+        tokio::time::sleep(std::time::Duration::from_millis(2)).await
+    } else {
+        tokio::task::yield_now().await
+    }
+}
+
+/// Proposes an encoded entry or batch. Returns the log index and each entry's encoded outcome.
+///
+/// Guarantees that any error other than [`ReplicaError::Unknown`] means nothing was proposed.
+pub async fn raft_write(raft: &Raft, bytes: Bytes) -> Result<(LogIndex, Vec<Bytes>), ReplicaError> {
+    match tokio::time::timeout(WRITE_WAIT, raft.client_write(Proposal(bytes))).await {
+        Ok(Ok(response)) => Ok((LogIndex::new(response.log_id.index), response.data.0)),
+        Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
+            Err(forward.into())
+        }
+        Ok(Err(RaftError::APIError(_))) | Err(_) => Err(ReplicaError::Unknown),
+        // The entry may have been proposed before the replica stopped: others can still commit it.
+        Ok(Err(RaftError::Fatal(_))) => Err(ReplicaError::Unknown),
     }
 }
 
@@ -129,7 +145,7 @@ mod tests {
         let begun: Vec<usize> = sizes
             .filter_map(|bytes| queue.add(vec![0; bytes].into(), oneshot::channel().0))
             .collect();
-        let entries: Vec<usize> = queue.waiting.iter().map(|pack| pack.entries.len()).collect();
+        let entries: Vec<usize> = queue.waiting.iter().map(|batch| batch.entries.len()).collect();
         assert_eq!((entries, begun), (vec![PROPOSAL_ENTRIES_MAX, 2, 1, 1, 1], vec![1, 2, 3, 4, 5]));
     }
 }

@@ -26,7 +26,7 @@ use aspen_core::ids::NodeId;
 use aspen_store::Divergence;
 use futures::future::join_all;
 
-use crate::limits::DIGESTS_ASKED_MAX;
+use crate::limits::DIGESTS_PER_REQUEST_MAX;
 use crate::peer::{DigestReply, PeerReplica};
 use crate::replica::digest_verdict::{Verdict, judge};
 use crate::replica::parts::Replica;
@@ -44,7 +44,7 @@ pub struct DigestCheck {
 }
 
 /// The entries to compare and the voters that responded.
-struct Meeting {
+struct Comparison {
     /// The latest entry applied by this replica and a quorum of peers, if enough respond.
     common: u64,
     /// The latest entry applied by a quorum including this replica, if enough respond.
@@ -77,10 +77,10 @@ impl DigestCheck {
     /// Confirms the state up to the latest entry at which this replica and `needed` peers agree. If
     /// digests differ or too few peers respond, the state remains unconfirmed; the previous
     /// snapshot and the log cover what others need.
-    fn confirm(&mut self, replica: &Replica, meeting: &Meeting, needed: usize) {
-        let at = meeting.nearest;
+    fn confirm(&mut self, replica: &Replica, comparison: &Comparison, needed: usize) {
+        let at = comparison.nearest;
         let Some(own) = own(replica, at) else { return };
-        let equal = meeting.peers.iter().filter(|peer| peer.after(at) == Some(own)).count();
+        let equal = comparison.peers.iter().filter(|peer| peer.after(at) == Some(own)).count();
         if equal >= needed {
             self.agreed = self.agreed.max(Some(at));
             replica.reader.confirm(at);
@@ -101,9 +101,9 @@ impl DigestCheck {
         let is_other_voter = |id: NodeId, votes: bool| votes && id != me;
         let asked = members.iter().filter(|(id, (_, votes))| is_other_voter(**id, *votes));
         let asked = asked.map(|(id, (address, _))| (*id, replica.net.peer(address))).collect();
-        let meeting = meet(asked, newest, needed, needed - ours).await?;
-        self.confirm(replica, &meeting, needed - ours);
-        let Meeting { common: at, peers, .. } = meeting;
+        let comparison = meet(asked, newest, needed, needed - ours).await?;
+        self.confirm(replica, &comparison, needed - ours);
+        let Comparison { common: at, peers, .. } = comparison;
         let own = own(replica, at)?;
         let others: Vec<_> =
             peers.iter().filter_map(|peer| Some((peer.id, peer.after(at)?))).collect();
@@ -160,7 +160,7 @@ async fn meet(
     newest: u64,
     many: usize,
     few: usize,
-) -> Option<Meeting> {
+) -> Option<Comparison> {
     let peers = ask(asked, vec![newest]).await;
     let mut reach: Vec<u64> =
         peers.iter().filter_map(|peer| Some(peer.digests.window?.1)).collect();
@@ -171,10 +171,10 @@ async fn meet(
     };
     let (common, nearest) = (reached_by(many)?, reached_by(few)?);
     if common == newest {
-        return Some(Meeting { common, nearest, peers });
+        return Some(Comparison { common, nearest, peers });
     }
     let again = peers.into_iter().map(|peer| (peer.id, peer.connection)).collect();
-    Some(Meeting { common, nearest, peers: ask(again, vec![common, nearest]).await })
+    Some(Comparison { common, nearest, peers: ask(again, vec![common, nearest]).await })
 }
 
 fn warning(
@@ -184,14 +184,13 @@ fn warning(
     is_majority: bool,
     voters: usize,
 ) -> String {
-    match is_majority {
-        true => {
-            format!("{id} diverged: at entry {at} it has digest {theirs}, a majority has {own}")
-        }
-        false => format!(
+    if is_majority {
+        format!("{id} diverged: at entry {at} it has digest {theirs}, but a majority has {own}")
+    } else {
+        format!(
             "differs from {id} at entry {at}, digest {own} here and {theirs} there; no majority of \
              {voters} voters agrees on one state"
-        ),
+        )
     }
 }
 
@@ -244,7 +243,7 @@ async fn narrow(found: &mut Divergence, replica: &Replica, peer: &PeerDigests) {
 /// Returns evenly spaced indexes in `from..to`, including the first and last.
 fn between(from: u64, to: u64) -> Vec<u64> {
     let Some(span) = to.checked_sub(from).filter(|span| *span > 0) else { return vec![] };
-    let count = span.min(DIGESTS_ASKED_MAX as u64);
+    let count = span.min(DIGESTS_PER_REQUEST_MAX as u64);
     let last = (count - 1).max(1);
     (0..count).map(|n| from + (span - 1) * n / last).collect()
 }
@@ -260,8 +259,8 @@ mod tests {
         assert_eq!(between(5, 9), [5, 6, 7, 8]);
         let wide = between(100, 65_636);
         assert_eq!(
-            (wide.len(), wide[0], wide[DIGESTS_ASKED_MAX - 1]),
-            (DIGESTS_ASKED_MAX, 100, 65_635)
+            (wide.len(), wide[0], wide[DIGESTS_PER_REQUEST_MAX - 1]),
+            (DIGESTS_PER_REQUEST_MAX, 100, 65_635)
         );
         assert!(wide.is_sorted_by(|a, b| a < b));
     }

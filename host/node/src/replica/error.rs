@@ -3,8 +3,8 @@
 //! All such conversions are defined here.
 
 use aspen_core::ids::NodeId;
-use aspen_core::protocol::ErrorReply;
 use aspen_core::view::HostError;
+use aspen_protocol::ErrorReply;
 use aspen_store::TypeConfig;
 use openraft::errors::{ForwardToLeader, LinearizableReadError, RaftError};
 
@@ -16,7 +16,7 @@ pub enum ReplicaError {
     /// This replica is not the leader. Nothing was proposed.
     NotLeader(Option<(NodeId, String)>),
     /// No quorum responded in time. Nothing was proposed.
-    NoMajority,
+    NoQuorum,
     /// The replica exceeds the read's staleness bound, and no leader is available to catch up from.
     TooOld { max_age_ms: u64 },
     /// Proposed; the entry may or may not commit.
@@ -37,7 +37,7 @@ impl From<RaftError<TypeConfig, LinearizableReadError<TypeConfig>>> for ReplicaE
         match error {
             RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => forward.into(),
             RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => {
-                ReplicaError::NoMajority
+                ReplicaError::NoQuorum
             }
             RaftError::Fatal(fatal) => ReplicaError::Stopped(fatal.to_string()),
         }
@@ -54,14 +54,14 @@ impl From<ReplicaError> for ErrorReply {
     fn from(error: ReplicaError) -> Self {
         match error {
             ReplicaError::NotLeader(leader) => ErrorReply::NotLeader { leader },
-            ReplicaError::NoMajority => {
-                let reason = "a majority of the shard's replicas must answer".into();
+            ReplicaError::NoQuorum => {
+                let reason = "a majority of the shard's replicas must be reachable".into();
                 ErrorReply::Unavailable { reason }
             }
             ReplicaError::TooOld { max_age_ms } => {
                 let reason = format!(
-                    "this replica is older than {max_age_ms} ms, and no leader answers: allow a \
-                     greater age or any (`--stale any`), or ask again later"
+                    "this replica is more than {max_age_ms} ms stale and cannot reach a leader; \
+                     raise the staleness bound (`--stale any`) or retry later"
                 );
                 ErrorReply::Unavailable { reason }
             }

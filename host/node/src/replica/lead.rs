@@ -1,7 +1,7 @@
 //! Transfers a shard's leadership to another replica.
 //!
 //! Guarantees that the target is a voter. Raft ensures that it has all entries before it takes
-//! over. Out of scope: when to transfer (`node.rs`, `periodic/leader_balancing.rs`).
+//! over. Out of scope: when to transfer (`node/lifecycle.rs`, `placement/leader_balancing.rs`).
 //!
 //! Once a transfer starts, openraft (0.10.0-alpha.37) stops sending heartbeats and accepting
 //! requests, even if the target never takes over. The shard still gets a leader, because the old
@@ -10,8 +10,8 @@
 
 use std::time::Duration;
 
+use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, NodeId};
-use aspen_core::protocol::Command;
 use aspen_store::{Proposal, TypeConfig};
 #[cfg(not(madsim))]
 use openraft::Instant as _;
@@ -29,7 +29,7 @@ impl Replica {
     /// workaround, this writes a no-op entry and picks a voter that has it.
     pub async fn hand_over(&self, limit: Duration) {
         let me = *self.raft.node_id();
-        if self.leader() != Some(NodeId::new(me)) || !self.may_be_followed() {
+        if self.leader() != Some(NodeId::new(me)) || !self.has_possible_successor() {
             return;
         }
         // Shutdown proceeds without a successor; the other voters will elect one.
@@ -52,15 +52,15 @@ impl Replica {
             { voters }.find(has_it)
         };
         let has_one = |metrics: &RaftMetrics<TypeConfig>| successor(metrics).is_some();
-        let reported = self.raft.wait(Some(limit)).metrics(has_one, "another has the entry").await;
+        let reported = self.raft.wait(Some(limit)).metrics(has_one, "successor caught up").await;
         if let Some(to) = reported.ok().as_ref().and_then(successor) {
-            let _ = self.give_to(NodeId::new(to), limit).await;
+            let _ = self.transfer_leadership(NodeId::new(to), limit).await;
         }
     }
 
     /// Returns false if all other voters are unresponsive. Allows for a new leader that has not
     /// heard from them yet.
-    fn may_be_followed(&self) -> bool {
+    fn has_possible_successor(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let (me, lately) = (*self.raft.node_id(), 3 * self.heartbeat());
@@ -92,13 +92,13 @@ impl Replica {
     }
 
     /// Transfers leadership to voter `to`. Returns true if it takes over within `limit`.
-    pub async fn give_to(&self, to: NodeId, limit: Duration) -> bool {
+    pub async fn transfer_leadership(&self, to: NodeId, limit: Duration) -> bool {
         let (me, to) = (*self.raft.node_id(), to.get());
         if self.raft.trigger().transfer_leader(to).await.is_err() {
             return false;
         }
         let reported = |m: &RaftMetrics<TypeConfig>| m.current_leader.is_some_and(|id| id != me);
-        let reported = self.raft.wait(Some(limit)).metrics(reported, "another leads").await;
+        let reported = self.raft.wait(Some(limit)).metrics(reported, "leader changed").await;
         reported.is_ok_and(|metrics| metrics.current_leader == Some(to))
     }
 }

@@ -1,7 +1,7 @@
 //! Measures and purges a replica's log.
 //!
 //! Raft guarantees that only entries covered by a snapshot are purged. Out of scope: log size
-//! limits (`periodic/log_bounds.rs`).
+//! limits (`replication/compaction.rs`).
 
 use openraft::LogIdOptionExt;
 use openraft::async_runtime::WatchReceiver;
@@ -54,7 +54,7 @@ impl Replica {
     }
 
     /// Purges entries covered by the snapshot until about `bytes` of them remain.
-    pub async fn cut_log(&self, bytes: u64) {
+    pub async fn purge_log(&self, bytes: u64) {
         if let Some(upto) = self.log.cut(self.snapshot_index(), bytes) {
             // As above.
             let _ = self.raft.trigger().purge_log(upto).await;

@@ -1,7 +1,7 @@
 //! A replica's view of its group's membership and leader.
 //!
 //! Results are immediate but may be stale unless confirmed by a quorum. Out of scope: membership
-//! changes (`placement/steer.rs`).
+//! changes (`placement/reconfigure.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -27,22 +27,23 @@ impl Replica {
     }
 
     /// Records contact from the leader.
-    pub fn note_leader(&self) {
-        *self.heard.lock().expect("no panic while the lock is held") = Some(Instant::now());
+    pub fn record_leader_contact(&self) {
+        *self.heard.lock().expect("lock poisoned") = Some(Instant::now());
     }
 
     /// Returns true if this replica has heard from the leader within `limit`.
     pub fn heard_within(&self, limit: Duration) -> bool {
-        let heard = *self.heard.lock().expect("no panic while the lock is held");
+        let heard = *self.heard.lock().expect("lock poisoned");
         heard.is_some_and(|heard| heard.elapsed() <= limit)
     }
 
     /// Stops voting until the log has `acknowledged` again, which the leader knows it once had.
-    pub async fn note_reverted(&self, acknowledged: LogId) -> io::Result<()> {
+    pub async fn handle_log_reversion(&self, acknowledged: LogId) -> io::Result<()> {
         if self.log.promised() < Some(acknowledged) && self.log.last() < Some(acknowledged) {
             tracing::error!(
-                "{}: the log went backwards and lacks entries up to {}, as after a restore of the \
-                 data directory; this replica does not vote until it has caught up",
+                "{}: the log went backwards and is missing entries up to {}, possibly because \
+                 the data directory was restored; this replica will not vote until it has caught \
+                 up",
                 self.id,
                 acknowledged.index
             );
@@ -83,9 +84,10 @@ impl Replica {
     pub fn live_leader(&self) -> Option<NodeId> {
         let leader = self.leader()?;
         let lately = LEADER_SILENCE_MAX * self.heartbeat();
-        let is_live = match leader.get() == *self.raft.node_id() {
-            true => self.confirmed().is_some_and(|(_, ago)| ago <= lately),
-            false => self.heard_within(lately),
+        let is_live = if leader.get() == *self.raft.node_id() {
+            self.confirmed().is_some_and(|(_, ago)| ago <= lately)
+        } else {
+            self.heard_within(lately)
         };
         is_live.then_some(leader)
     }
@@ -102,9 +104,10 @@ impl Replica {
             return None;
         }
         let is_alone = metrics.membership_config.membership().voter_ids().eq([me]);
-        let ago = match is_alone || is_injected(Bug::ClaimFreshness) {
-            true => Duration::ZERO,
-            false => metrics.last_quorum_acked?.elapsed(),
+        let ago = if is_alone || is_injected(Bug::ClaimFreshness) {
+            Duration::ZERO
+        } else {
+            metrics.last_quorum_acked?.elapsed()
         };
         Some((committed.index, ago))
     }
@@ -127,7 +130,7 @@ impl Replica {
     }
 
     /// Returns true if a member is nearly caught up. Leader only.
-    pub fn has_nearly_all(&self, id: NodeId) -> bool {
+    pub fn is_caught_up(&self, id: NodeId) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let last = metrics.last_log_index.unwrap_or(0);

@@ -3,7 +3,7 @@
 //! Guarantees that views are limited in number and lifetime, and that a gate reopens soon after
 //! [`GATE_MAX`] even if the requesting node fails. Views are read-only and not replicated; they are
 //! dropped when the node stops or the state is closed. Out of scope: opening a view
-//! (`views/open.rs`).
+//! (`reads/views.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -78,10 +78,12 @@ impl OpenViews {
 
     /// Reserves a slot for a view before doing the work of pinning it.
     pub fn reserve(&self, viewer: Viewer) -> Option<PoolSlot> {
-        match viewer.backs_up {
-            _ if is_injected(Bug::UnsharedViews) => self.slots.take(Owner::ADMIN),
-            true => self.slots.take_reserved(viewer.owner),
-            false => self.slots.take(viewer.owner),
+        if is_injected(Bug::UnsharedViews) {
+            self.slots.take(Owner::ADMIN)
+        } else if viewer.backs_up {
+            self.slots.take_reserved(viewer.owner)
+        } else {
+            self.slots.take(viewer.owner)
         }
     }
 
@@ -179,6 +181,6 @@ impl OpenViews {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("no panic under the lock")
+        self.inner.lock().expect("lock poisoned")
     }
 }

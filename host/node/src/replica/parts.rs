@@ -5,19 +5,19 @@
 use std::sync::Mutex;
 
 use aspen_core::ids::ShardId;
-use aspen_store::{Raft, ShardLog, StateReader, TypeConfig};
+use aspen_store::{Raft, ShardLog, Snapshot, SnapshotReceiver, StateReader, TypeConfig};
 use openraft::raft::linearizable_read::Linearizer;
 use tokio::time::Instant;
 
-use super::batches::Batches;
-use super::error::ReplicaError;
-use super::open_views::OpenViews;
-use super::rate::Rate;
-use super::read_rounds::ReadRounds;
-use super::snapshot_slots::{IncomingSnapshot, OutgoingSnapshot};
-use super::watchers::Watchers;
-use crate::clock::ShardClock;
+use crate::limits::OUTGOING_KEEP;
 use crate::peer::ShardNetwork;
+use crate::replica::batches::Batches;
+use crate::replica::clock::ShardClock;
+use crate::replica::error::ReplicaError;
+use crate::replica::open_views::OpenViews;
+use crate::replica::rate::Rate;
+use crate::replica::read_rounds::ReadRounds;
+use crate::replica::watchers::Watchers;
 
 /// A replica that this node hosts.
 pub struct Replica {
@@ -91,5 +91,31 @@ impl Replica {
         // Fails only when the group has stopped already.
         let _ = self.raft.shutdown().await;
         self.reader.closed().await;
+    }
+}
+
+/// The snapshot that a replica is receiving, if any.
+#[derive(Default)]
+pub struct IncomingSnapshot(pub(super) tokio::sync::Mutex<Option<SnapshotReceiver>>);
+
+impl IncomingSnapshot {
+    /// Returns the received and total bytes, or `None` while a chunk is being written.
+    pub fn progress(&self) -> Option<(u64, u64)> {
+        let slot = self.0.try_lock().ok()?;
+        slot.as_ref().map(|receiver| (receiver.received(), receiver.bytes()))
+    }
+}
+
+/// The snapshot that another replica is fetching, if any, and the time of the last fetch.
+#[derive(Default)]
+pub struct OutgoingSnapshot(pub(crate) tokio::sync::Mutex<Option<(Instant, Snapshot)>>);
+
+impl OutgoingSnapshot {
+    /// Releases a snapshot that has not been fetched recently and is not being read.
+    pub fn expire(&self) {
+        let Ok(mut slot) = self.0.try_lock() else { return };
+        if slot.as_ref().is_some_and(|(used, _)| used.elapsed() > OUTGOING_KEEP) {
+            *slot = None;
+        }
     }
 }

@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use aspen_core::codec::encode;
+use aspen_core::entry::{Command, Entry};
 use aspen_core::ids::{Caller, LogIndex, RequestId, Timestamp};
-use aspen_core::protocol::{Command, Entry};
 use bytes::Bytes;
 
+use crate::replica::batches::raft_write;
 use crate::replica::error::ReplicaError;
 use crate::replica::parts::Replica;
-use crate::replica::raft_write::raft_write;
 
 impl Replica {
     /// Returns the timestamp that a new entry would get.
@@ -62,8 +62,7 @@ impl Replica {
         Ok((index, outcomes.pop().ok_or(ReplicaError::Unknown)?))
     }
 
-    /// Like [`Self::propose`], but batched with concurrent proposals. All members must support
-    /// batches.
+    /// Like [`Self::propose`], but batched with concurrent proposals.
     pub async fn propose_batched(&self, entry: Bytes) -> Result<Bytes, ReplicaError> {
         self.resume().await?;
         self.batches.propose(&self.raft, entry).await

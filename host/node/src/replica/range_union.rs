@@ -61,11 +61,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn union_has_the_keys_of_its_ranges_and_no_others(ranges in prop::collection::vec(range(), 0..8)) {
+        fn union_has_the_keys_of_its_ranges_and_no_others(
+            ranges in prop::collection::vec(range(), 0..8)
+        ) {
             let mut union = RangeUnion::default();
             ranges.iter().for_each(|range| union.add(range));
             for key in (0..=20).map(|byte| [byte]) {
-                prop_assert_eq!(union.contains(&key), ranges.iter().any(|range| range.contains(&key)));
+                let expected = ranges.iter().any(|range| range.contains(&key));
+                prop_assert_eq!(union.contains(&key), expected);
             }
         }
     }

@@ -18,19 +18,19 @@ pub struct Rate(Mutex<VecDeque<(Instant, u64)>>);
 
 impl Rate {
     /// Records a sample of the applied index.
-    pub fn note(&self, now: Instant, applied: u64) {
-        let mut notes = self.0.lock().expect("no panic under the lock");
+    pub fn record(&self, now: Instant, applied: u64) {
+        let mut samples = self.0.lock().expect("lock poisoned");
         let is_old = |(at, _): &(Instant, u64)| now.duration_since(*at) > RATE_WINDOW;
-        while notes.front().is_some_and(is_old) {
-            notes.pop_front();
+        while samples.front().is_some_and(is_old) {
+            samples.pop_front();
         }
-        notes.push_back((now, applied));
+        samples.push_back((now, applied));
     }
 
     /// Returns entries per second since the oldest sample, rounded down, or 0 if there is none.
     pub fn per_second(&self, now: Instant, applied: u64) -> u64 {
-        let notes = self.0.lock().expect("no panic under the lock");
-        let Some((since, before)) = notes.front() else { return 0 };
+        let samples = self.0.lock().expect("lock poisoned");
+        let Some((since, before)) = samples.front() else { return 0 };
         let passed = now.duration_since(*since).max(Duration::from_millis(1));
         applied.saturating_sub(*before) * 1000 / passed.as_millis() as u64
     }
@@ -45,10 +45,10 @@ mod tests {
         let (rate, start) = (Rate::default(), Instant::now());
         let at = |second: u64| start + Duration::from_secs(second);
         assert_eq!(rate.per_second(at(0), 700), 0, "nothing is known yet");
-        (0..=4).for_each(|second| rate.note(at(second), 700 + 100 * second));
+        (0..=4).for_each(|second| rate.record(at(second), 700 + 100 * second));
         assert_eq!(rate.per_second(at(4), 1100), 100);
         // With no new entries, the old samples age out.
-        (5..=20).for_each(|second| rate.note(at(second), 1100));
+        (5..=20).for_each(|second| rate.record(at(second), 1100));
         assert_eq!(rate.per_second(at(20), 1100), 0);
         assert_eq!(rate.0.lock().unwrap().len() as u64, RATE_WINDOW.as_secs() + 1);
     }

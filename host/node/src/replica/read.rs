@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::NodeId;
-use aspen_core::protocol::Consistency;
+use aspen_protocol::Consistency;
 use aspen_store::{LogId, TypeConfig};
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
@@ -35,10 +35,10 @@ impl Replica {
             Ok(())
         };
         let ready = tokio::time::timeout(READ_WAIT, ready).await;
-        let ready = ready.unwrap_or(Err(ReplicaError::NoMajority));
+        let ready = ready.unwrap_or(Err(ReplicaError::NoQuorum));
         self.unless_failed(match (ready, consistency) {
             (
-                Err(ReplicaError::NoMajority | ReplicaError::NotLeader(_)),
+                Err(ReplicaError::NoQuorum | ReplicaError::NotLeader(_)),
                 Consistency::Stale { max_age_ms },
             ) => Err(ReplicaError::TooOld { max_age_ms }),
             (ready, _) => ready,
@@ -55,7 +55,7 @@ impl Replica {
     }
 
     /// Waits up to `limit` for `index` to be applied, then marks the replica current as of `as_of`.
-    pub async fn note_fresh(&self, index: u64, as_of: Instant, limit: Duration) {
+    pub async fn mark_fresh(&self, index: u64, as_of: Instant, limit: Duration) {
         let wait = self.raft.wait(Some(limit));
         if wait.applied_index_at_least(Some(index), "freshness").await.is_ok() {
             self.set_fresh(as_of);
@@ -63,7 +63,7 @@ impl Replica {
     }
 
     fn set_fresh(&self, as_of: Instant) {
-        let mut fresh = self.fresh.lock().expect("no panic while the lock is held");
+        let mut fresh = self.fresh.lock().expect("lock poisoned");
         *fresh = (*fresh).max(Some(as_of));
     }
 
@@ -86,7 +86,7 @@ impl Replica {
     /// Returns the time since this replica was up to date, or `None` if it never was or has
     /// stopped.
     fn age(&self, now: Instant) -> Option<Duration> {
-        let fresh = *self.fresh.lock().expect("no panic while the lock is held");
+        let fresh = *self.fresh.lock().expect("lock poisoned");
         let noted = fresh.map(|fresh| now.saturating_duration_since(fresh));
         // A leader can determine its freshness locally.
         let applied = self.reader.status().applied.map(|log_id| log_id.index);
@@ -127,7 +127,7 @@ impl Replica {
     }
 
     /// Like [`Self::leads`], but also waits for that entry to be applied locally.
-    pub async fn leads_and_has_all(&self) -> Result<LogId, ReplicaError> {
+    pub async fn confirm_and_apply(&self) -> Result<LogId, ReplicaError> {
         let has_all = Box::pin(async {
             let linearizer = self.linearizer().await?;
             let at = *linearizer.read_log_id().log_id();
@@ -135,7 +135,7 @@ impl Replica {
             ready.map(|_| at).map_err(|fatal| ReplicaError::Stopped(fatal.to_string()))
         });
         let has_all = tokio::time::timeout(READ_WAIT, has_all).await;
-        self.unless_failed(has_all.unwrap_or(Err(ReplicaError::NoMajority)))
+        self.unless_failed(has_all.unwrap_or(Err(ReplicaError::NoQuorum)))
     }
 
     /// Like [`Self::linearize`], but also works on a follower.
@@ -146,9 +146,9 @@ impl Replica {
             Some((_, address)) => self.net.peer(&address).read_index(READ_WAIT).await,
             None => None,
         };
-        let index = index.ok_or(ReplicaError::NoMajority)?;
+        let index = index.ok_or(ReplicaError::NoQuorum)?;
         let wait = self.raft.wait(Some(READ_WAIT));
         let applied = wait.applied_index_at_least(Some(index), "a read").await;
-        applied.map(|_| ()).map_err(|_| ReplicaError::NoMajority)
+        applied.map(|_| ()).map_err(|_| ReplicaError::NoQuorum)
     }
 }

@@ -33,16 +33,16 @@ impl<T: Clone> ReadRounds<T> {
     pub async fn share<F: Future<Output = T>>(&self, ask: impl FnOnce() -> F) -> T {
         let before = self.begun.load(Ordering::SeqCst);
         let mut last = self.last.lock().await;
-        if let Some((round, answer)) = &*last
+        if let Some((round, result)) = &*last
             && *round > before
         {
-            return answer.clone();
+            return result.clone();
         }
         let round = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
         // Boxed because the future is large and few callers run it.
-        let answer = Box::pin(ask()).await;
-        *last = Some((round, answer.clone()));
-        answer
+        let result = Box::pin(ask()).await;
+        *last = Some((round, result.clone()));
+        result
     }
 }
 

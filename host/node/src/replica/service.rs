@@ -8,9 +8,9 @@
 
 use std::time::Duration;
 
+use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, NodeId, ShardId};
 use aspen_core::limits::LEASE_RESUME_MS;
-use aspen_core::protocol::Command;
 use aspen_store::Proposal;
 #[cfg(not(madsim))]
 use openraft::Instant as _;
@@ -25,10 +25,10 @@ impl Replica {
     /// Returns true if a gap must be closed first; otherwise records that the shard is in service.
     /// Call only on a leader with a quorum.
     pub fn must_resume(&self) -> bool {
-        let is_served = self.has_majority();
+        let is_served = self.has_quorum();
         let has_gap = self.gap().is_some();
         if is_served && !has_gap {
-            self.note_service();
+            self.mark_in_service();
         }
         is_served && has_gap
     }
@@ -50,7 +50,7 @@ impl Replica {
         }
         // Raft accepts no entries without a quorum, so the gap continues.
         let leads = tokio::time::timeout(RESUME_WAIT, Box::pin(self.leads())).await;
-        leads.unwrap_or(Err(ReplicaError::NoMajority))?;
+        leads.unwrap_or(Err(ReplicaError::NoQuorum))?;
         let has_all = tokio::time::timeout(RESUME_WAIT, Box::pin(self.linearize())).await;
         let soon = self.now().after(LEASE_RESUME_MS);
         let is_idle = || self.reader.next_due().is_none_or(|due| due >= soon);
@@ -61,12 +61,12 @@ impl Replica {
             // Fails only when the group has stopped.
             let _ = self.raft.client_write_ff(Proposal(entry), None).await;
         }
-        self.note_service();
+        self.mark_in_service();
         Ok(())
     }
 
     /// Returns true if a quorum has responded recently. Leader only.
-    pub fn has_majority(&self) -> bool {
+    pub fn has_quorum(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let is_alone = metrics.membership_config.membership().voter_ids().count() == 1;
@@ -77,14 +77,14 @@ impl Replica {
     /// Returns the length of the current gap, if it exceeds a leader's normal silence. Leader only.
     fn gap(&self) -> Option<Duration> {
         let is_leader = || self.leader() == Some(NodeId::new(*self.raft.node_id()));
-        let served = *self.served.lock().expect("no panic while the lock is held");
-        let heard = *self.heard.lock().expect("no panic while the lock is held");
+        let served = *self.served.lock().expect("lock poisoned");
+        let heard = *self.heard.lock().expect("lock poisoned");
         let gap = served.max(heard).map_or(Duration::MAX, |last| last.elapsed());
         let is_long = self.id != ShardId::SYSTEM && gap > SERVICE_GAP_MIN.max(2 * self.heartbeat());
         (is_long && is_leader()).then_some(gap)
     }
 
-    fn note_service(&self) {
-        *self.served.lock().expect("no panic while the lock is held") = Some(Instant::now());
+    fn mark_in_service(&self) {
+        *self.served.lock().expect("lock poisoned") = Some(Instant::now());
     }
 }

@@ -24,7 +24,7 @@ impl Replica {
             *slot = Some(started.map_err(|error| error.to_string())?);
         }
         let receiver = slot.as_mut().filter(|receiver| receiver.is_of(bytes, checksum));
-        let receiver = receiver.ok_or("this snapshot's first piece has not come")?;
+        let receiver = receiver.ok_or("the snapshot's first chunk has not been received")?;
         let written = receiver.write(offset, &data);
         let written = match written {
             Ok(()) => receiver.settle().await,

@@ -4,7 +4,8 @@
 //! scope: divergence detection (`digest_check.rs`).
 
 use aspen_core::ids::{LogIndex, NodeId, ShardId};
-use aspen_core::protocol::ReplicaStatus;
+use aspen_core::two_phase::Decision;
+use aspen_protocol::ReplicaStatus;
 use aspen_store::Divergence;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
@@ -40,7 +41,7 @@ impl Replica {
             digest: state.header.digest,
             keys: state.header.keys,
             failed: state.failed.or(failed),
-            warning: self.warning.lock().expect("no panic while the lock is held").clone(),
+            warning: self.warning.lock().expect("lock poisoned").clone(),
             replicas,
             bytes: self.reader.bytes(),
             rate: self.rate.per_second(Instant::now(), self.reader.applied_entries()),
@@ -69,7 +70,7 @@ impl Replica {
 
     /// Sets the warning that the status shows.
     pub fn warn(&self, text: Option<String>) {
-        let mut warning = self.warning.lock().expect("no panic while the lock is held");
+        let mut warning = self.warning.lock().expect("lock poisoned");
         if let Some(text) = &text
             && warning.is_none()
         {
@@ -84,5 +85,41 @@ impl Replica {
         self.reader.quarantine(divergence).await;
         // Fails only when the group has stopped already.
         let _ = self.raft.shutdown().await;
+    }
+}
+
+/// Resources that a replica must eventually release.
+///
+/// Guarantees that all counts except views are taken atomically.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HeldResources {
+    /// Open sessions.
+    pub sessions: usize,
+    /// Leases, including those that implement a TTL.
+    pub leases: usize,
+    /// Cross-shard transactions that are prepared but unfinished.
+    pub prepared: usize,
+    /// Cross-shard commits that some shards have not applied yet.
+    pub commits: usize,
+    /// Views for consistent scans.
+    pub views: usize,
+}
+
+impl Replica {
+    /// Counts this replica's temporary resources.
+    pub async fn held(&self) -> Option<HeldResources> {
+        let views = self.views.count();
+        let held = self.reader.inspect(move |_, resident, _| {
+            let commits = resident.locks.all_decided();
+            let commits = commits.filter(|(_, decision)| **decision != Decision::Abort).count();
+            Ok(HeldResources {
+                sessions: resident.sessions.len(),
+                leases: resident.leases.len(),
+                prepared: resident.locks.all_prepared().count(),
+                commits,
+                views,
+            })
+        });
+        held.await.ok()
     }
 }

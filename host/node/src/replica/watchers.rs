@@ -8,7 +8,7 @@
 //! Guarantees that apply wakes one task and that change sets are scanned once, regardless of the
 //! number of watchers. An unwatched change costs one lookup. No wakeup is lost, because a range is
 //! checked against every change set after its client's revision. Out of scope: response pages
-//! (`requests/changes.rs`).
+//! (`reads/changes.rs`).
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -22,8 +22,8 @@ use futures::future::{Either, select};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::range_union::RangeUnion;
 use crate::limits::{CHANGES_PAUSE, CHANGES_PAUSE_EACH, CHANGES_READ_BYTES};
+use crate::replica::range_union::RangeUnion;
 
 /// All watchers of one shard.
 #[derive(Default)]
@@ -100,7 +100,7 @@ impl Watchers {
         waiting.ranges.insert(number, (range.clone(), wake));
         waiting.watched.add(range);
         if waiting.watched.parts() > 2 * waiting.ranges.len() {
-            waiting.forget_left();
+            waiting.rebuild_union();
         }
         Some(Watcher { watchers: self, number, woken })
     }
@@ -108,7 +108,7 @@ impl Watchers {
     /// Waits to become the shared reader, then reads the change log for all watchers. Never
     /// returns.
     async fn read_for_all(&self, reader: &StateReader) {
-        let _turn = self.reading.lock().await;
+        let _guard = self.reading.lock().await;
         loop {
             let (through, pause) = {
                 let waiting = self.waiting();
@@ -153,7 +153,7 @@ impl Watchers {
     }
 
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().expect("no panic under the lock")
+        self.waiting.lock().expect("lock poisoned")
     }
 }
 
@@ -166,12 +166,12 @@ impl Waiting {
             let _ = wake.send(after);
         }
         if self.ranges.len() == count {
-            self.forget_left();
+            self.rebuild_union();
         }
     }
 
     /// Removes ranges that are no longer watched from the union.
-    fn forget_left(&mut self) {
+    fn rebuild_union(&mut self) {
         self.watched = RangeUnion::default();
         self.ranges.values().for_each(|(range, _)| self.watched.add(range));
     }

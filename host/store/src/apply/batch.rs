@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use aspen_core::apply::AppliedEntry;
+use aspen_core::entry::{Command, Entry};
 use aspen_core::function::CallReport;
 use aspen_core::ids::{LogIndex, Timestamp};
-use aspen_core::protocol::{Command, Entry};
 use aspen_core::state::State;
 use aspen_core::two_phase::{Decide, FunctionRun};
 use aspen_core::view::HostError;
@@ -98,7 +98,8 @@ impl ApplyWorker {
         let (mut outcomes, mut verify) = (Vec::with_capacity(weight(&entry)), None);
         let each = |state: &BufferedState, entry: Entry, AppliedEntry { outcome, called }| {
             if let Some(id) = entry.request {
-                tracing::debug!(target: "aspen::request", %id, %shard, entry = index.get(), "applied");
+                let entry = index.get();
+                tracing::debug!(target: "aspen::request", %id, %shard, entry, "applied");
             }
             if matches!(entry.command, Command::Verify) {
                 verify = Some(index);

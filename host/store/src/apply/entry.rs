@@ -4,10 +4,10 @@
 //! fault. Out of scope: command semantics (`aspen-core`).
 
 use aspen_core::apply::AppliedEntry;
+use aspen_core::entry::{Entry, decode_batch};
 use aspen_core::function::Functions;
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Entry, unpack};
 use aspen_core::view::HostError;
 use openraft::EntryPayload;
 
@@ -25,7 +25,7 @@ pub fn apply_entry(
 ) -> Result<(), HostError> {
     let log_id = entry.log_id;
     if state.applied().is_some_and(|applied| applied.index >= log_id.index) {
-        return Err(HostError::new("applying in order", "the entry was applied before"));
+        return Err(HostError::new("checking the entry order", "the entry was already applied"));
     }
     let mut membership = None;
     match entry.payload {
@@ -34,8 +34,8 @@ pub fn apply_entry(
             membership = Some(StoredMembership::new(Some(log_id), members));
         }
         EntryPayload::Normal(Proposal(bytes)) => {
-            let entries =
-                unpack(&bytes).map_err(|error| HostError::new("decoding the entry", error))?;
+            let entries = decode_batch(&bytes)
+                .map_err(|error| HostError::new("decoding the entry", error))?;
             for entry in entries {
                 let applied = aspen_core::apply::apply(state, functions, shard, router, &entry)?;
                 state.count_outcome(applied.outcome.len());

@@ -32,12 +32,12 @@ impl ApplyWorker {
         self.shared.close_idle();
         // The old file is being discarded, so errors from closing it do not matter.
         drop(self.flusher.replace(state));
-        files::remove_large_database(&current.path)
+        files::remove_database(&current.path)
     }
 
     /// Switches to `file`, which contains all flushed data, and keeps the memtables. Readers switch
     /// too, and the flusher deletes the old file.
-    pub(super) fn go_over_to(
+    pub(super) fn switch_to(
         &mut self,
         file: StateFile,
         old: Box<SqliteState>,

@@ -14,7 +14,6 @@ use openraft::storage::RaftSnapshotBuilder;
 
 use super::worker_handle::WorkerHandle;
 use crate::error::StoreError;
-use crate::files::{Boost, ThrottledWork};
 use crate::replica::{ApplyRequest, Shared};
 use crate::runtime::Runtime;
 use crate::snapshot::{Snapshot, SnapshotFile};
@@ -25,8 +24,7 @@ use crate::types::TypeConfig;
 /// Builds a snapshot of one shard.
 pub struct SnapshotBuilder {
     pub(super) handle: Weak<WorkerHandle>,
-    /// True if Raft is blocked on the snapshot. Other snapshots are throttled
-    /// (`files/throttle.rs`).
+    /// True if Raft is blocked on the snapshot. Other snapshots are throttled.
     pub(super) is_awaited: bool,
 }
 
@@ -42,21 +40,20 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let handle = self.handle()?;
         let shared = handle.shared.clone();
-        let boost = self.is_awaited.then(Boost::begin);
-        shared.snapshot_due.set_copying(true);
+        let boost = self.is_awaited.then(|| shared.throttle.boost());
         let copying = shared.copying.lock().await;
         let begun = shared.snapshot_due.begun();
         handle.request(|done| ApplyRequest::Flush { done }).await??;
         let copy = |shared: &Shared| {
             let (path, begun) = (lock(&shared.live).file.path.clone(), Instant::now());
-            let built = shared.snapshots.build(&path)?;
-            let _throttled = ThrottledWork::begin();
-            state::sync(&path)?;
+            let built = shared.snapshots.build(&path, &shared.throttle)?;
+            state::sync(&path, &shared.throttle)?;
             lock(&shared.snapshot_times).count(begun.elapsed().as_micros() as u64);
             Ok(built)
         };
         let built = on_disk(&shared, copy).await?;
-        shared.snapshot_due.set_copying(false);
+        #[cfg(madsim)]
+        shared.throttle.drain().await;
         drop((copying, handle, boost));
         shared.confirmation.of(built.meta.last_log_id.index().unwrap_or(0)).await;
         // Held until the snapshot is in place, so that the directory cannot be reopened.

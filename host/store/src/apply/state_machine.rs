@@ -33,6 +33,7 @@ use crate::replica::{ApplyRequest, Shared};
 use crate::runtime::Pool;
 use crate::snapshot::{Snapshot, SnapshotFile, Snapshots};
 use crate::state::{Owner, StateFileError};
+use crate::throttle::IoThrottle;
 use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, weight};
 
 /// The openraft instance for one replica.
@@ -61,17 +62,20 @@ pub struct StateMachine {
 
 impl StateMachine {
     /// Opens the state in a directory, creating it if missing and rebuilding it if corrupt.
+    /// `throttle` is shared by the whole node ([`crate::Log::throttle`]).
     pub fn open(
         config: StateConfig,
         functions: Arc<dyn Functions>,
+        throttle: IoThrottle,
     ) -> Result<(StateMachine, StateReader), StoreError> {
-        Self::open_bounded(config, functions, MEMTABLE_BYTES_MAX)
+        Self::open_bounded(config, functions, throttle, MEMTABLE_BYTES_MAX)
     }
 
     /// Like [`Self::open`], with a custom memtable size limit.
     pub(crate) fn open_bounded(
         config: StateConfig,
         functions: Arc<dyn Functions>,
+        throttle: IoThrottle,
         memtable_bytes_max: usize,
     ) -> Result<(StateMachine, StateReader), StoreError> {
         let StateConfig { dir, shard, router, identity, purged } = config;
@@ -87,10 +91,10 @@ impl StateMachine {
         let state = state.map_err(StateFileError::into_sqlite);
         let what = "opening";
         let state = state.context(StateStorageSnafu { what, path: file.path() })?;
-        let what = "starting a worker of";
-        let flusher = Flusher::start(file);
+        let what = "starting a worker for";
+        let flusher = Flusher::start(file, throttle.clone());
         let flusher = flusher.context(FileSnafu { what, path: &dir })?;
-        let shared = Arc::new(Shared::new(dir, owner, snapshots, live));
+        let shared = Arc::new(Shared::new(dir, owner, snapshots, live, throttle));
         let (alive_sender, alive) = mpsc::channel(1);
         let (sender, requests) = mpsc::channel(APPLY_REQUESTS_MAX);
         let worker = ApplyWorker {

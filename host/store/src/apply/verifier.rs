@@ -40,11 +40,11 @@ impl Verifier {
         state: &BufferedState,
         requested: &RequestedVerification,
     ) {
-        let begun = shared.begin_read_apart().map_err(|fault| chain(&fault));
+        let begun = shared.begin_dedicated_read().map_err(|fault| chain(&fault));
         let begun = begun.and_then(|transaction| {
             let (resident, header) = (state.resident().clone(), state.header());
             requested.give(VerificationTask { transaction, resident, header });
-            self.wake(shared).map_err(|error| format!("starting a worker: {error}"))
+            self.wake(shared).map_err(|error| format!("cannot start a worker: {error}"))
         });
         if let Err(reason) = begun {
             requested.set(Verification::Failed { reason });
@@ -62,7 +62,7 @@ impl Verifier {
         Ok(())
     }
 
-    /// Stops the worker. The caller must cancel its work first (`Verifications::give_up`).
+    /// Stops the worker. The caller must cancel its work first (`Verifications::abort`).
     pub async fn stop(self) {
         let Self { wake, worker } = self;
         drop(wake);
@@ -110,12 +110,15 @@ fn hash(
     let view = transaction.view();
     let Some(hash) = hash_state(&view, resident, header, &continues)? else { return Ok(None) };
     let stored = ResidentStore::load(transaction.db());
-    stored.map_err(|error| HostError::new("reading what lives in memory", error))?;
+    stored.map_err(|error| HostError::new("loading the memory-resident state", error))?;
     // Keep the replica running: all replicas may share the wrong count, and the data is intact.
     Ok(Some(match resident.quotas.first_miscounted(&view, &|| requested.is_wanted())? {
         None => Verification::Done(hash),
         Some(quota) => {
-            let reason = format!("quota {} counts wrongly: remove it, set it again", quota.prefix);
+            let reason = format!(
+                "usage count for quota {} is incorrect; remove the quota and set it again",
+                quota.prefix
+            );
             Verification::Failed { reason }
         }
     }))

@@ -19,8 +19,6 @@ use tokio::sync::{OwnedMutexGuard, mpsc};
 use super::verifier::Verifier;
 use crate::buffer::{BufferedState, FileResult, Flusher};
 use crate::error::chain;
-use crate::files::{Boost, boost_for, note_backlog};
-use crate::limits::{BACKLOG_BOOST, BOOST_PART};
 use crate::recovery;
 use crate::replica::{ApplyRequest, HeldInspection, Inspection, Shared};
 use crate::sync::{CompletionSender, lock};
@@ -82,21 +80,23 @@ impl ApplyWorker {
             ApplyRequest::Vacuum { done } => return self.vacuum_waiter = Some(done),
             ApplyRequest::Apply { entries, replies, done } => {
                 while self.is_full() && self.flusher.is_running() {
-                    self.flush_ends().await;
+                    self.wait_for_flush().await;
                 }
                 #[cfg(madsim)]
                 crate::runtime::sim_cost::apply(
                     entries.iter().map(|it| crate::types::weight(&it.0)).sum(),
                 )
                 .await;
-                let before = self.state.unwritten_bytes();
                 let applied = self.guarded(|worker| worker.apply(entries, replies));
-                self.boost_if_behind(before);
+                // A full memtable stalls apply, so give the flusher time to finish before that.
+                if self.state.unwritten_bytes() >= self.memtable_bytes_max / 2 {
+                    self.flusher.boost();
+                }
                 (applied, done)
             }
             ApplyRequest::Install { snapshot, done } => {
                 while self.flusher.is_running() {
-                    self.flush_ends().await;
+                    self.wait_for_flush().await;
                 }
                 (self.guarded(|worker| Ok(worker.install(snapshot)?)), done)
             }
@@ -134,14 +134,14 @@ impl ApplyWorker {
     /// Flushes the last memtables, unless something failed, and closes the file.
     async fn finish(mut self) {
         while self.flusher.is_running() {
-            self.flush_ends().await;
+            self.wait_for_flush().await;
         }
         if self.shared.failed().is_none() && self.is_ahead() {
             self.flusher.flush(self.state.flush());
-            self.flush_ends().await;
+            self.wait_for_flush().await;
         }
         let Self { shared, state, flusher, verifier, alive, .. } = self;
-        shared.verifications.give_up();
+        shared.verifications.abort();
         verifier.stop().await;
         // Close readers first, so that the writer closes last and empties the write-ahead log.
         drop(state);
@@ -174,22 +174,22 @@ impl ApplyWorker {
             return;
         }
         if !is_due {
-            return self.vacuum_if_asked();
+            return self.vacuum_if_requested();
         }
         if let Some(failed) = self.shared.failed() {
             answer(&mut self.next_flush_waiters, &Err(io::Error::other(failed)));
-            return self.vacuum_if_asked();
+            return self.vacuum_if_requested();
         }
         if !self.is_ahead() {
             answer(&mut self.next_flush_waiters, &Ok(()));
-            return self.vacuum_if_asked();
+            return self.vacuum_if_requested();
         }
         self.flush_waiters.append(&mut self.next_flush_waiters);
         self.flusher.flush(self.state.flush());
     }
 
     /// Starts a requested vacuum, unless a snapshot is being copied from the file.
-    fn vacuum_if_asked(&mut self) {
+    fn vacuum_if_requested(&mut self) {
         let Some(done) = self.vacuum_waiter.take() else { return };
         self.copying = self.shared.copying.clone().try_lock_owned().ok();
         if self.copying.is_some() && self.shared.failed().is_none() {
@@ -198,22 +198,6 @@ impl ApplyWorker {
         } else {
             self.copying = None;
             answer(&mut vec![done], &Ok(()));
-        }
-    }
-
-    /// Boosts background file work if the next memtable, previously `before` bytes, might fill up
-    /// before that work finishes.
-    fn boost_if_behind(&self, before: usize) {
-        let (unwritten, part) =
-            (self.state.unwritten_bytes(), self.memtable_bytes_max / BOOST_PART);
-        if !self.flusher.is_running() || unwritten < part {
-            return;
-        }
-        // A full memtable stalls apply until a flush and aborts any copy in progress.
-        if self.copying.is_some() || unwritten >= self.memtable_bytes_max - part {
-            boost_for(BACKLOG_BOOST);
-        } else {
-            note_backlog(unwritten.saturating_sub(before));
         }
     }
 
@@ -227,8 +211,8 @@ impl ApplyWorker {
     }
 
     /// Waits for the current flush to finish, preempting other work on the file.
-    async fn flush_ends(&mut self) {
-        let _boost = Boost::begin();
+    async fn wait_for_flush(&mut self) {
+        self.flusher.boost();
         self.flusher.interrupt();
         let flushed = self.flusher.finished().await;
         self.flushed(flushed);
@@ -244,7 +228,7 @@ impl ApplyWorker {
                 Ok(())
             }
             FileResult::Vacuumed => Ok(()),
-            FileResult::Moved { file, old } => Ok(self.go_over_to(file, old)?),
+            FileResult::Moved { file, old } => Ok(self.switch_to(file, old)?),
         });
         if self.flusher.is_running() {
             // The old file is still to be deleted.

@@ -89,7 +89,7 @@ impl BufferedState {
 
     /// Switches reads to the state's new file at `path`. Call between batches.
     pub fn read_from(&mut self, path: &Path) -> Result<(), StateFileError> {
-        assert!(!self.is_reading.get(), "a batch still reads the file");
+        assert!(!self.is_reading.get(), "a batch is still reading the file");
         self.db = state::open_for_apply(path)?;
         Ok(())
     }
@@ -135,7 +135,7 @@ impl BufferedState {
         self.read.take();
         if self.is_reading.take() {
             let end = self.db.prepare_cached("COMMIT").and_then(|mut end| end.execute([]));
-            end.map_err(|error| HostError::new("ending a batch", error))?;
+            end.map_err(|error| HostError::new("committing a batch", error))?;
         }
         // Release the newest memtable so that it can absorb the batch without being copied.
         self.below = Memtables::default();
@@ -148,7 +148,7 @@ impl BufferedState {
 
     /// Returns all unflushed data. Call between batches.
     pub fn flush(&mut self) -> Flush {
-        assert!(self.batch.is_empty(), "a flush holds whole batches");
+        assert!(self.batch.is_empty(), "cannot flush in the middle of a batch");
         (self.unwritten_bytes, self.unwritten_change_bytes) = (0, 0);
         let (memtables, changes) = lock(&self.live).begin_flush();
         Flush {
@@ -165,7 +165,7 @@ impl BufferedState {
     fn file(&self) -> Result<&Connection, HostError> {
         if !self.is_reading.replace(true) {
             let begin = self.db.prepare_cached("BEGIN").and_then(|mut begin| begin.execute([]));
-            begin.map_err(|error| HostError::new("starting to read", error))?;
+            begin.map_err(|error| HostError::new("starting a read transaction", error))?;
         }
         Ok(&self.db)
     }

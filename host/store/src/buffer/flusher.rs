@@ -19,16 +19,17 @@ use std::time::{Duration, Instant};
 use rusqlite::InterruptHandle;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::files::{ThrottledWork, throttle};
 use crate::memtable::{ChangeBatches, Memtables};
 use crate::runtime::{Pool, Worker};
 use crate::state::{Flush, MovedState, SqliteState, StateFile, vacuum};
+use crate::throttle::{Boost, IoThrottle};
 use crate::types::LogId;
 
 /// Work to be done on the file.
 pub struct FileTask {
     file: SqliteState,
     work: FileWork,
+    throttle: IoThrottle,
     is_interrupted: Arc<AtomicBool>,
     done: oneshot::Sender<(SqliteState, io::Result<FileResult>)>,
 }
@@ -59,6 +60,7 @@ pub struct Flusher {
     /// `None` while a task is running, or after one panics.
     file: Option<SqliteState>,
     running: Option<RunningTask>,
+    throttle: IoThrottle,
     /// Start time of the latest task.
     begun: Instant,
     // Drop order matters: dropping the senders stops the worker, which is then joined.
@@ -67,6 +69,7 @@ pub struct Flusher {
 }
 
 struct RunningTask {
+    boost: Option<Boost>,
     /// Interrupts work that can be deferred.
     interrupt: Option<InterruptHandle>,
     /// Interrupts work that has not started. SQLite ignores interrupts when no statement is
@@ -77,19 +80,20 @@ struct RunningTask {
 
 impl Flusher {
     /// Starts a worker for `file`.
-    pub fn start(file: SqliteState) -> io::Result<Self> {
-        let (mut flusher, tasks) = Self::unattended(file);
+    pub fn start(file: SqliteState, throttle: IoThrottle) -> io::Result<Self> {
+        let (mut flusher, tasks) = Self::without_worker(file, throttle);
         flusher.worker = Some(Pool::Flush.spawn(work(tasks))?);
         Ok(flusher)
     }
 
     /// Creates a flusher with no worker. The caller runs the tasks from the receiver.
-    pub fn unattended(file: SqliteState) -> (Self, mpsc::Receiver<FileTask>) {
+    pub fn without_worker(
+        file: SqliteState,
+        throttle: IoThrottle,
+    ) -> (Self, mpsc::Receiver<FileTask>) {
         let (tasks, receiver) = mpsc::channel(1);
-        (
-            Self { file: Some(file), running: None, begun: Instant::now(), tasks, worker: None },
-            receiver,
-        )
+        let (file, begun) = (Some(file), Instant::now());
+        (Self { file, running: None, throttle, begun, tasks, worker: None }, receiver)
     }
 
     /// Returns true if a flush or other file task is running.
@@ -122,12 +126,29 @@ impl Flusher {
         let (sender, done) = oneshot::channel();
         self.begun = Instant::now();
         let is_interrupted = Arc::<AtomicBool>::default();
-        self.running =
-            Some(RunningTask { interrupt, is_interrupted: is_interrupted.clone(), done });
+        self.running = Some(RunningTask {
+            boost: None,
+            interrupt,
+            is_interrupted: is_interrupted.clone(),
+            done,
+        });
         if let Some(file) = self.file.take() {
+            let throttle = self.throttle.clone();
             // One task runs at a time, so the channel is never full. `done` reports a dead worker.
-            let _: Result<(), _> =
-                self.tasks.try_send(FileTask { file, work, is_interrupted, done: sender });
+            let _: Result<(), _> = self.tasks.try_send(FileTask {
+                file,
+                work,
+                throttle,
+                is_interrupted,
+                done: sender,
+            });
+        }
+    }
+
+    /// Suspends throttling until the running task, if any, has finished.
+    pub fn boost(&mut self) {
+        if let Some(running) = &mut self.running {
+            running.boost.get_or_insert_with(|| self.throttle.boost());
         }
     }
 
@@ -178,9 +199,9 @@ async fn work(mut tasks: mpsc::Receiver<FileTask>) {
     // of thousands of allocations. Keep them until the next flush to spare apply that cost.
     let mut written = FlushedWrites::default();
     while let Some(task) = tasks.recv().await {
-        let _throttled = ThrottledWork::begin();
-        written.0.free(throttle);
-        drop(written.1);
+        #[cfg(madsim)]
+        task.throttle.drain().await;
+        drop(written);
         written = task.run();
     }
 }
@@ -188,31 +209,26 @@ async fn work(mut tasks: mpsc::Receiver<FileTask>) {
 impl FileTask {
     /// Runs the task, hands the file back, and returns any flushed writes.
     pub fn run(self) -> FlushedWrites {
-        let Self { mut file, work, is_interrupted, done } = self;
-        let must_end = is_interrupted.clone();
-        file.on_progress(move || {
-            throttle();
-            must_end.load(Ordering::Relaxed)
-        });
-        let (mut file, result, written) = match work {
+        let Self { mut file, work, throttle, is_interrupted, done } = self;
+        let (file, result, written) = match work {
             FileWork::Flush(flush) => {
                 let reached = flush.progress.applied;
-                let result = file.write(&flush).map(|()| FileResult::Flushed(reached));
+                let result = file.write(&flush, &throttle).map(|()| FileResult::Flushed(reached));
                 (file, result, (flush.memtables, flush.changes))
             }
-            FileWork::Vacuum(current) => match vacuum(&mut file, &current, &is_interrupted) {
-                Ok(Some(MovedState { state, file: moved })) => {
-                    let result = FileResult::Moved { file: moved, old: Box::new(file) };
-                    (state, Ok(result), FlushedWrites::default())
+            FileWork::Vacuum(current) => {
+                match vacuum(&mut file, &current, &throttle, &is_interrupted) {
+                    Ok(Some(MovedState { state, file: moved })) => {
+                        let result = FileResult::Moved { file: moved, old: Box::new(file) };
+                        (state, Ok(result), FlushedWrites::default())
+                    }
+                    other => (file, other.map(|_| FileResult::Vacuumed), FlushedWrites::default()),
                 }
-                other => (file, other.map(|_| FileResult::Vacuumed), FlushedWrites::default()),
-            },
+            }
             FileWork::Remove(old) => {
                 (file, old.remove().map(|()| FileResult::Vacuumed), FlushedWrites::default())
             }
         };
-        // Apply also uses the file and must not be interrupted.
-        file.on_progress(|| false);
         // Apply may have panicked since.
         let _: Result<(), _> = done.send((file, result.map_err(io::Error::from)));
         written

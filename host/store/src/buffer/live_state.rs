@@ -102,7 +102,7 @@ impl LiveState {
 
     /// Freezes all memtables and returns them with their change sets for flushing.
     pub fn begin_flush(&mut self) -> (Memtables, Arc<ChangeBatches>) {
-        assert_eq!(self.immutable, 0, "one flush at a time");
+        assert_eq!(self.immutable, 0, "a flush is already in progress");
         self.immutable = self.memtables.count();
         (self.memtables.clone(), self.changes.begin_flush(self.status.header.clock))
     }

@@ -57,9 +57,8 @@ impl View for OverlayView<'_> {
         let mut above = MergeIterator::new(self.newest_first(), range, reverse).peekable();
         let mut continues = true;
         SqliteView(self.db).scan(range, reverse, &mut |key, record| {
-            let is_due = |above: &Key| match reverse {
-                false => above.as_bytes() <= key,
-                true => above.as_bytes() >= key,
+            let is_due = |above: &Key| {
+                if reverse { above.as_bytes() >= key } else { above.as_bytes() <= key }
             };
             while let Some((due, newer)) = above.next_if(|(above, _)| is_due(above)) {
                 if let Some(newer) = newer {

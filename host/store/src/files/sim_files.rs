@@ -12,7 +12,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use super::names::with_suffix;
+use super::with_suffix;
 
 /// The source and shadow directories.
 static DIRECTORIES: Mutex<Option<(PathBuf, PathBuf)>> = Mutex::new(None);
@@ -25,14 +25,11 @@ pub fn keep_synced(root: &Path, copies: &Path) {
 
 /// Reverts all files under `directory` to their last synced contents.
 pub fn lose_unsynced(directory: &Path) -> io::Result<()> {
-    let copies = copy_of(directory).expect("keep_synced names the directory");
+    let copies = copy_of(directory).expect("keep_synced must be called first");
     if directory.exists() {
         fs::remove_dir_all(directory)?;
     }
-    match copies.exists() {
-        true => copy_directory(&copies, directory),
-        false => Ok(()),
-    }
+    if copies.exists() { copy_directory(&copies, directory) } else { Ok(()) }
 }
 
 /// Deletes the copies of all files under `directory`.
@@ -49,9 +46,10 @@ pub fn copy_directory(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let target = to.join(entry.file_name());
-        match entry.file_type()?.is_dir() {
-            true => copy_directory(&entry.path(), &target)?,
-            false => fs::copy(entry.path(), target).map(|_| ())?,
+        if entry.file_type()?.is_dir() {
+            copy_directory(&entry.path(), &target)?
+        } else {
+            fs::copy(entry.path(), target).map(|_| ())?
         }
     }
     Ok(())
@@ -70,9 +68,10 @@ pub fn synced(path: &Path) -> io::Result<()> {
 /// Records that the database at `path` and its write-ahead log were synced.
 pub fn database_synced(path: &Path) -> io::Result<()> {
     let wal = with_suffix(path, "-wal");
-    match wal.exists() {
-        true => synced(&wal)?,
-        false => removed(&wal),
+    if wal.exists() {
+        synced(&wal)?
+    } else {
+        removed(&wal)
     }
     synced(path)
 }

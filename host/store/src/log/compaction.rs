@@ -15,11 +15,11 @@ use tokio::sync::mpsc;
 use super::copier::{Changes, Copier, CopyTask, Pass, copy_bounds, copy_entries};
 use super::directory::LogDirectory;
 use super::request::LogRequest;
-use super::tail::{ShardTail, ShardTails, cost};
+use super::tail::{ShardTail, ShardTails};
 use crate::error::{StoreError, chain};
-use crate::files::{DoomedFile, note_backlog};
-use crate::limits::{LOG_COPY_PASSES_MAX, LOG_COPY_REST_MAX, LOG_WASTE_BYTES_MAX};
+use crate::limits::{LOG_COPY_PASSES_MAX, LOG_FINAL_PASS_BYTES_MAX, LOG_WASTE_BYTES_MAX};
 use crate::sync::lock;
+use crate::throttle::IoThrottle;
 
 /// The log database, shared by the handles and the writer. `None` once the log is closed.
 pub type OpenDatabase = Arc<Mutex<Option<Arc<Database>>>>;
@@ -30,12 +30,15 @@ pub struct CopyBounds {
     /// Unused bytes allowed in the file, in addition to an amount equal to the log size.
     pub waste_bytes_max: u64,
     /// Maximum bytes copied in the final pass.
-    pub rest_bytes_max: u64,
+    pub final_pass_bytes_max: u64,
 }
 
 impl Default for CopyBounds {
     fn default() -> Self {
-        Self { waste_bytes_max: LOG_WASTE_BYTES_MAX, rest_bytes_max: LOG_COPY_REST_MAX }
+        Self {
+            waste_bytes_max: LOG_WASTE_BYTES_MAX,
+            final_pass_bytes_max: LOG_FINAL_PASS_BYTES_MAX,
+        }
     }
 }
 
@@ -47,8 +50,7 @@ pub struct Compaction {
     pub writer: mpsc::WeakSender<LogRequest>,
     pub copier: Option<Copier>,
     pub copying: Option<Copying>,
-    /// The file that a copy has just replaced.
-    pub replaced: Option<DoomedFile>,
+    pub throttle: IoThrottle,
 }
 
 /// A copy in progress.
@@ -75,7 +77,7 @@ impl Compaction {
         let changes = lock(shards).keys().map(|shard| (*shard, 0)).collect();
         self.copying = Some(Copying { changes, purges: Purges::new(), passes: 0 });
         let sent = self.send(db, None);
-        self.give_up_on(sent);
+        self.abort_on_error(sent);
     }
 
     /// Records the changes made by requests just written to the log file.
@@ -87,7 +89,6 @@ impl Compaction {
                 *first = from.min(*first);
             }
             match request {
-                LogRequest::Append { entries, .. } => note_backlog(entries.iter().map(cost).sum()),
                 LogRequest::Purge { tail, upto } => {
                     let last = purges.entry(tail.shard).or_default();
                     *last = upto.index.max(*last);
@@ -118,17 +119,16 @@ impl Compaction {
             })
         };
         let rest: u64 = changes.iter().map(rest).sum();
-        let is_last = rest <= self.bounds.rest_bytes_max;
+        let is_last = rest <= self.bounds.final_pass_bytes_max;
         let finished = match copied {
             Ok(_) if !is_last && *passes >= LOG_COPY_PASSES_MAX => {
-                Err(std::io::Error::other("the log grows faster than it is copied").into())
+                Err(std::io::Error::other("the log is growing faster than it can be copied").into())
             }
             Ok(copy) if !is_last => self.send(db, Some(copy)).map(|()| None),
             Ok(copy) => finish(db, &copy, changes).map(|()| Some(copy)),
             Err(error) => Err(error),
         };
-        let Some(copy) = self.give_up_on(finished).flatten() else { return Ok(None) };
-        self.replaced = self.directory.hold();
+        let Some(copy) = self.abort_on_error(finished).flatten() else { return Ok(None) };
         self.directory.publish_copy()?;
         Ok(self.copying.take().map(|copying| (copy, copying.purges)))
     }
@@ -136,7 +136,7 @@ impl Compaction {
     /// Closes a file that was replaced.
     pub fn close(&mut self, old: Arc<Database>) {
         if let Some(copier) = &self.copier {
-            copier.send(CopyTask::Close(old, self.replaced.take()));
+            copier.send(CopyTask::Close(old));
         }
     }
 
@@ -147,7 +147,11 @@ impl Compaction {
         let changes = std::mem::take(&mut copying.changes);
         copying.passes += 1;
         if self.copier.is_none() {
-            self.copier = Some(Copier::start(self.directory.clone(), self.writer.clone())?);
+            self.copier = Some(Copier::start(
+                self.directory.clone(),
+                self.writer.clone(),
+                self.throttle.clone(),
+            )?);
         }
         if let Some(copier) = &self.copier {
             copier.send(CopyTask::Copy { view, changes, copy });
@@ -156,17 +160,17 @@ impl Compaction {
     }
 
     /// Abandons the copy on error. The original file remains in use.
-    fn give_up_on<T>(&mut self, result: Result<T, redb::Error>) -> Option<T> {
+    fn abort_on_error<T>(&mut self, result: Result<T, redb::Error>) -> Option<T> {
         result
             .inspect_err(|error| {
-                tracing::warn!("the raft log's file keeps its size: copying it failed: {error}");
-                self.give_up();
+                tracing::warn!("raft log compaction failed: {error}");
+                self.abort();
             })
             .ok()
     }
 
     /// Abandons the copy and reclaims its space. The copy must already be closed.
-    pub fn give_up(&mut self) {
+    pub fn abort(&mut self) {
         self.copying = None;
         if let Err(error) = self.directory.remove_copy() {
             tracing::warn!("{}", chain(&error));
@@ -197,7 +201,7 @@ mod tests {
             bounds: CopyBounds::default(),
             writer: mpsc::channel(1).0.downgrade(),
             copier: None,
-            replaced: None,
+            throttle: IoThrottle::new(),
             copying: Some(Copying { changes: Changes::new(), purges: Purges::new(), passes: 0 }),
         };
         let tail = ShardTail::new(SHARD, Tail::stored(None, None, None, None, None));

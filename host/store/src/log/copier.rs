@@ -11,8 +11,8 @@
 //! ```
 //!
 //! Guarantees that the copier only reads the log, that an incomplete copy is never used, and that a
-//! commit waits for at most [`LOG_COPY_REST_MAX`] bytes of copying. Out of scope: swapping the
-//! files (`compaction.rs`).
+//! commit waits for at most [`LOG_FINAL_PASS_BYTES_MAX`] bytes of copying. Out of scope:
+//! swapping the files (`compaction.rs`).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,11 +28,9 @@ use super::directory::LogDirectory;
 use super::frame::has_pieces;
 use super::request::LogRequest;
 use super::tables::{BOUNDS, ENTRIES, META, PIECES};
-use crate::files::{Boost, DoomedFile, ThrottledWork, is_boosted, throttle};
-use crate::limits::{
-    LOG_COPY_BOOST_BYTES, LOG_COPY_BYTES, LOG_PAGE_CACHE_BYTES, LOG_WRITER_STACK_BYTES,
-};
+use crate::limits::{LOG_COPY_BYTES, LOG_PAGE_CACHE_BYTES, LOG_WRITER_STACK_BYTES};
 use crate::runtime::{Worker, spawn_worker};
+use crate::throttle::IoThrottle;
 
 /// For each shard, the first index at which the copy differs from the log.
 pub type Changes = BTreeMap<ShardId, u64>;
@@ -42,7 +40,7 @@ pub enum CopyTask {
     /// Copies these changes as of `view`, creating the copy if needed.
     Copy { view: ReadTransaction, changes: Changes, copy: Option<Database> },
     /// Closes a replaced file, which is slow if the file is large.
-    Close(Arc<Database>, Option<DoomedFile>),
+    Close(Arc<Database>),
 }
 
 /// Polling interval while waiting for readers to release a file.
@@ -54,6 +52,7 @@ pub struct Copier {
     tasks: mpsc::UnboundedSender<CopyTask>,
     stops: StopOnDrop,
     worker: Worker,
+    throttle: IoThrottle,
 }
 
 struct StopOnDrop(Arc<AtomicBool>);
@@ -69,24 +68,25 @@ impl Copier {
     pub fn start(
         directory: Arc<dyn LogDirectory>,
         writer: mpsc::WeakSender<LogRequest>,
+        throttle: IoThrottle,
     ) -> io::Result<Copier> {
         let (tasks, mut received) = mpsc::unbounded_channel();
         let stops = Arc::new(AtomicBool::new(false));
-        let is_stopped = stops.clone();
+        let (is_stopped, worker_throttle) = (stops.clone(), throttle.clone());
         let work = async move {
             while let Some(task) = received.recv().await {
                 let copied = match task {
                     CopyTask::Copy { view, changes, copy } => {
-                        copy_to_new(&*directory, &view, &changes, copy, &is_stopped)
+                        let pass = Pass::Background(&is_stopped, &worker_throttle);
+                        copy_to_new(&*directory, &view, &changes, copy, pass)
                     }
-                    CopyTask::Close(old, file) => {
+                    CopyTask::Close(old) => {
                         // Wait for brief in-flight reads on other threads, so they never close the
                         // file.
                         while Arc::strong_count(&old) > 1 {
                             std::thread::sleep(CLOSE_WAIT);
                         }
                         drop(old);
-                        file.into_iter().for_each(DoomedFile::shrink);
                         continue;
                     }
                 };
@@ -96,20 +96,20 @@ impl Copier {
             }
         };
         let worker = spawn_worker("aspen-log-copy", LOG_WRITER_STACK_BYTES, work)?;
-        Ok(Copier { tasks, stops: StopOnDrop(stops), worker })
+        Ok(Copier { tasks, stops: StopOnDrop(stops), worker, throttle })
     }
 
     /// Stops the copier, even mid-copy. Dropping it instead would block the calling worker.
     pub async fn end(self) {
-        let Self { tasks, stops, worker } = self;
-        let _boost = Boost::begin();
+        let Self { tasks, stops, worker, throttle } = self;
+        let _boost = throttle.boost();
         drop((tasks, stops));
         worker.join().await;
     }
 
     /// Gives the copier a task.
     pub fn send(&self, task: CopyTask) {
-        debug_assert!(!self.stops.0.load(Ordering::Relaxed), "a copier stops when it is dropped");
+        debug_assert!(!self.stops.0.load(Ordering::Relaxed), "the copier runs until it is dropped");
         // Sending fails only if the copier panicked, in which case no copy is produced.
         let _ = self.tasks.send(task);
     }
@@ -119,14 +119,14 @@ impl Copier {
 #[derive(Clone, Copy)]
 pub enum Pass<'a> {
     /// Runs concurrently with log writes, and stops early if the flag is set.
-    Background(&'a AtomicBool),
+    Background(&'a AtomicBool, &'a IoThrottle),
     /// The final pass, which blocks log writes.
     Last,
 }
 
 impl Pass<'_> {
     fn begin(self, copy: &Database) -> Result<WriteTransaction, redb::Error> {
-        if let Pass::Background(is_stopped) = self
+        if let Pass::Background(is_stopped, _) = self
             && is_stopped.load(Ordering::Relaxed)
         {
             return Err(io::Error::from(io::ErrorKind::Interrupted).into());
@@ -145,15 +145,14 @@ fn copy_to_new(
     view: &ReadTransaction,
     changes: &Changes,
     copy: Option<Database>,
-    is_stopped: &AtomicBool,
+    pass: Pass<'_>,
 ) -> Result<Database, redb::Error> {
     let copy = match copy {
         Some(copy) => copy,
-        None => directory.make_copy(Database::builder().set_cache_size(LOG_PAGE_CACHE_BYTES))?,
+        None => directory.create_copy(Database::builder().set_cache_size(LOG_PAGE_CACHE_BYTES))?,
     };
-    let _throttled = ThrottledWork::begin();
     for (shard, from) in changes {
-        copy_entries(view, &copy, *shard, *from, Pass::Background(is_stopped))?;
+        copy_entries(view, &copy, *shard, *from, pass)?;
     }
     Ok(copy)
 }
@@ -174,6 +173,7 @@ pub fn copy_entries(
     let mut is_first = true;
     while is_first || rows.peek().is_some() {
         let transaction = pass.begin(copy)?;
+        let mut bytes = 0;
         {
             let mut new_entries = transaction.open_table(ENTRIES)?;
             let mut new_pieces = transaction.open_table(PIECES)?;
@@ -182,9 +182,7 @@ pub fn copy_entries(
                 let pieces = (shard, from, 0)..=(shard, u64::MAX, u16::MAX);
                 new_pieces.retain_in(pieces, |_, _| false)?;
             }
-            let mut bytes = 0;
-            let bytes_max = if is_boosted() { LOG_COPY_BOOST_BYTES } else { LOG_COPY_BYTES };
-            while bytes < bytes_max
+            while bytes < LOG_COPY_BYTES
                 && let Some((key, row)) = rows.next().transpose()?
             {
                 let (key, row) = (key.value(), row.value());
@@ -204,8 +202,10 @@ pub fn copy_entries(
         transaction.commit()?;
         is_first = false;
         // Pausing after every shard would make a pass so long that it never catches up.
-        if rows.peek().is_some() {
-            throttle();
+        if let Pass::Background(_, throttle) = pass
+            && rows.peek().is_some()
+        {
+            throttle.acquire(bytes as u64);
         }
     }
     Ok(())

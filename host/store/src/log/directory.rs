@@ -14,7 +14,7 @@ use redb::{Builder, Database, DatabaseError};
 
 use super::journal::JournalFile;
 use crate::error::{StoreError, chain};
-use crate::files::{self, DoomedFile};
+use crate::files;
 
 /// The files of one log.
 pub trait LogDirectory: Send + Sync + 'static {
@@ -28,12 +28,7 @@ pub trait LogDirectory: Send + Sync + 'static {
     fn remove_journal(&self) -> Result<(), StoreError>;
 
     /// Creates an empty copy, replacing any previous one.
-    fn make_copy(&self, builder: &Builder) -> Result<Database, DatabaseError>;
-
-    /// Holds the log file open before a copy replaces it.
-    fn hold(&self) -> Option<DoomedFile> {
-        None
-    }
+    fn create_copy(&self, builder: &Builder) -> Result<Database, DatabaseError>;
 
     /// Renames the copy over the log. After an error, the next startup may find either file.
     fn publish_copy(&self) -> Result<(), StoreError>;
@@ -91,7 +86,7 @@ impl LogDirectory for LogFile {
         files::remove(&self.journal())
     }
 
-    fn make_copy(&self, builder: &Builder) -> Result<Database, DatabaseError> {
+    fn create_copy(&self, builder: &Builder) -> Result<Database, DatabaseError> {
         self.remove_copy().map_err(as_io)?;
         // A copy is made when less than half of the file is in use.
         if !files::has_capacity(&self.0, self.disk_bytes() / 2) {
@@ -102,10 +97,6 @@ impl LogDirectory for LogFile {
         std::fs::set_permissions(self.copy(), std::fs::metadata(&self.0)?.permissions())?;
         files::sync(&self.copy()).map_err(as_io)?;
         Ok(copy)
-    }
-
-    fn hold(&self) -> Option<DoomedFile> {
-        Some(DoomedFile::hold(&self.0))
     }
 
     fn publish_copy(&self) -> Result<(), StoreError> {

@@ -29,14 +29,15 @@ const MEMBERS: u8 = 2;
 #[derive(Debug, Snafu)]
 pub enum EntryError {
     /// Shorter than the header, or a blank entry with a payload.
-    #[snafu(display("log entry of {bytes} bytes has a wrong length"))]
+    #[snafu(display("log entry has an invalid length of {bytes} bytes"))]
     Length {
         /// Length of the input.
         bytes: usize,
     },
     /// Written by a newer version, or not by Aspen.
     #[snafu(display(
-        "log entry has format {format} and kind {kind}, this binary reads format {FORMAT}"
+        "log entry has format {format} and kind {kind}; this binary reads format \
+         {FORMAT}"
     ))]
     Format {
         /// The first byte.
@@ -45,7 +46,7 @@ pub enum EntryError {
         kind: u8,
     },
     /// The list of members cannot be read.
-    #[snafu(display("log entry with members is malformed"))]
+    #[snafu(display("membership log entry is malformed"))]
     Members {
         /// The decoding error.
         source: aspen_core::codec::CodecError,

@@ -77,7 +77,7 @@ pub fn read_end(shard: u16, index: u64, row: &[u8]) -> io::Result<Option<EntryEn
         let (checksum, end) = bytes.split_first_chunk()?;
         Some((u32::from_le_bytes(*length), *checksum, end))
     });
-    let (length, checksum, end) = parts.ok_or_else(|| corrupt(shard, index, "too short"))?;
+    let (length, checksum, end) = parts.ok_or_else(|| corrupt(shard, index, "truncated"))?;
     Ok(Some(EntryEnd { whole_bytes: length as usize, checksum, end }))
 }
 
@@ -89,9 +89,10 @@ pub fn join(
     end: &EntryEnd<'_>,
 ) -> io::Result<RaftEntry> {
     pieces.extend_from_slice(end.end);
-    match pieces.len() == end.whole_bytes && sum(&pieces) == end.checksum {
-        true => decode(shard, index, pieces.into()),
-        false => Err(corrupt(shard, index, "its pieces are not its own")),
+    if pieces.len() == end.whole_bytes && sum(&pieces) == end.checksum {
+        decode(shard, index, pieces.into())
+    } else {
+        Err(corrupt(shard, index, "overflow rows do not match"))
     }
 }
 
@@ -102,10 +103,11 @@ fn sum(bytes: &[u8]) -> [u8; 8] {
 /// Verifies a row's checksum and returns the bytes that follow it.
 fn checked(shard: u16, index: u64, row: &[u8]) -> io::Result<&[u8]> {
     let (checksum, bytes) =
-        row.split_first_chunk().ok_or_else(|| corrupt(shard, index, "too short"))?;
-    match *checksum == sum(bytes) {
-        true => Ok(bytes),
-        false => Err(corrupt(shard, index, "wrong checksum")),
+        row.split_first_chunk().ok_or_else(|| corrupt(shard, index, "truncated"))?;
+    if *checksum == sum(bytes) {
+        Ok(bytes)
+    } else {
+        Err(corrupt(shard, index, "checksum mismatch"))
     }
 }
 
@@ -115,15 +117,16 @@ fn decode(shard: u16, index: u64, bytes: Bytes) -> io::Result<RaftEntry> {
         EntryError::Format { .. } => io::Error::other(error),
         error => corrupt(shard, index, &error.to_string()),
     })?;
-    match entry.log_id.index == index {
-        true => Ok(entry),
-        false => Err(corrupt(shard, index, "at another's place")),
+    if entry.log_id.index == index {
+        Ok(entry)
+    } else {
+        Err(corrupt(shard, index, "stored at the wrong index"))
     }
 }
 
 fn corrupt(shard: u16, index: u64, what: &str) -> io::Error {
     io::Error::other(format!(
-        "entry i{index} of s{shard} in the raft log is corrupt ({what}): remove this node from the \
-         cluster, delete its data directory and join it again"
+        "entry i{index} of s{shard} in the raft log is corrupt ({what}): remove this node from \
+         the cluster, delete its data directory, and rejoin"
     ))
 }

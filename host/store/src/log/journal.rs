@@ -41,7 +41,7 @@ const MARKED_FORMAT: u8 = 0x81;
 /// Identifies the journal records not yet in redb. Prefixes the `identity` row in redb until the
 /// log is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct JournalMark {
+pub struct JournalMarker {
     salt: u64,
     generation: u64,
 }
@@ -49,14 +49,14 @@ pub struct JournalMark {
 /// A journal, open for writing.
 pub struct Journal {
     file: JournalFile,
-    mark: JournalMark,
+    mark: JournalMarker,
     /// Total size of this generation's records.
     end: usize,
     /// Scratch buffer for a record.
     record: Vec<u8>,
 }
 
-impl JournalMark {
+impl JournalMarker {
     /// Returns the `identity` row with this marker: `0x81 | salt 8 | generation 8 | identity`.
     pub fn row(self, identity: &[u8]) -> Vec<u8> {
         let [salt, generation] = [self.salt, self.generation].map(u64::to_le_bytes);
@@ -64,17 +64,17 @@ impl JournalMark {
     }
 
     /// Splits the `identity` row into its optional marker and the identity.
-    pub fn of_row(row: &[u8]) -> (Option<JournalMark>, &[u8]) {
+    pub fn of_row(row: &[u8]) -> (Option<JournalMarker>, &[u8]) {
         let Some(mut rest) = row.strip_prefix(&[MARKED_FORMAT]) else { return (None, row) };
         match (rest.try_get_u64_le(), rest.try_get_u64_le()) {
-            (Ok(salt), Ok(generation)) => (Some(JournalMark { salt, generation }), rest),
+            (Ok(salt), Ok(generation)) => (Some(JournalMarker { salt, generation }), rest),
             _ => (None, row),
         }
     }
 
     /// Returns the marker to use once this generation's records are in redb.
-    pub fn next(self) -> JournalMark {
-        JournalMark { generation: self.generation + 1, ..self }
+    pub fn next(self) -> JournalMarker {
+        JournalMarker { generation: self.generation + 1, ..self }
     }
 
     fn checksum(self, bytes: &[u8]) -> u64 {
@@ -108,11 +108,11 @@ impl Journal {
         }
         // Sync even if the length is right, since the last startup may have crashed before this.
         file.sync_data()?;
-        let mark = JournalMark { salt: rand::random(), generation: 0 };
+        let mark = JournalMarker { salt: rand::random(), generation: 0 };
         Ok(Journal { file, mark, end: 0, record: vec![] })
     }
 
-    pub fn mark(&self) -> JournalMark {
+    pub fn mark(&self) -> JournalMarker {
         self.mark
     }
 
@@ -151,7 +151,7 @@ impl Journal {
         Ok(true)
     }
 
-    /// Starts the next generation, once redb has stored this one and [`JournalMark::next`].
+    /// Starts the next generation, once redb has stored this one and [`JournalMarker::next`].
     pub fn restart(&mut self) {
         (self.mark, self.end) = (self.mark.next(), 0);
     }
@@ -159,11 +159,9 @@ impl Journal {
 
 /// Returns the entries in the records identified by `mark`, in append order. Reports corruption as
 /// [`io::ErrorKind::InvalidData`].
-pub fn read(file: &JournalFile, mark: JournalMark) -> io::Result<Vec<(ShardId, RaftEntry)>> {
+pub fn read(file: &JournalFile, mark: JournalMarker) -> io::Result<Vec<(ShardId, RaftEntry)>> {
     if file.len()? != JOURNAL_BYTES as u64 {
-        return Err(corrupt(
-            "its journal, the file that ends in .journal, is missing or has a wrong length",
-        ));
+        return Err(corrupt("the .journal file is missing or has the wrong size"));
     }
     let mut bytes = vec![0; JOURNAL_BYTES];
     file.read(0, &mut bytes)?;
@@ -171,11 +169,11 @@ pub fn read(file: &JournalFile, mark: JournalMark) -> io::Result<Vec<(ShardId, R
     for at in (0..JOURNAL_BYTES).step_by(JOURNAL_BLOCK_BYTES) {
         let Some((generation, record)) = mark.record(&bytes.slice(at..)) else { continue };
         if generation > mark.generation {
-            return Err(corrupt("it is older than its journal"));
+            return Err(corrupt("the log is older than its journal"));
         }
         if generation == mark.generation {
             if at != end {
-                return Err(corrupt("a record of its journal has a wrong checksum"));
+                return Err(corrupt("checksum mismatch in a journal record"));
             }
             end += (HEAD_BYTES + record.len()).next_multiple_of(JOURNAL_BLOCK_BYTES);
             read_entries(record, &mut entries)?;
@@ -185,7 +183,7 @@ pub fn read(file: &JournalFile, mark: JournalMark) -> io::Result<Vec<(ShardId, R
 }
 
 fn read_entries(mut record: Bytes, entries: &mut Vec<(ShardId, RaftEntry)>) -> io::Result<()> {
-    let malformed = || corrupt("a record of its journal is malformed");
+    let malformed = || corrupt("malformed journal record");
     while !record.is_empty() {
         let shard = record.try_get_u16_le().map_err(|_| malformed())?;
         let length = record.try_get_u32_le().map_err(|_| malformed())? as usize;

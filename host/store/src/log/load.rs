@@ -15,7 +15,7 @@ use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable};
 
 use super::entry_codec::EntryError;
 use super::frame::entry_bytes;
-use super::journal::{self, Journal, JournalFile, JournalMark};
+use super::journal::{self, Journal, JournalFile, JournalMarker};
 use super::rows::{self, EntryRows};
 use super::sizes::LogSizes;
 use super::tables::{
@@ -43,9 +43,10 @@ pub fn open_error(path: &Path, error: DatabaseError) -> StoreError {
     if matches!(error, DatabaseError::UpgradeRequired(_)) {
         return StoreError::LogFormat { path, source: error.into() };
     }
-    match corrupt {
-        true => StoreError::LogCorrupt { path, source: error.into() },
-        false => StoreError::LogStorage { what: "opening", path, source: Box::new(error.into()) },
+    if corrupt {
+        StoreError::LogCorrupt { path, source: error.into() }
+    } else {
+        StoreError::LogStorage { what: "opening", path, source: Box::new(error.into()) }
     }
 }
 
@@ -60,19 +61,20 @@ pub fn load(
         |what, source| StoreError::LogStorage { what, path: path.into(), source: Box::new(source) };
     let storage = |source| failed("reading", source);
     let row = prepare(db, identity).map_err(storage)?;
-    let (mark, encoded) = JournalMark::of_row(&row);
+    let (mark, encoded) = JournalMarker::of_row(&row);
     let found: Identity =
         aspen_core::codec::decode(encoded).map_err(|error| unreadable(path, error.into()))?;
     snafu::ensure!(found == identity, ForeignLogSnafu { path, expected: identity, found });
-    let file = open_journal().map_err(|error| failed("opening its journal", error.into()))?;
+    let file = open_journal().map_err(|error| failed("opening the journal", error.into()))?;
     let entries = match mark.map(|mark| journal::read(&file, mark)).transpose() {
         Ok(entries) => entries.unwrap_or_default(),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
             return Err(unreadable(path, error.into()));
         }
-        Err(error) => return Err(failed("reading its journal", error.into())),
+        Err(error) => return Err(failed("reading the journal", error.into())),
     };
-    let journal = Journal::new(file).map_err(|error| failed("making its journal", error.into()))?;
+    let journal =
+        Journal::new(file).map_err(|error| failed("creating the journal", error.into()))?;
     take_journal(db, &entries, &journal.mark().row(encoded)).map_err(storage)?;
     while !finish_purges(db).map_err(storage)? {}
     Ok((read_shards(db).map_err(|error| unreadable(path, error))?, journal))
@@ -100,9 +102,10 @@ fn unreadable(path: &Path, source: ReadError) -> StoreError {
     let is_format = matches!(source.downcast_ref(), Some(CodecError::Format { .. }))
         || matches!(entry, Some(EntryError::Format { .. }));
     let path = path.to_path_buf();
-    match is_format {
-        true => StoreError::LogFormat { path, source },
-        false => StoreError::LogCorrupt { path, source },
+    if is_format {
+        StoreError::LogFormat { path, source }
+    } else {
+        StoreError::LogCorrupt { path, source }
     }
 }
 
@@ -191,7 +194,7 @@ fn load_shard(
         let (key, value) = row?;
         let index = key.value().1;
         if last.as_ref().is_some_and(|(last, _)| last + 1 != index) {
-            return Err("entries are missing in between".into());
+            return Err("entries are not contiguous".into());
         }
         sizes.push(index, entry_bytes(value.value()) + LOG_ENTRY_OVERHEAD_BYTES);
         last = Some((index, value));

@@ -26,11 +26,13 @@ use crate::error::{FileSnafu, Identity, LogCorruptSnafu, StoreError};
 use crate::limits::{LOG_PAGE_CACHE_BYTES, LOG_REQUESTS_MAX, LOG_WRITER_STACK_BYTES};
 use crate::runtime::spawn_worker;
 use crate::sync::lock;
+use crate::throttle::IoThrottle;
 
 /// The log of a node. A clone is another handle to the same log.
 #[derive(Clone)]
 pub struct Log {
     handle: Arc<LogHandle>,
+    throttle: IoThrottle,
 }
 
 impl Log {
@@ -84,6 +86,11 @@ impl Log {
         ShardLog::new(self.handle.clone(), tail)
     }
 
+    /// Returns the node's I/O throttle, which the log shares with every state machine.
+    pub fn throttle(&self) -> IoThrottle {
+        self.throttle.clone()
+    }
+
     /// Returns the shards that have a log here.
     pub fn shards(&self) -> Vec<ShardId> {
         lock(&self.handle.shards).keys().copied().collect()
@@ -118,10 +125,7 @@ impl Log {
         while db.as_ref().is_some_and(|db| Arc::strong_count(db) > 1) {
             tokio::task::yield_now().await;
         }
-        match has_panicked {
-            true => Err(io::Error::other("the writer of the raft log panicked, see above")),
-            false => closed,
-        }
+        if has_panicked { Err(io::Error::other("the raft log writer panicked")) } else { closed }
     }
 
     fn start(
@@ -131,20 +135,19 @@ impl Log {
         create: impl FnOnce(&redb::Builder) -> Result<Database, DatabaseError>,
         open_journal: impl FnOnce() -> Result<JournalFile, DatabaseError>,
     ) -> Result<Log, StoreError> {
-        let mut builder = Database::builder();
-        builder.set_cache_size(LOG_PAGE_CACHE_BYTES).set_check_integrity_on_open(true);
         // redb may panic on a corrupt file instead of returning an error.
         let opened = catch_unwind(AssertUnwindSafe(|| {
+            let mut builder = Database::builder();
+            builder.set_cache_size(LOG_PAGE_CACHE_BYTES).set_check_integrity_on_open(true);
             let db = create(&builder).map_err(|error| open_error(&path, error))?;
             if let Some((directory, _)) = &compaction {
-                // Remove any copy left by an interrupted compaction, since loading may need the
-                // space.
+                // Remove any partial copy first, since loading may need the space.
                 directory.remove_copy()?;
             }
             Ok((load(&db, &path, identity, open_journal)?, db))
         }));
         let ((shards, journal), db) = opened.unwrap_or_else(|_| {
-            Err("redb panicked reading it".into()).context(LogCorruptSnafu { path: &path })
+            Err("redb panicked while reading it".into()).context(LogCorruptSnafu { path: &path })
         })?;
         let (db, shards) = (Arc::new(db), Arc::new(Mutex::new(shards)));
         let open = Arc::new(Mutex::new(Some(db.clone())));
@@ -152,13 +155,14 @@ impl Log {
         let (sender, requests) = mpsc::channel(LOG_REQUESTS_MAX);
         #[cfg(madsim)]
         let delay = crate::runtime::Delay::default();
+        let throttle = IoThrottle::new();
         let compaction = compaction.map(|(directory, bounds)| Compaction {
             directory,
             bounds,
             writer: sender.downgrade(),
             copier: None,
             copying: None,
-            replaced: None,
+            throttle: throttle.clone(),
         });
         let writer = LogWriter {
             db,
@@ -172,6 +176,7 @@ impl Log {
             failure: Arc::clone(&failure),
             commits: commits.clone(),
             purging: Default::default(),
+            throttle: throttle.clone(),
             since_committed: 0,
             has_deleted: true,
             compaction,
@@ -179,7 +184,7 @@ impl Log {
             delay: delay.clone(),
         };
         let worker = spawn_worker("aspen-log", LOG_WRITER_STACK_BYTES, writer.run())
-            .context(FileSnafu { what: "starting the writer of", path: &path })?;
+            .context(FileSnafu { what: "starting the writer for", path: &path })?;
         let handle = LogHandle {
             requests: sender,
             worker: Mutex::new(Some(worker)),
@@ -191,6 +196,6 @@ impl Log {
             #[cfg(madsim)]
             delay,
         };
-        Ok(Log { handle: Arc::new(handle) })
+        Ok(Log { handle: Arc::new(handle), throttle })
     }
 }

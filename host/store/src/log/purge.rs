@@ -2,26 +2,25 @@
 //!
 //! Guarantees that each transaction deletes a small amount, however many shards are purging, but as
 //! much as it appends, so purging keeps up with any write rate. Additional steps run as separate
-//! transactions, mostly without fsync. They are throttled (`files/throttle.rs`) unless a caller is
-//! waiting; a boost takes effect at the next request. Out of scope: the purge watermark. The writer
-//! stores it immediately, and startup deletes any leftover entries.
+//! transactions, mostly without fsync. They are throttled unless a caller is waiting. Out of scope:
+//! the purge watermark. The writer stores it immediately, and startup deletes any leftover entries.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 use aspen_core::ids::ShardId;
 use redb::{Database, Durability};
 
 use super::rows::EntryRows;
-use crate::files::{book_rest, is_boosted};
 use crate::limits::{LOG_PURGE_BYTES, LOG_PURGE_STEPS_UNSYNCED};
 use crate::sync::CompletionSender;
+use crate::throttle::{IoThrottle, Reservation};
 
 /// Purges in progress.
 #[derive(Default)]
 pub struct Purging {
     shards: BTreeMap<ShardId, Deletion>,
-    rest_end: Option<Instant>,
+    /// The cost of the last step, which must be granted before the next one.
+    reservation: Reservation,
     /// Steps since the last one with an fsync.
     unsynced_steps: u32,
 }
@@ -61,21 +60,21 @@ impl Purging {
         self.shards.is_empty()
     }
 
-    /// Returns the end of the current pause, if any.
-    pub fn rest_end(&self) -> Option<Instant> {
-        self.rest_end.filter(|end| Instant::now() < *end && !is_boosted() && !self.is_awaited())
+    /// Returns true if the next step must wait for the throttle.
+    pub fn is_paused(&self, throttle: &IoThrottle) -> bool {
+        !self.is_awaited() && !throttle.is_granted(self.reservation)
     }
 
     fn is_awaited(&self) -> bool {
         self.shards.values().any(|deletion| !deletion.waiters.is_empty())
     }
 
-    /// Deletes some entries in a separate transaction, then starts a pause. No-op while paused.
-    pub fn step(&mut self, db: &Database) -> Result<(), redb::Error> {
-        if self.is_empty() || self.rest_end().is_some() {
+    /// Deletes some entries in a separate transaction. Does nothing while paused.
+    pub fn step(&mut self, db: &Database, throttle: &IoThrottle) -> Result<(), redb::Error> {
+        if self.is_empty() || self.is_paused(throttle) {
             return Ok(());
         }
-        let (begun, mut transaction) = (Instant::now(), db.begin_write()?);
+        let mut transaction = db.begin_write()?;
         self.delete(&mut EntryRows::open(&transaction)?, LOG_PURGE_BYTES)?;
         if self.is_empty() || self.unsynced_steps >= LOG_PURGE_STEPS_UNSYNCED {
             self.unsynced_steps = 0;
@@ -84,7 +83,9 @@ impl Purging {
             transaction.set_durability(Durability::None)?;
         }
         transaction.commit()?;
-        self.rest_end = if self.is_awaited() { None } else { book_rest(begun) };
+        if !self.is_empty() && !self.is_awaited() {
+            self.reservation = throttle.reserve(LOG_PURGE_BYTES as u64);
+        }
         Ok(())
     }
 
@@ -118,7 +119,6 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::files::Boost;
     use crate::limits::LOG_PAGE_CACHE_BYTES;
     use crate::log::ENTRIES;
     use crate::tests::disk::Power;
@@ -147,10 +147,24 @@ mod tests {
         append(&db, &mut purging, ShardId::new(9), 5, bytes);
         assert_eq!(left(), 12);
         let step = |_| {
-            purging.step(&db).unwrap();
+            purging.step(&db, &IoThrottle::unlimited()).unwrap();
             (left(), ended.try_recv().is_ok())
         };
         assert_eq!([0; 4].map(step), [(10, false), (8, false), (6, false), (5, true)]);
+        assert!(purging.is_empty());
+    }
+
+    #[test]
+    fn storage_purge_is_throttled_until_a_caller_waits() {
+        let db = Database::builder().create_with_backend(Power::on(&Arc::default())).unwrap();
+        let (mut purging, throttle) = (Purging::default(), IoThrottle::new());
+        throttle.reserve(1 << 50);
+        append(&db, &mut purging, SHARD, 3, LOG_PURGE_BYTES);
+        purging.add(SHARD, 3);
+        (0..10).for_each(|_| purging.step(&db, &throttle).unwrap());
+        assert!(!purging.is_empty());
+        purging.add_waiter(SHARD, oneshot::channel().0);
+        (0..10).for_each(|_| purging.step(&db, &throttle).unwrap());
         assert!(purging.is_empty());
     }
 
@@ -160,7 +174,7 @@ mod tests {
         let (disk, mut builder) = (Arc::default(), Database::builder());
         builder.set_cache_size(LOG_PAGE_CACHE_BYTES);
         let db = builder.create_with_backend(Power::on(&disk)).unwrap();
-        let (mut purging, _boost) = (Purging::default(), Boost::begin());
+        let mut purging = Purging::default();
         append(&db, &mut purging, SHARD, LARGE, 1 << 20);
         purging.add(SHARD, LARGE);
         let counts = || {
@@ -169,7 +183,7 @@ mod tests {
         };
         let (mut before, mut syncs) = (counts(), 0);
         while !purging.is_empty() {
-            purging.step(&db).unwrap();
+            purging.step(&db, &IoThrottle::unlimited()).unwrap();
             let read = counts().0 - before.0;
             assert!(read <= 1_536, "a step read {read} KiB to delete 1,024");
             syncs += counts().1 - before.1;

@@ -22,7 +22,7 @@ use crate::sync::lock;
 use crate::types::{RaftEntry, TypeConfig, Vote};
 
 type LeaderId = alias::LeaderIdOf<TypeConfig>;
-type LedReadError = LeaderBoundedStreamError<TypeConfig>;
+type LeaderReadError = LeaderBoundedStreamError<TypeConfig>;
 /// A chunk of entries, and the range that follows.
 type Chunk = (Vec<RaftEntry>, Range<u64>);
 
@@ -56,13 +56,13 @@ impl RaftLogReader<TypeConfig> for ShardLog {
         &mut self,
         leader: LeaderId,
         range: RB,
-    ) -> impl Stream<Item = Result<RaftEntry, LedReadError>> + OptionalSend
+    ) -> impl Stream<Item = Result<RaftEntry, LeaderReadError>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let reader = self.clone();
         let chunks = stream::try_unfold(half_open(&range), move |range| {
-            let chunk = reader.read_led(leader, range);
+            let chunk = reader.read_as_leader(leader, range);
             std::future::ready(chunk.map(|chunk| {
                 let (chunk, rest) = chunk?;
                 Some((stream::iter(chunk.into_iter().map(Ok)), rest))
@@ -125,20 +125,25 @@ impl ShardLog {
 
     /// Returns a chunk of `range` and the remaining range, provided that `leader` is the leader
     /// both before and after the read.
-    fn read_led(&self, leader: LeaderId, range: Range<u64>) -> Result<Option<Chunk>, LedReadError> {
-        self.check_led(leader)?;
+    fn read_as_leader(
+        &self,
+        leader: LeaderId,
+        range: Range<u64>,
+    ) -> Result<Option<Chunk>, LeaderReadError> {
+        self.check_leader(leader)?;
         let chunk = self.read(range.clone(), LOG_CHUNK_ENTRIES_MAX, LOG_CHUNK_BYTES_MAX)?;
-        self.check_led(leader)?;
+        self.check_leader(leader)?;
         let Some(last) = chunk.last() else { return Ok(None) };
         let rest = last.log_id.index + 1..range.end;
         Ok(Some((chunk, rest)))
     }
 
-    fn check_led(&self, leader: LeaderId) -> Result<(), LedReadError> {
+    fn check_leader(&self, leader: LeaderId) -> Result<(), LeaderReadError> {
         let vote = lock(&self.tail.memory).vote;
-        match vote.is_some_and(|vote| vote.leader_id == leader && vote.committed) {
-            true => Ok(()),
-            false => Err(LeaderChanged::new(leader, vote).into()),
+        if vote.is_some_and(|vote| vote.leader_id == leader && vote.committed) {
+            Ok(())
+        } else {
+            Err(LeaderChanged::new(leader, vote).into())
         }
     }
 

@@ -39,7 +39,7 @@ pub enum LogRequest {
 
 impl LogRequest {
     /// Updates the shard's in-memory state once the change is in redb.
-    pub fn note_written(&self) {
+    pub fn record_written(&self) {
         match self {
             Self::Append { tail, append, entries, .. } => {
                 let mut memory = lock(&tail.memory);
@@ -67,7 +67,7 @@ impl LogRequest {
     }
 
     /// Acknowledges an append whose entries are in the journal.
-    pub fn answer_journaled(&mut self) {
+    pub fn acknowledge_journaled(&mut self) {
         if let Self::Append { done, .. } = self
             && let Some(done) = done.take()
         {

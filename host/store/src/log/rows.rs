@@ -125,9 +125,10 @@ fn piece_bytes(rest: usize) -> Option<usize> {
         return Some(RUN_BYTES_MAX - PIECE_OVERHEAD_BYTES);
     }
     let gap = run - PIECE_OVERHEAD_BYTES - rest;
-    match gap <= run / GAP_PART || run == PAGE_BYTES {
-        true => Some(rest),
-        false => Some(run / 2 - PIECE_OVERHEAD_BYTES),
+    if gap <= run / GAP_PART || run == PAGE_BYTES {
+        Some(rest)
+    } else {
+        Some(run / 2 - PIECE_OVERHEAD_BYTES)
     }
 }
 

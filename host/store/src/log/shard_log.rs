@@ -191,9 +191,10 @@ impl RaftLogStorage<TypeConfig> for ShardLog {
 
     /// Returns before the entries are deleted. A crash in between only leaves extra entries.
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        let upto = match is_injected(Bug::PurgeEarly) {
-            true => lock(&self.tail.memory).committed.unwrap_or(upto).max(upto),
-            false => upto,
+        let upto = if is_injected(Bug::PurgeEarly) {
+            lock(&self.tail.memory).committed.unwrap_or(upto).max(upto)
+        } else {
+            upto
         };
         lock(&self.tail.memory).purge(upto);
         let tail = self.tail.clone();

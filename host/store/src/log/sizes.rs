@@ -5,13 +5,13 @@
 //! bytes        64K        138K              203K     210K     counted from the start of the log
 //! ```
 //!
-//! Guarantees that sizes are accurate to within [`LOG_MARK_BYTES`] or one entry, whichever is
+//! Guarantees that sizes are accurate to within [`LOG_SAMPLE_BYTES`] or one entry, whichever is
 //! larger, because the size is sampled at that interval instead of per entry. Out of scope: page
 //! rounding in the file (`rows.rs`).
 
 use std::collections::VecDeque;
 
-use crate::limits::LOG_MARK_BYTES;
+use crate::limits::LOG_SAMPLE_BYTES;
 
 /// Size samples for a log that is appended at the back and purged from the front.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ impl LogSizes {
     pub fn push(&mut self, index: u64, bytes: usize) {
         (self.last, self.total) = (index, self.total + bytes as u64);
         let marked = self.marks.back().map_or(self.deleted, |(_, upto)| *upto);
-        if self.total - marked >= LOG_MARK_BYTES {
+        if self.total - marked >= LOG_SAMPLE_BYTES {
             self.marks.push_back((index, self.total));
         }
     }
@@ -79,23 +79,23 @@ impl LogSizes {
 mod tests {
     use super::*;
 
-    const LARGE: usize = LOG_MARK_BYTES as usize;
+    const LARGE: usize = LOG_SAMPLE_BYTES as usize;
 
     #[test]
     fn storage_log_sizes_follow_the_log() {
         let mut sizes = LogSizes::default();
         (1..=10).for_each(|index| sizes.push(index, LARGE));
-        assert_eq!(sizes.between(0, 10), 10 * LOG_MARK_BYTES);
-        assert_eq!(sizes.between(4, 7), 3 * LOG_MARK_BYTES);
-        assert_eq!(sizes.cut(8, 2 * LOG_MARK_BYTES), Some(6), "7 and 8 stay");
-        assert_eq!(sizes.cut(8, 8 * LOG_MARK_BYTES), None);
+        assert_eq!(sizes.between(0, 10), 10 * LOG_SAMPLE_BYTES);
+        assert_eq!(sizes.between(4, 7), 3 * LOG_SAMPLE_BYTES);
+        assert_eq!(sizes.cut(8, 2 * LOG_SAMPLE_BYTES), Some(6), "7 and 8 stay");
+        assert_eq!(sizes.cut(8, 8 * LOG_SAMPLE_BYTES), None);
         assert_eq!(sizes.cut(8, 0), Some(8));
         sizes.purge(6);
-        assert_eq!((sizes.between(0, 10), sizes.cut(8, 0)), (4 * LOG_MARK_BYTES, Some(8)));
-        assert_eq!(sizes.cut(8, 2 * LOG_MARK_BYTES), None, "nothing is deleted twice");
+        assert_eq!((sizes.between(0, 10), sizes.cut(8, 0)), (4 * LOG_SAMPLE_BYTES, Some(8)));
+        assert_eq!(sizes.cut(8, 2 * LOG_SAMPLE_BYTES), None, "nothing is deleted twice");
         sizes.truncate(9);
         sizes.push(9, 1);
-        assert_eq!(sizes.between(6, 9), 2 * LOG_MARK_BYTES + 1);
+        assert_eq!(sizes.between(6, 9), 2 * LOG_SAMPLE_BYTES + 1);
         // A snapshot from another replica extends past the end of the log.
         sizes.purge(500);
         assert_eq!((sizes.between(0, 600), sizes.cut(600, 0)), (0, None));
@@ -104,13 +104,13 @@ mod tests {
     }
 
     #[test]
-    fn storage_log_sizes_of_small_entries_are_known_within_a_mark() {
+    fn storage_log_sizes_are_accurate_to_one_sample() {
         let mut sizes = LogSizes::default();
         (1..=100_000).for_each(|index| sizes.push(index, 200));
         let found = sizes.between(30_000, 70_000);
-        assert!(found.abs_diff(40_000 * 200) <= LOG_MARK_BYTES, "{found}");
+        assert!(found.abs_diff(40_000 * 200) <= LOG_SAMPLE_BYTES, "{found}");
         let cut = sizes.cut(90_000, 1_000_000).unwrap();
-        assert!(cut.abs_diff(85_000) <= LOG_MARK_BYTES / 200, "{cut}");
+        assert!(cut.abs_diff(85_000) <= LOG_SAMPLE_BYTES / 200, "{cut}");
         assert!(sizes.marks.len() <= 100_000 * 200 / LARGE + 1);
     }
 }

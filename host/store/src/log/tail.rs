@@ -210,7 +210,7 @@ mod tests {
         tail.append(&[entry(1, 4, large)]);
         assert_eq!(indexes(&tail), [1, 2, 3, 4]);
         tail.flushed(first);
-        assert_eq!(indexes(&tail), [4], "all but the unwritten one had to give way");
+        assert_eq!(indexes(&tail), [4], "only the unwritten entry is retained");
         assert_eq!(tail.last(), Some(log_id(1, 4)));
     }
 

@@ -15,6 +15,7 @@
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 
@@ -23,6 +24,7 @@ use aspen_core::codec::encode;
 use aspen_core::function::Histogram;
 use aspen_core::ids::ShardId;
 use bytes::Bytes;
+use futures::FutureExt;
 use redb::Database;
 use tokio::sync::mpsc;
 
@@ -34,9 +36,12 @@ use super::rows::EntryRows;
 use super::tables::{BOUNDS, COMMITTED, IDENTITY, META, PROMISED, PURGED, VOTE};
 use super::tail::{ShardTail, ShardTails, cost};
 use crate::error::{Identity, StoreError, chain};
-use crate::limits::{JOURNAL_RECORD_BYTES_MAX, LOG_COMMITTED_INTERVAL, LOG_REQUESTS_MAX};
-use crate::runtime::block_until;
+use crate::limits::{
+    JOURNAL_RECORD_BYTES_MAX, LOG_COMMITTED_INTERVAL, LOG_REQUESTS_MAX, THROTTLE_TICK,
+};
+use crate::runtime::worker_timeout;
 use crate::sync::lock;
+use crate::throttle::IoThrottle;
 use crate::types::LogId;
 
 /// The reason the log has failed, if it has.
@@ -58,6 +63,7 @@ pub struct LogWriter {
     /// Write latencies in microseconds.
     pub commits: Arc<Mutex<Histogram>>,
     pub purging: Purging,
+    pub throttle: IoThrottle,
     /// Writes since the commit indexes were last saved.
     pub since_committed: u32,
     /// True if entries were deleted since the file size was last checked.
@@ -85,10 +91,11 @@ impl LogWriter {
             #[cfg(madsim)]
             crate::runtime::sim_cost::log(requests.iter().map(LogRequest::entries).sum()).await;
             tracing::trace!(target: "aspen::timeline", "log write begins");
+            self.throttle.credit(requests.iter().map(appended_bytes).sum());
             let copied = take_copied(&mut requests);
             let result = self.guarded(|this| this.write_counted(&mut requests, !open));
             if result.is_ok() {
-                requests.iter().for_each(LogRequest::note_written);
+                requests.iter().for_each(LogRequest::record_written);
                 self.compaction.iter_mut().for_each(|compaction| compaction.note(&requests));
             }
             // Respond in reverse. The last append covers the earlier ones and openraft accepts any
@@ -102,11 +109,12 @@ impl LogWriter {
                 }
             }
             self.has_deleted |= !self.purging.is_empty();
-            if result.is_ok() && open && self.guarded(|this| this.purging.step(&this.db)).is_ok() {
+            let purge = |this: &mut Self| this.purging.step(&this.db, &this.throttle);
+            if result.is_ok() && open && self.guarded(purge).is_ok() {
                 self.compact_file(copied);
             } else if let (Some(copied), Some(compaction)) = (copied, &mut self.compaction) {
                 drop(copied);
-                compaction.give_up();
+                compaction.abort();
             }
         }
         if let (None, Some(compaction)) = (self.failure.get(), &self.compaction)
@@ -125,11 +133,16 @@ impl LogWriter {
     /// Receives all pending requests, waiting for one if idle. Returns false if the queue is
     /// closed.
     async fn receive(&mut self, requests: &mut Vec<LogRequest>) -> bool {
-        let receive = self.requests.recv_many(requests, LOG_REQUESTS_MAX);
+        let mut receive = pin!(self.requests.recv_many(requests, LOG_REQUESTS_MAX));
         if self.purging.is_empty() {
             return receive.await > 0;
         }
-        block_until(self.purging.rest_end(), receive).is_none_or(|received| received > 0)
+        while self.purging.is_paused(&self.throttle) {
+            if let Some(received) = worker_timeout(THROTTLE_TICK, receive.as_mut()).await {
+                return received > 0;
+            }
+        }
+        receive.now_or_never().is_none_or(|received| received > 0)
     }
 
     /// Switches to a finished copy, or starts a new one if the file has grown too large.
@@ -139,9 +152,9 @@ impl LogWriter {
             let take = || compaction.take(copied, &self.db, &self.shards);
             match catch_unwind(AssertUnwindSafe(take)) {
                 Ok(Ok(None)) => {}
-                Ok(Ok(Some((copy, purges)))) => self.go_over_to(copy, purges),
+                Ok(Ok(Some((copy, purges)))) => self.switch_to(copy, purges),
                 Ok(Err(error)) => drop(self.fail(&chain(&error))),
-                Err(_) => drop(self.fail("redb panicked copying the raft log, see above")),
+                Err(_) => drop(self.fail("redb panicked during raft log compaction")),
             }
         } else if self.has_deleted && self.purging.is_empty() {
             self.has_deleted = false;
@@ -150,7 +163,7 @@ impl LogWriter {
     }
 
     /// Switches to `copy`, which may still contain entries purged after they were copied.
-    fn go_over_to(&mut self, copy: Database, purges: Purges) {
+    fn switch_to(&mut self, copy: Database, purges: Purges) {
         let copy = Arc::new(copy);
         *lock(&self.open) = Some(copy.clone());
         let old = std::mem::replace(&mut self.db, copy);
@@ -176,14 +189,14 @@ impl LogWriter {
                 let (what, path) = ("writing", self.path.clone());
                 chain(&StoreError::LogStorage { what, path, source: Box::new(source) })
             }
-            Err(_) => format!("raft log {}: redb panicked, see above", self.path.display()),
+            Err(_) => format!("raft log {}: redb panicked", self.path.display()),
         };
         Err(self.fail(&error))
     }
 
     /// Marks the log as permanently failed.
     fn fail(&mut self, error: &str) -> String {
-        let error = format!("{error}; the log takes nothing more until this node restarts");
+        let error = format!("{error}; the log will reject writes until this node restarts");
         tracing::error!("{error}");
         self.purging = Purging::default();
         self.failure.get_or_init(|| error).clone()
@@ -216,16 +229,17 @@ impl LogWriter {
         if self.system_has_committed() {
             self.since_committed = LOG_COMMITTED_INTERVAL;
         } else if !is_last && self.write_to_journal(requests)? {
-            requests.iter_mut().rev().for_each(LogRequest::answer_journaled);
+            requests.iter_mut().rev().for_each(LogRequest::acknowledge_journaled);
             self.journaled.append(requests);
             return Ok(());
         }
         let has_journaled = !self.journaled.is_empty();
         requests.splice(..0, self.journaled.drain(..));
         let identity = encode(&self.identity);
-        let row = match is_last {
-            true => Some(identity.to_vec()),
-            false => has_journaled.then(|| self.journal.mark().next().row(&identity)),
+        let row = if is_last {
+            Some(identity.to_vec())
+        } else {
+            has_journaled.then(|| self.journal.mark().next().row(&identity))
         };
         self.commit(requests, row, is_last)?;
         if has_journaled {
@@ -365,10 +379,8 @@ impl LogWriter {
                 return None;
             }
             memory.committed_unsaved = false;
-            let committed = match is_injected(Bug::ApplyBeforeCommit) {
-                true => memory.last(),
-                false => memory.committed,
-            };
+            let committed =
+                if is_injected(Bug::ApplyBeforeCommit) { memory.last() } else { memory.committed };
             Some((tail.shard, committed))
         };
         lock(&self.shards).values().filter_map(unsaved).collect()
@@ -411,4 +423,11 @@ fn take_copied(requests: &mut Vec<LogRequest>) -> Option<Result<Database, redb::
 
 fn closes(request: &LogRequest) -> bool {
     matches!(request, LogRequest::Close { .. })
+}
+
+fn appended_bytes(request: &LogRequest) -> u64 {
+    match request {
+        LogRequest::Append { entries, .. } => entries.iter().map(cost).sum::<usize>() as u64,
+        _ => 0,
+    }
 }

@@ -49,7 +49,10 @@ impl ChangeBatch {
     pub fn sets(&self) -> &[ChangeSet] {
         self.decoded.get_or_init(|| {
             let mut bytes = postcard::Deserializer::from_bytes(&self.encoded);
-            let next = |_| serde::Deserialize::deserialize(&mut bytes).expect("`push` wrote it");
+            let next = |_| {
+                serde::Deserialize::deserialize(&mut bytes)
+                    .expect("the batch was encoded by `push`")
+            };
             (0..self.count).map(next).collect()
         })
     }

@@ -81,7 +81,7 @@ impl StateReader {
                 return Ok(Ok(ChangesRead { through, revision }));
             }
             if read_before == Some(through) {
-                let missing = format!("it lacks {}", through.next());
+                let missing = format!("{} is missing", through.next());
                 // Failing over to another replica would hide the fault from the simulator.
                 #[cfg(madsim)]
                 panic!("{}: {missing}", self.shared.owner.shard);

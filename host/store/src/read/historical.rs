@@ -14,8 +14,8 @@
 use aspen_core::change::ChangeSet;
 use aspen_core::ids::{Revision, Timestamp};
 use aspen_core::key::{Key, KeyRange};
-use aspen_core::protocol::At;
 use aspen_core::state::{ChangeLogStatus, Header};
+use aspen_core::view::At;
 use aspen_core::view::HostError;
 
 use super::pinned::PinnedView;

@@ -36,7 +36,7 @@ pub struct PinnedView {
 
 /// Pauses apply until dropped.
 #[derive(Debug)]
-pub struct Gate(#[expect(dead_code, reason = "its drop is what counts")] oneshot::Sender<()>);
+pub struct Gate(#[expect(dead_code, reason = "held only to be dropped")] oneshot::Sender<()>);
 
 impl PinnedView {
     /// Runs `read` on the view. Blocks on disk I/O and on other reads of this view.

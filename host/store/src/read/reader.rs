@@ -19,7 +19,6 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::buffer::{BufferedState, Status};
 use crate::error::{StoreError, chain};
-use crate::files::{Boost, boost_for};
 use crate::limits::STATE_WASTE_BYTES_MAX;
 use crate::recovery::{self, Divergence};
 use crate::replica::{ApplyRequest, CallObserver, Shared};
@@ -139,7 +138,7 @@ impl StateReader {
     /// Like [`Self::want_snapshot`], but for a waiting caller: disables throttling for `time`.
     pub fn need_snapshot(&self, time: Duration) {
         self.want_snapshot();
-        boost_for(time);
+        self.shared.throttle.boost_for(time);
     }
 
     /// Makes future snapshots wait until their last entry is confirmed ([`Self::confirm`]).
@@ -176,12 +175,19 @@ impl StateReader {
             let marked = recovery::mark(&shared.dir, &divergence);
             // Without the marker file, the divergence is detected again after a restart.
             if let Err(error) = marked {
-                tracing::error!("{} cannot be marked: {}", shared.owner.shard, chain(&error));
+                tracing::error!(
+                    "cannot mark {} as diverged: {}",
+                    shared.owner.shard,
+                    chain(&error)
+                );
             }
             shared.fail(&divergence);
         });
         if marked.await.is_err() {
-            tracing::error!("{}: marking panicked", self.shared.owner.shard);
+            tracing::error!(
+                "{}: panic while writing the divergence marker",
+                self.shared.owner.shard
+            );
         }
     }
 
@@ -212,7 +218,7 @@ impl StateReader {
 
     /// Returns the progress of the state hash requested by the [`Command::Verify`] at `index`.
     ///
-    /// [`Command::Verify`]: aspen_core::protocol::Command::Verify
+    /// [`Command::Verify`]: aspen_core::entry::Command::Verify
     pub fn verification(&self, index: LogIndex) -> Verification {
         // Apply registers a request before it publishes the entry as applied. Read in the other
         // order, an entry that is applied between the two reads would count as unknown.
@@ -246,7 +252,7 @@ impl StateReader {
     /// be reopened. The caller must first drop or shut down the [`crate::Raft`].
     pub async fn closed(&self) {
         // A snapshot may be in progress.
-        let _boost = Boost::begin();
+        let _boost = self.shared.throttle.boost();
         self.worker.closed().await;
         self.shared.close_idle();
     }

@@ -60,8 +60,8 @@ impl fmt::Display for Divergence {
         let at = if self.is_exact() { "at" } else { "at or before" };
         write!(
             f,
-            "diverged {at} entry {index}: its digest is {own}, {others} of {voters} replicas have \
-             {theirs}; find the cause, then restart the node to rebuild its state"
+            "diverged {at} entry {index}: its digest is {own}, but {others} of {voters} replicas \
+             have {theirs}; investigate the cause, then restart the node to rebuild its state"
         )
     }
 }
@@ -70,7 +70,7 @@ impl std::error::Error for Divergence {}
 
 /// The contents of the marker file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct DivergenceMark {
+struct DivergenceMarker {
     divergence: Divergence,
     /// True when the tainted files are gone and the state is not rebuilt yet.
     cleansed: bool,
@@ -78,7 +78,7 @@ struct DivergenceMark {
 
 /// Durably records that the replica in `dir` has diverged.
 pub fn mark(dir: &Path, divergence: &Divergence) -> Result<(), StoreError> {
-    write(dir, &DivergenceMark { divergence: divergence.clone(), cleansed: false })
+    write(dir, &DivergenceMarker { divergence: divergence.clone(), cleansed: false })
 }
 
 /// Returns the divergence of the replica in `dir`, until its state is rebuilt.
@@ -88,14 +88,14 @@ pub fn recorded_divergence(dir: &Path) -> Result<Option<Divergence>, StoreError>
 
 /// Retires the tainted files: the state, using `set_aside`, and any snapshot newer than the last
 /// known good entry.
-pub fn cleanse(
+pub fn discard_diverged(
     dir: &Path,
     shard: ShardId,
     snapshots: &Snapshots,
     set_aside: impl FnOnce() -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
     let Some(mut mark) = read(dir)?.filter(|mark| !mark.cleansed) else { return Ok(()) };
-    tracing::warn!("{shard} {}; its state is not used any more", mark.divergence);
+    tracing::warn!("{shard} {}; discarding its state", mark.divergence);
     set_aside()?;
     let is_good = |index| mark.divergence.agreed.is_some_and(|agreed| index <= agreed);
     if snapshots.last().is_some_and(|last| !is_good(last.index)) {
@@ -115,7 +115,7 @@ pub fn unmark(dir: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-fn write(dir: &Path, mark: &DivergenceMark) -> Result<(), StoreError> {
+fn write(dir: &Path, mark: &DivergenceMarker) -> Result<(), StoreError> {
     let path = dir.join(MARK);
     let new = files::with_suffix(&path, ".new");
     let bytes = aspen_core::codec::encode(mark);
@@ -125,7 +125,7 @@ fn write(dir: &Path, mark: &DivergenceMark) -> Result<(), StoreError> {
 }
 
 /// Reads the marker. An unreadable one still indicates divergence, with no known good entry.
-fn read(dir: &Path) -> Result<Option<DivergenceMark>, StoreError> {
+fn read(dir: &Path) -> Result<Option<DivergenceMarker>, StoreError> {
     let path: PathBuf = dir.join(MARK);
     if !path.exists() {
         return Ok(None);
@@ -140,6 +140,6 @@ fn read(dir: &Path) -> Result<Option<DivergenceMark>, StoreError> {
         voters: 0,
         members: vec![],
     };
-    let corrupt = |_| DivergenceMark { divergence: unknown(), cleansed: false };
+    let corrupt = |_| DivergenceMarker { divergence: unknown(), cleansed: false };
     Ok(Some(aspen_core::codec::decode(&bytes).unwrap_or_else(corrupt)))
 }

@@ -41,13 +41,10 @@ pub fn install(
     let path = &new;
     let checked = check().map_err(StateFileError::into_sqlite);
     let (found, same) = checked.context(StateStorageSnafu { what: "opening a snapshot", path })?;
-    let what = "its content is not what was announced";
+    let what = "contents do not match the metadata";
     ensure!(same, SnapshotCorruptSnafu { path: &snapshot.snapshot.path, what });
     let ours = (found.shard, found.identity.cluster) == (owner.shard, owner.identity.cluster);
-    match ours {
-        true => publish(file, &new),
-        false => Err(foreign(path, owner, &found)),
-    }
+    if ours { publish(file, &new) } else { Err(foreign(path, owner, &found)) }
 }
 
 /// Creates a state in the empty directory `dir`, from `snapshot` if one is given.

@@ -28,7 +28,7 @@ use crate::state::{Owner, SqliteState, StateFile, newest};
 use crate::types::LogId;
 
 /// A marker file that exists while a state is open. At startup, it indicates an unclean shutdown.
-const OPEN_MARK: &str = "state.open";
+const OPEN_MARKER: &str = "state.open";
 
 /// Opens or rebuilds the state in directory `dir`. `purged` is the last deleted entry of the log.
 pub fn recover(
@@ -37,11 +37,11 @@ pub fn recover(
     purged: Option<LogId>,
     snapshots: &Snapshots,
 ) -> Result<OpenState, StoreError> {
-    divergence::cleanse(dir, owner.shard, snapshots, || match newest(dir)? {
+    divergence::discard_diverged(dir, owner.shard, snapshots, || match newest(dir)? {
         Some(file) => set_aside(&file),
         None => Ok(()),
     })?;
-    let mark = dir.join(OPEN_MARK);
+    let mark = dir.join(OPEN_MARKER);
     let unclean = mark.exists();
     let opened = match newest(dir)? {
         Some(file) => open_or_set_aside(file, owner, unclean)?,
@@ -68,7 +68,7 @@ pub fn recover(
 
 /// Records that the state in `dir` was closed cleanly.
 pub fn mark_closed(dir: &Path) -> Result<(), StoreError> {
-    files::remove(&dir.join(OPEN_MARK))
+    files::remove(&dir.join(OPEN_MARKER))
 }
 
 /// Opens `file`, or moves it aside if it is corrupt and returns it as the error.
@@ -78,12 +78,15 @@ fn open_or_set_aside(
     unclean: bool,
 ) -> Result<Result<OpenState, StateFile>, StoreError> {
     match SqliteState::open(&file.path, unclean) {
-        Ok((state, found)) => match found == *owner {
-            true => Ok(Ok(OpenState { state, file })),
-            false => Err(foreign(&file.path, owner, &found)),
-        },
+        Ok((state, found)) => {
+            if found == *owner {
+                Ok(Ok(OpenState { state, file }))
+            } else {
+                Err(foreign(&file.path, owner, &found))
+            }
+        }
         Err(error) if error.is_corruption() => {
-            tracing::warn!("state {} is corrupt: {error}; setting it aside", file.path.display());
+            tracing::warn!("state {} is corrupt: {error}; moving it aside", file.path.display());
             set_aside(&file)?;
             Ok(Err(file))
         }
@@ -104,7 +107,7 @@ fn restore_if_behind(
 ) -> Result<Result<OpenState, StateFile>, StoreError> {
     let reached = opened.as_ref().map_or(None, |opened| opened.state.applied());
     if (opened.is_err() || reached < purged)
-        && let Some(snapshot) = good_snapshot(snapshots)?
+        && let Some(snapshot) = valid_snapshot(snapshots)?
         && snapshot.meta.last_log_id >= reached.max(purged)
     {
         let file = match opened {
@@ -137,7 +140,7 @@ fn set_aside(file: &StateFile) -> Result<(), StoreError> {
 }
 
 /// Returns the current snapshot if its checksum is valid.
-fn good_snapshot(snapshots: &Snapshots) -> Result<Option<Snapshot>, StoreError> {
+fn valid_snapshot(snapshots: &Snapshots) -> Result<Option<Snapshot>, StoreError> {
     let Some(snapshot) = snapshots.current() else { return Ok(None) };
     match snapshot.snapshot.verify() {
         Ok(()) => Ok(Some(snapshot)),

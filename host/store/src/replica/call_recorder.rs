@@ -6,7 +6,7 @@ use std::mem;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-use aspen_core::function::{Call, CallNote, CallNotes, CallReport, FunctionStatistics};
+use aspen_core::function::{Call, CallLog, CallNote, CallReport, FunctionStatistics};
 use aspen_core::ids::{Caller, ComponentRef, Fuel, LogIndex, RequestId, ShardId, Timestamp};
 
 use crate::sync::lock;
@@ -27,7 +27,7 @@ pub struct CallOrigin {
 /// The calls of one replica since it was opened.
 pub struct CallRecorder {
     shard: ShardId,
-    notes: Mutex<CallNotes>,
+    notes: Mutex<CallLog>,
     observer: OnceLock<CallObserver>,
 }
 

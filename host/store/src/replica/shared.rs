@@ -22,6 +22,7 @@ use crate::limits::IDLE_CONNECTIONS_MAX;
 use crate::snapshot::{Confirmation, SnapshotDue, Snapshots};
 use crate::state::Owner;
 use crate::sync::lock;
+use crate::throttle::IoThrottle;
 
 /// The shared parts of one replica's state.
 pub struct Shared {
@@ -29,6 +30,7 @@ pub struct Shared {
     pub owner: Owner,
     pub snapshots: Snapshots,
     pub snapshot_due: SnapshotDue,
+    pub throttle: IoThrottle,
     pub confirmation: Confirmation,
     pub live: Arc<Mutex<LiveState>>,
     /// Held while a snapshot is copied from the state's file, and while the state moves to another
@@ -55,6 +57,7 @@ impl Shared {
         owner: Owner,
         snapshots: Snapshots,
         live: Arc<Mutex<LiveState>>,
+        throttle: IoThrottle,
     ) -> Self {
         let calls = CallRecorder::new(owner.shard);
         let (copying, idle, verifications, snapshot_due, confirmation, changed) =
@@ -64,6 +67,7 @@ impl Shared {
             owner,
             snapshots,
             snapshot_due,
+            throttle,
             confirmation,
             live,
             copying,
@@ -80,7 +84,7 @@ impl Shared {
     /// Records the error that stops the replica, unless one is already recorded.
     pub fn fail(&self, error: &dyn std::error::Error) {
         let reason = chain(error);
-        tracing::error!("{} stops: {reason}", self.owner.shard);
+        tracing::error!("{} stopped: {reason}", self.owner.shard);
         lock(&self.live).status.failed.get_or_insert(reason);
     }
 
@@ -108,7 +112,7 @@ impl Shared {
     }
 
     /// Begins a read of the live state on a dedicated connection.
-    pub fn begin_read_apart(&self) -> Result<ReadTransaction, HostError> {
+    pub fn begin_dedicated_read(&self) -> Result<ReadTransaction, HostError> {
         ReadTransaction::begin(&self.live, |_| None)
     }
 

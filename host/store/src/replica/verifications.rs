@@ -77,7 +77,7 @@ impl Verifications {
     }
 
     /// Abandons all requests, because no client will poll for them again.
-    pub fn give_up(&self) {
+    pub fn abort(&self) {
         lock(&self.0).drain(..).for_each(|one| one.is_wanted.store(false, Ordering::Relaxed));
     }
 

@@ -8,13 +8,9 @@
 
 use std::future::Future;
 use std::io;
-use std::pin::pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
-use std::thread;
 #[cfg(not(madsim))]
-use std::thread::ThreadId;
-use std::time::Instant;
+use std::thread::{self, ThreadId};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
@@ -34,7 +30,7 @@ pub struct Worker {
 #[derive(Debug)]
 enum WorkerThread {
     Own(ThreadId),
-    OfPool(Pool),
+    Pooled(Pool),
 }
 
 impl Worker {
@@ -47,9 +43,20 @@ impl Worker {
     }
 }
 
-/// Blocks a dedicated worker thread, which has no timers, until `future` is ready or the deadline
-/// `end` passes. Without a deadline, the future is polled once.
-pub fn block_until<T>(end: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
+/// Waits up to `timeout` for `future`, in simulated time.
+#[cfg(madsim)]
+pub async fn worker_timeout<F: Future>(timeout: Duration, future: F) -> Option<F::Output> {
+    madsim::time::timeout(timeout, future).await.ok()
+}
+
+/// Waits up to `timeout` for `future`. Blocks the worker's dedicated thread, which has no timers.
+#[cfg(not(madsim))]
+pub async fn worker_timeout<F: Future>(timeout: Duration, future: F) -> Option<F::Output> {
+    use std::pin::pin;
+    use std::sync::Arc;
+    use std::task::{Context, Poll, Wake, Waker};
+    use std::time::Instant;
+
     struct Unpark(thread::Thread);
     impl Wake for Unpark {
         fn wake(self: Arc<Self>) {
@@ -57,11 +64,12 @@ pub fn block_until<T>(end: Option<Instant>, future: impl Future<Output = T>) -> 
         }
     }
     let (mut future, waker) = (pin!(future), Waker::from(Arc::new(Unpark(thread::current()))));
+    let deadline = Instant::now() + timeout;
     loop {
         if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
             return Some(output);
         }
-        thread::park_timeout(end?.checked_duration_since(Instant::now())?);
+        thread::park_timeout(deadline.checked_duration_since(Instant::now())?);
     }
 }
 
@@ -106,7 +114,7 @@ impl Pool {
             future.await;
             let _ = running.send(());
         })?;
-        Ok(Worker { ended: Some(ended), thread: WorkerThread::OfPool(self) })
+        Ok(Worker { ended: Some(ended), thread: WorkerThread::Pooled(self) })
     }
 }
 
@@ -125,8 +133,8 @@ impl Drop for Worker {
         // The worker itself may drop the last handle, with a request that held the handle.
         let waits_for_itself = match self.thread {
             WorkerThread::Own(thread) => thread == thread::current().id(),
-            WorkerThread::OfPool(Pool::Apply) => Pool::current().is_some(),
-            WorkerThread::OfPool(pool) => Pool::current() == Some(pool),
+            WorkerThread::Pooled(Pool::Apply) => Pool::current().is_some(),
+            WorkerThread::Pooled(pool) => Pool::current() == Some(pool),
         };
         if !waits_for_itself {
             // A panic was already reported by the panic hook and by every unanswered request.

@@ -10,7 +10,6 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::files::note_backlog;
 use crate::limits::SMALL_STATE_BYTES;
 
 /// Tracks when a shard's next snapshot is due.
@@ -20,16 +19,11 @@ pub struct SnapshotDue {
     /// counted.
     log_bytes: AtomicU64,
     wanted: AtomicBool,
-    is_copying: AtomicBool,
 }
 
 impl SnapshotDue {
-    /// Adds the size of newly applied entries. During a snapshot copy they count as backlog,
-    /// because they grow the log.
+    /// Adds the size of newly applied entries.
     pub fn applied(&self, bytes: u64) {
-        if self.is_copying.load(Ordering::Relaxed) {
-            note_backlog(bytes as usize);
-        }
         self.log_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
@@ -50,11 +44,6 @@ impl SnapshotDue {
         self.log_bytes.load(Ordering::Relaxed)
     }
 
-    /// Records whether a snapshot copy is in progress.
-    pub fn set_copying(&self, is_copying: bool) {
-        self.is_copying.store(is_copying, Ordering::Relaxed);
-    }
-
     /// Records completion of the snapshot that covers `begun` log bytes. A caller that requested a
     /// snapshot in the meantime must retry if this one is too old.
     pub fn made(&self, begun: u64) {
@@ -71,7 +60,7 @@ mod tests {
     #[test]
     fn snapshot_of_a_large_state_waits_for_as_much_log() {
         let (due, large) = (SnapshotDue::default(), 100 << 20);
-        assert!(due.take(SMALL_STATE_BYTES), "a small one is always made");
+        assert!(due.take(SMALL_STATE_BYTES), "a small state is always due");
         assert!(!due.take(large));
         due.applied(large - 1);
         assert!(!due.take(large));
@@ -80,10 +69,10 @@ mod tests {
         let begun = due.begun();
         due.applied(7);
         due.made(begun);
-        assert_eq!(due.begun(), 7, "what came meanwhile is not in it");
+        assert_eq!(due.begun(), 7, "later entries are not covered");
         assert!(!due.take(large));
         due.want();
-        assert!(due.take(large), "one that is wanted is made");
+        assert!(due.take(large), "a forced snapshot is due");
         assert!(!due.take(large), "once");
     }
 }

@@ -63,7 +63,7 @@ impl SnapshotReceiver {
         let what = "a chunk is missing";
         ensure!(offset == self.received, SnapshotCorruptSnafu { path, what });
         let received = self.received + chunk.len() as u64;
-        let what = "it is longer than announced";
+        let what = "file is longer than expected";
         ensure!(received <= self.bytes, SnapshotCorruptSnafu { path, what });
         if let Some(file) = &mut self.file {
             file.write_all(chunk).context(FileSnafu { what: "writing", path })?;
@@ -93,10 +93,10 @@ impl SnapshotReceiver {
     /// deletes it.
     pub async fn finish(mut self) -> Result<SnapshotFile, StoreError> {
         let path = self.path.clone();
-        let what = "it is shorter than announced";
+        let what = "file is shorter than expected";
         ensure!(self.received == self.bytes, SnapshotCorruptSnafu { path, what });
         let found: [u8; 32] = std::mem::take(&mut self.hash).finalize().into();
-        let what = "its checksum is wrong";
+        let what = "checksum mismatch";
         ensure!(found == self.checksum, SnapshotCorruptSnafu { path, what });
         self.sync().await?;
         let file = SnapshotFile::open(&path, self.bytes, self.checksum)?;

@@ -13,19 +13,17 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::time::Instant;
 
 use snafu::ResultExt;
 
 use super::file::{Snapshot, SnapshotFile};
-use super::held_view::HeldView;
 use super::manifest::{self, NAME, NEW_NAME};
 use super::receiver::SnapshotReceiver;
 use crate::error::{StateStorageSnafu, StoreError};
 use crate::files;
-use crate::limits::FILE_LOOK_INSTRUCTIONS;
 use crate::state::{self, MEMBERSHIP, PROGRESS, Progress, StateFileError};
 use crate::sync::lock;
+use crate::throttle::IoThrottle;
 use crate::types::{LogId, SnapshotMeta};
 
 /// The snapshots in a shard's directory.
@@ -77,33 +75,20 @@ impl Snapshots {
 
     /// Takes a consistent copy of the state file `from` without blocking flushes. The copy is
     /// complete and synced, but is not yet the current snapshot.
-    pub fn build(&self, from: &Path) -> Result<Snapshot, StoreError> {
+    pub fn build(&self, from: &Path, throttle: &IoThrottle) -> Result<Snapshot, StoreError> {
         let path = self.fresh("snapshot");
-        let vacuum = || -> Result<SnapshotMeta, StateFileError> {
-            let mut db = state::open_read_only(from)?;
-            let (mut throttled, mut view) =
-                (Some(files::ThrottledWork::begin()), HeldView::of(from));
-            let look = move || {
-                drop(throttled.take_if(|_| view.costs_too_much(Instant::now())));
-                files::throttle();
-                false
-            };
-            db.progress_handler(FILE_LOOK_INSTRUCTIONS, Some(look))?;
-            // This writes a compact copy in key order. It also reads, and thus validates, every
-            // page.
-            db.execute("VACUUM INTO ?1", [path.to_string_lossy()])?;
-            state::close(db)?;
-            read_meta(&path)
-        };
-        let meta = files::with_background_sync(&path, vacuum).and_then(|meta| {
-            let meta = meta.map_err(StateFileError::into_sqlite);
-            meta.context(StateStorageSnafu { what: "copying to a snapshot", path: from })
+        let context = StateStorageSnafu { what: "creating a snapshot", path: from };
+        let mut db =
+            state::open_read_only(from).map_err(StateFileError::into_sqlite).context(context)?;
+        let meta = state::copy(&mut db, &path, throttle, || false).and_then(|()| {
+            let meta = state::close(db).and_then(|()| read_meta(&path));
+            meta.map_err(StateFileError::into_sqlite).context(context)
         });
         if meta.is_err() {
             // Remove the partial copy so that a full disk does not stay full.
             files::remove(&path)?;
         }
-        Ok(Snapshot { meta: meta?, snapshot: SnapshotFile::seal(&path)? })
+        Ok(Snapshot { meta: meta?, snapshot: SnapshotFile::seal(&path, throttle)? })
     }
 
     /// Durably makes `snapshot` current, unless the current one is newer, and returns the current
@@ -120,20 +105,20 @@ impl Snapshots {
             }
             return Ok(current.clone());
         }
-        match self.owns(&file.path) {
-            true => files::publish(&file.path, &target)?,
-            false => {
-                file.copy_to(&target)?;
-                files::sync_directory(&target)?;
-            }
+        if self.owns(&file.path) {
+            files::publish(&file.path, &target)?
+        } else {
+            file.copy_to(&target)?;
+            files::sync_directory(&target)?;
         }
         let file = file.moved_to(target);
         let fresh = Snapshot { meta, snapshot: file };
         manifest::write(&self.dir, &fresh)?;
         let replaced = inner.current.replace(fresh.clone());
+        // Deleting a large file is slow.
+        drop(inner);
         if let Some(replaced) = replaced {
-            let path = &replaced.snapshot.path;
-            files::shrink_after(&[path], || files::remove(path))?;
+            files::remove(&replaced.snapshot.path)?;
         }
         Ok(fresh)
     }

@@ -14,11 +14,16 @@ use aspen_core::view::HostError;
 use rusqlite::{Connection, OptionalExtension, Row};
 
 use super::checksum::{compare, corrupt, sum};
-use crate::limits::{CHANGE_ROW_BYTES, FORGOTTEN_CHANGE_ROWS_MAX};
+use crate::limits::{CHANGE_ROW_BYTES, EXPIRED_CHANGE_ROWS_MAX};
 use crate::memtable::ChangeBatch;
+use crate::throttle::IoThrottle;
 
 /// Adds change sets, which follow those in the file.
-pub fn append(db: &Connection, batches: &[Arc<ChangeBatch>]) -> Result<(), rusqlite::Error> {
+pub fn append(
+    db: &Connection,
+    batches: &[Arc<ChangeBatch>],
+    throttle: &IoThrottle,
+) -> Result<(), rusqlite::Error> {
     if batches.is_empty() {
         return Ok(());
     }
@@ -31,6 +36,7 @@ pub fn append(db: &Connection, batches: &[Arc<ChangeBatch>]) -> Result<(), rusql
         latest = latest.max(batch.latest);
         row.push(&**batch);
         if bytes >= CHANGE_ROW_BYTES {
+            throttle.acquire(bytes as u64);
             write(db, &row, latest)?;
             (row, bytes) = (vec![], 0);
         }
@@ -54,7 +60,7 @@ pub fn forget(db: &Connection, horizon: Revision) -> Result<(), rusqlite::Error>
     let sql = "DELETE FROM changes WHERE last IN
         (SELECT last FROM changes WHERE last <= ?1 ORDER BY last LIMIT ?2)";
     let mut statement = db.prepare_cached(sql)?;
-    statement.execute((horizon.get().cast_signed(), FORGOTTEN_CHANGE_ROWS_MAX)).map(|_| ())
+    statement.execute((horizon.get().cast_signed(), EXPIRED_CHANGE_ROWS_MAX)).map(|_| ())
 }
 
 /// Returns the first stored revision with a timestamp after `time`, if any.
@@ -64,7 +70,8 @@ pub fn first_after(db: &Connection, time: Timestamp) -> Result<Option<Revision>,
         let mut statement = db.prepare_cached(sql)?;
         statement.query_row([time.get().cast_signed()], |row| row.get(0)).optional()
     };
-    let found = find().map_err(|error| HostError::new("looking for a time", error))?;
+    let found =
+        find().map_err(|error| HostError::new("looking up a revision by timestamp", error))?;
     let through = Revision::new(found.map_or(0, i64::cast_unsigned));
     let mut first = None;
     read(db, through, &mut |set| {

@@ -39,10 +39,7 @@ pub fn alias_sum(name: &str, bytes: &[u8]) -> i64 {
 
 /// Compares column `at` of a row, its checksum, with `sum`.
 pub fn compare(row: &Row<'_>, at: usize, sum: &i64) -> Result<(), rusqlite::Error> {
-    match row.get::<_, i64>(at)? == *sum {
-        true => Ok(()),
-        false => Err(corrupt(at, SumError)),
-    }
+    if row.get::<_, i64>(at)? == *sum { Ok(()) } else { Err(corrupt(at, SumError)) }
 }
 
 /// Reads an unsigned 64-bit integer that was stored as a signed one.
@@ -61,5 +58,5 @@ pub fn corrupt(
 
 /// The row has changed since it was written.
 #[derive(Debug, Snafu)]
-#[snafu(display("the checksum of a row is wrong"))]
+#[snafu(display("row checksum mismatch"))]
 struct SumError;

@@ -23,8 +23,7 @@ pub enum StateFileError {
     Check { report: String },
     /// A different version of Aspen wrote the file.
     #[snafu(display(
-        "it has format {format}, this binary reads format {expected}: \
-        {FORMAT_REMEDY}"
+        "file has format {format}, but this binary reads format {expected}: {FORMAT_REMEDY}"
     ))]
     Format { format: i32, expected: i32 },
     /// A different version of Aspen wrote a row.

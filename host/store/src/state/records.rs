@@ -29,11 +29,12 @@ pub fn set(db: &Connection, key: &Key, record: &Record) -> Result<(), rusqlite::
     let Record { value, version, create_revision, mod_revision, lease } = record;
     let (key_bytes, value_bytes) = (key.as_bytes(), value.as_bytes());
     let is_large = key_bytes.len() + value_bytes.len() > INLINE_BYTES_MAX;
-    match is_large {
-        true => db.prepare_cached(SET_LARGE)?.execute([key_bytes, value_bytes])?,
-        // It may have been large before.
-        false => db.prepare_cached(REMOVE_LARGE)?.execute([key_bytes])?,
-    };
+    if is_large {
+        db.prepare_cached(SET_LARGE)?.execute([key_bytes, value_bytes])?;
+    } else {
+        // The previous value may have been large.
+        db.prepare_cached(REMOVE_LARGE)?.execute([key_bytes])?;
+    }
     let set = db.prepare_cached(SET)?.execute((
         key_bytes,
         (!is_large).then_some(value_bytes),

@@ -167,7 +167,7 @@ fn load_leases(db: &Connection) -> Result<Leases, StateFileError> {
         let (key, lease) = (key(row)?, LeaseId::new(number(row, 1)?));
         let record = SqliteView(db).get(&key).map_err(|fault| StateFileError::of_row(&fault))?;
         if leases.get(lease).is_none() || record.is_none_or(|record| record.lease != lease) {
-            return Err(StateFileError::Content { what: "the lease of a key" });
+            return Err(StateFileError::Content { what: "a key's lease" });
         }
         leases.attach(lease, &key);
     }

@@ -108,7 +108,7 @@ pub fn check_format(db: &Connection) -> Result<(), StateFileError> {
     let format = stored & 0xffff;
     // A file that shrank and grew again, or was emptied, is an empty database to SQLite.
     if format == 0 || stored != stored_format(format) {
-        return Err(StateFileError::Content { what: "its form" });
+        return Err(StateFileError::Content { what: "the format version" });
     }
     if format == FORMAT { Ok(()) } else { Err(StateFileError::Format { format, expected: FORMAT }) }
 }
@@ -133,7 +133,6 @@ pub fn close(db: Connection) -> Result<(), StateFileError> {
 }
 
 fn connect(path: &Path, flags: OpenFlags) -> Result<Connection, StateFileError> {
-    super::throttled_io::install();
     // SQLite interprets a path that begins with `file:` as a URI.
     let path = Path::new(".").join(path);
     let db = Connection::open_with_flags(path, flags | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;

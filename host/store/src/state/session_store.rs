@@ -23,7 +23,7 @@ use super::error::StateFileError;
 use crate::limits::{OUTCOME_ROW_BYTES, UNCLEANED_OUTCOME_BYTES};
 
 /// Session, sequence number, encoded outcome.
-type KeptOutcome = (SessionId, u64, Bytes);
+type RetainedOutcome = (SessionId, u64, Bytes);
 
 /// The bookkeeping needed to persist changes.
 #[derive(Debug, Default)]
@@ -73,7 +73,7 @@ impl SessionStore {
         db: &Connection,
         changes: &[SessionChange],
     ) -> Result<(), StateFileError> {
-        let mut kept: Vec<KeptOutcome> = vec![];
+        let mut kept: Vec<RetainedOutcome> = vec![];
         for change in changes {
             match change {
                 SessionChange::Touched(image) => self.touch(db, image)?,
@@ -116,7 +116,7 @@ impl SessionStore {
         &mut self,
         db: &Connection,
         target: usize,
-        kept: &mut Vec<KeptOutcome>,
+        kept: &mut Vec<RetainedOutcome>,
     ) -> Result<(), StateFileError> {
         let mut cleaned = 0;
         while cleaned < target {
@@ -134,11 +134,15 @@ impl SessionStore {
     }
 
     /// Returns true if a client may still ask for this outcome.
-    fn is_needed(&self, (session, sequence, _): &KeptOutcome) -> bool {
+    fn is_needed(&self, (session, sequence, _): &RetainedOutcome) -> bool {
         self.floors.get(session).is_some_and(|floor| sequence > floor)
     }
 
-    fn append(&mut self, db: &Connection, kept: Vec<KeptOutcome>) -> Result<(), StateFileError> {
+    fn append(
+        &mut self,
+        db: &Connection,
+        kept: Vec<RetainedOutcome>,
+    ) -> Result<(), StateFileError> {
         let mut row = vec![];
         let mut space = OUTCOME_ROW_BYTES;
         let mut kept = kept.into_iter().peekable();
@@ -162,7 +166,7 @@ fn session_sum(image: &SessionImage) -> i64 {
     sum(&[caller.as_bytes()], &[session.get(), used.get(), *floor, owner.get()])
 }
 
-fn decode(row: &[u8]) -> Result<Vec<KeptOutcome>, StateFileError> {
+fn decode(row: &[u8]) -> Result<Vec<RetainedOutcome>, StateFileError> {
     aspen_core::codec::decode(row).ok().ok_or(StateFileError::Content { what: "a row of outcomes" })
 }
 

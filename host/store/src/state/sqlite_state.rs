@@ -26,13 +26,13 @@ use super::meta::{self, MEMBERSHIP, OWNER, Owner, PROGRESS, Progress};
 use super::resident_store::ResidentStore;
 use super::{change_rows, records, schema};
 use crate::error::{FileSnafu, StateStorageSnafu, StoreError};
-use crate::files::{
-    is_boosted, remove_large_database, sync_directory, sync_if_present, with_suffix, write_back,
-};
+use crate::files::{remove_database, sync_directory, sync_if_present, with_suffix, write_back};
 use crate::limits::{
-    CHECKPOINT_BYTES, CHECKPOINT_WAIT, FILE_LOOK_INSTRUCTIONS, UNSYNCED_BYTES_MAX,
+    CHECKPOINT_BYTES, CHECKPOINT_WAIT, PROGRESS_COST_BYTES, PROGRESS_INSTRUCTIONS,
+    UNSYNCED_BYTES_MAX,
 };
 use crate::memtable::{ChangeBatches, Memtables, MergeIterator};
+use crate::throttle::IoThrottle;
 use crate::types::{LogId, StoredMembership};
 
 /// The changes from one or more complete batches.
@@ -46,7 +46,7 @@ pub struct Flush {
 
 /// The file of one shard's state, open for writing.
 pub struct SqliteState {
-    db: Connection,
+    pub(super) db: Connection,
     /// A second handle to the database file, opened at the first large checkpoint. It is closed
     /// after `db`, because closing a file releases all of the process's locks on it ("How To
     /// Corrupt An SQLite Database File", section 2.2).
@@ -61,8 +61,8 @@ pub struct SqliteState {
 }
 
 impl SqliteState {
-    /// Opens the state in file `path`; returns its owner too. With `is_checked`
-    /// it looks for corrupt pages, which reads the whole file.
+    /// Opens the state file at `path` and returns it with its owner. If `is_checked` is true, scans
+    /// the whole file for corrupt pages.
     pub fn open(path: &Path, is_checked: bool) -> Result<(Self, Owner), StateFileError> {
         let db = schema::open(path)?;
         if is_checked {
@@ -87,7 +87,7 @@ impl SqliteState {
     }
 
     /// Switches to a copy of this state at `path`. This instance performs no further writes.
-    pub fn go_over_to(&mut self, path: &Path) -> Result<Self, StateFileError> {
+    pub fn switch_to(&mut self, path: &Path) -> Result<Self, StateFileError> {
         Ok(Self {
             db: schema::open(path)?,
             file: None,
@@ -145,25 +145,37 @@ impl SqliteState {
     }
 
     /// Writes `flush`, and checkpoints if a checkpoint is due.
-    pub fn write(&mut self, flush: &Flush) -> Result<(), StoreError> {
-        let written = self.write_all(flush).map_err(StateFileError::into_sqlite);
+    pub fn write(&mut self, flush: &Flush, throttle: &IoThrottle) -> Result<(), StoreError> {
+        let written = self.write_all(flush, throttle).map_err(StateFileError::into_sqlite);
+        // Apply also uses this connection and must not be throttled. The call fails only for a
+        // connection that is borrowed from another library.
+        let _: Result<(), _> = self.db.progress_handler(0, None::<fn() -> bool>);
         if written.is_err() {
             // If the rollback fails, closing the file rolls back instead.
             let _: Result<(), rusqlite::Error> = self.run("ROLLBACK");
         }
         let path = &self.path;
-        written.context(StateStorageSnafu { what: "writing a flush", path })?;
+        written.context(StateStorageSnafu { what: "flush", path })?;
         self.progress = flush.progress;
         self.membership = flush.membership.clone();
-        self.checkpoint_if_due()
+        self.checkpoint_if_due(throttle)
     }
 
-    fn write_all(&mut self, flush: &Flush) -> Result<(), StateFileError> {
+    fn write_all(&mut self, flush: &Flush, throttle: &IoThrottle) -> Result<(), StateFileError> {
         let Flush { memtables, changes, resident, progress, membership } = flush;
+        let handler_throttle = throttle.clone();
+        let handler = move || {
+            handler_throttle.acquire(PROGRESS_COST_BYTES);
+            false
+        };
+        self.db.progress_handler(PROGRESS_INSTRUCTIONS, Some(handler))?;
         self.run("BEGIN IMMEDIATE")?;
         for (key, record) in MergeIterator::new(memtables.newest_first(), &KeyRange::all(), false) {
             match record {
-                Some(record) => records::set(&self.db, key, record)?,
+                Some(record) => {
+                    throttle.acquire(record.value.as_bytes().len() as u64);
+                    records::set(&self.db, key, record)?;
+                }
                 None => records::remove(&self.db, key)?,
             }
         }
@@ -176,47 +188,47 @@ impl SqliteState {
             }
         }
         self.resident_store.store(&self.db, resident)?;
-        change_rows::append(&self.db, changes)?;
+        change_rows::append(&self.db, changes, throttle)?;
         meta::put(&self.db, PROGRESS, progress)?;
         meta::put(&self.db, MEMBERSHIP, membership)?;
         Ok(self.run("COMMIT")?)
     }
 
-    fn checkpoint_if_due(&mut self) -> Result<(), StoreError> {
+    fn checkpoint_if_due(&mut self, throttle: &IoThrottle) -> Result<(), StoreError> {
         if self.wal_bytes() < self.checkpoint_at {
-            return self.write_back_wal();
+            return self.write_back_wal(throttle);
         }
-        self.prepare_checkpoint()?;
+        self.prepare_checkpoint(throttle)?;
         let (what, path) = ("checkpointing", self.path.clone());
         self.checkpoint().context(StateStorageSnafu { what, path })
     }
 
     /// Writes back a large WAL incrementally, before the OS does so in one burst.
-    fn write_back_wal(&self) -> Result<(), StoreError> {
+    fn write_back_wal(&self, throttle: &IoThrottle) -> Result<(), StoreError> {
         if self.wal_bytes() <= UNSYNCED_BYTES_MAX {
             return Ok(());
         }
         let path = with_suffix(&self.path, "-wal");
         File::open(&path)
-            .and_then(|wal| write_back(&wal))
+            .and_then(|wal| write_back(&wal, 0, throttle))
             .context(FileSnafu { what: "syncing", path })
     }
 
     /// Performs a large checkpoint's writes incrementally, leaving little for [`Self::checkpoint`]
     /// to sync. Does nothing during a boost. Follows SQLite's ordering: the WAL is synced before
     /// the database changes, and the database is synced before the WAL is reset.
-    pub fn prepare_checkpoint(&mut self) -> Result<(), StoreError> {
-        if cfg!(madsim) || is_boosted() || self.wal_bytes() <= UNSYNCED_BYTES_MAX {
+    pub fn prepare_checkpoint(&mut self, throttle: &IoThrottle) -> Result<(), StoreError> {
+        if cfg!(madsim) || throttle.is_boosted() || self.wal_bytes() <= UNSYNCED_BYTES_MAX {
             return Ok(());
         }
         let (what, path) = ("checkpointing", &self.path);
-        sync(path)?;
+        sync(path, throttle)?;
         let file = match &mut self.file {
             Some(file) => file,
             none => none.insert(File::open(path).context(FileSnafu { what, path })?),
         };
         let copied = schema::copy_wal_unsynced(path).map_err(StateFileError::into_sqlite);
-        if let Err(error) = write_back(file).and_then(|()| file.sync_data()) {
+        if let Err(error) = write_back(file, 0, throttle).and_then(|()| file.sync_data()) {
             // The state has failed. Keep its WAL for the next startup.
             let _ = self.db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
             return Err(error).context(FileSnafu { what: "syncing", path });
@@ -235,18 +247,6 @@ impl SqliteState {
         // Readers may have held it back.
         self.checkpoint_at = self.wal_bytes() + CHECKPOINT_BYTES;
         self.db.busy_timeout(Duration::ZERO)
-    }
-
-    /// Copies the state to the new file `to`, in key order and without free pages.
-    pub fn copy_to(&self, to: &Path) -> Result<(), rusqlite::Error> {
-        self.db.execute("VACUUM INTO ?1", [to.to_string_lossy()]).map(|_| ())
-    }
-
-    /// Installs `look` as the progress handler, which SQLite calls every few rows. Returning true
-    /// aborts the statement.
-    pub fn on_progress(&mut self, look: impl FnMut() -> bool + Send + 'static) {
-        // It fails only for a connection that is borrowed from another library.
-        let _: Result<(), _> = self.db.progress_handler(FILE_LOOK_INSTRUCTIONS, Some(look));
     }
 
     /// Returns a handle that interrupts a checkpoint or copy.
@@ -271,13 +271,13 @@ impl SqliteState {
         Ok(())
     }
 
-    /// Closes and deletes the files, after [`Self::go_over_to`].
+    /// Closes and deletes the files, after [`Self::switch_to`].
     pub fn remove(self) -> Result<(), StoreError> {
         // If this fails, closing merely takes longer.
         let _ = self.db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
         let path = self.path.clone();
         drop(self);
-        remove_large_database(&path)
+        remove_database(&path)
     }
 
     /// Returns the length of the write-ahead log.
@@ -291,10 +291,10 @@ impl SqliteState {
 }
 
 /// Makes all writes to the state file at `path` durable. A flush may run concurrently.
-pub fn sync(path: &Path) -> Result<(), StoreError> {
+pub fn sync(path: &Path, throttle: &IoThrottle) -> Result<(), StoreError> {
     let wal = with_suffix(path, "-wal");
     if let Ok(file) = File::open(&wal) {
-        write_back(&file).context(FileSnafu { what: "syncing", path: &wal })?;
+        write_back(&file, 0, throttle).context(FileSnafu { what: "syncing", path: &wal })?;
     }
     sync_if_present(&wal)?;
     sync_directory(&wal)
@@ -345,14 +345,12 @@ mod tests {
         schema::create(&path, &schema::tests::OWNER).unwrap();
         let (mut state, _) = SqliteState::open(&path, false).unwrap();
         let large = ["a", "b", "c", "d", "e"].map(|key| (key, Some(record(1 << 20))));
-        state.write(&flush(&large)).unwrap();
+        state.write(&flush(&large), &IoThrottle::new()).unwrap();
         let reader = schema::open_read_only(&path).unwrap();
         reader.execute_batch("BEGIN; SELECT count(*) FROM kv").unwrap();
-        state.write(&flush(&[("later", Some(record(10)))])).unwrap();
-        // Other tests in this process may boost the throttle.
-        while std::fs::metadata(&path).unwrap().len() < 5 << 20 {
-            state.prepare_checkpoint().unwrap();
-        }
+        state.write(&flush(&[("later", Some(record(10)))]), &IoThrottle::new()).unwrap();
+        state.prepare_checkpoint(&IoThrottle::new()).unwrap();
+        assert!(std::fs::metadata(&path).unwrap().len() >= 5 << 20);
         assert_eq!(SqliteView(&reader).get(&Key::try_from("later").unwrap()).unwrap(), None);
         drop(reader);
         state.checkpoint().unwrap();
@@ -371,18 +369,18 @@ mod tests {
         let path = dir.path().join("state.db");
         schema::create(&path, &schema::tests::OWNER).unwrap();
         let (mut state, _) = SqliteState::open(&path, false).unwrap();
-        state.write(&flush(&[("first", Some(record(10)))])).unwrap();
+        state.write(&flush(&[("first", Some(record(10)))]), &IoThrottle::new()).unwrap();
         state.db.pragma_update(None, "max_page_count", 20).unwrap();
         let large = flush(&[("a", Some(record(10))), ("first", Some(record(500_000)))]);
-        let error = chain(&state.write(&large).unwrap_err());
+        let error = chain(&state.write(&large, &IoThrottle::new()).unwrap_err());
         assert!(error.contains("database or disk is full"), "{error}");
-        assert!(error.contains("state.db: writing a flush failed"), "{error}");
+        assert!(error.contains("state.db: flush failed"), "{error}");
         state.close().unwrap();
         let (mut state, _) = SqliteState::open(&path, true).unwrap();
         assert_eq!((get(&state, "first"), get(&state, "a")), (Some(record(10)), None));
-        state.write(&large).unwrap();
+        state.write(&large, &IoThrottle::new()).unwrap();
         assert_eq!(get(&state, "first"), Some(record(500_000)));
-        state.write(&flush(&[("first", None), ("never", None)])).unwrap();
+        state.write(&flush(&[("first", None), ("never", None)]), &IoThrottle::new()).unwrap();
         assert_eq!(get(&state, "first"), None);
     }
 }

@@ -6,17 +6,20 @@
 //! scheduling (`apply/worker.rs`).
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rusqlite::ErrorCode;
 use snafu::ResultExt;
 
+use super::copy::copy;
 use super::error::StateFileError;
 use super::sqlite_state::SqliteState;
 use super::state_file::StateFile;
 use crate::error::{StateStorageSnafu, StoreError, chain};
 use crate::files;
-use crate::limits::{STATE_WASTE_BYTES_MAX, WAL_AT_REST_BYTES_MAX};
+use crate::limits::{IDLE_WAL_BYTES_MAX, STATE_WASTE_BYTES_MAX};
+use crate::throttle::IoThrottle;
 
 /// A state in a new file.
 pub struct MovedState {
@@ -29,18 +32,23 @@ pub struct MovedState {
 pub fn vacuum(
     state: &mut SqliteState,
     current: &StateFile,
-    is_interrupted: &AtomicBool,
+    throttle: &IoThrottle,
+    is_interrupted: &Arc<AtomicBool>,
 ) -> Result<Option<MovedState>, StoreError> {
     // Copy first, because a checkpoint would fill a file that is about to be deleted.
-    let moved = move_if_mostly_empty(state, current)?;
-    let must_end = || is_interrupted.load(Ordering::Relaxed);
-    if moved.is_some() || must_end() || state.wal_bytes() <= WAL_AT_REST_BYTES_MAX {
+    let moved = move_if_mostly_empty(state, current, throttle, is_interrupted)?;
+    let should_stop = || is_interrupted.load(Ordering::Relaxed);
+    if moved.is_some() || should_stop() || state.wal_bytes() <= IDLE_WAL_BYTES_MAX {
         return Ok(moved);
     }
-    state.prepare_checkpoint()?;
+    state.prepare_checkpoint(throttle)?;
     unless_interrupted(state.checkpoint(), "checkpointing", &current.path)?;
     // There may now be enough disk space for the copy.
-    if must_end() { Ok(None) } else { move_if_mostly_empty(state, current) }
+    if should_stop() {
+        Ok(None)
+    } else {
+        move_if_mostly_empty(state, current, throttle, is_interrupted)
+    }
 }
 
 fn unless_interrupted<T>(
@@ -59,6 +67,8 @@ fn unless_interrupted<T>(
 fn move_if_mostly_empty(
     state: &mut SqliteState,
     current: &StateFile,
+    throttle: &IoThrottle,
+    is_interrupted: &Arc<AtomicBool>,
 ) -> Result<Option<MovedState>, StoreError> {
     let path = &current.path;
     let Some((used, free)) = unless_interrupted(state.page_bytes(), "counting pages", path)? else {
@@ -70,19 +80,14 @@ fn move_if_mostly_empty(
     let file = current.next();
     let new = files::with_suffix(&file.path, ".new");
     files::remove_database(&new)?;
-    if let Err(error) = copy(state, &new) {
-        tracing::info!("{} keeps its size for now: {}", path.display(), chain(&error));
+    let flag = is_interrupted.clone();
+    if let Err(error) = copy(&mut state.db, &new, throttle, move || flag.load(Ordering::Relaxed)) {
+        tracing::info!("skipping vacuum of {}: {}", path.display(), chain(&error));
         files::remove_database(&new)?;
         return Ok(None);
     }
     files::publish(&new, &file.path)?;
-    let opened = state.go_over_to(&file.path).map_err(StateFileError::into_sqlite);
+    let opened = state.switch_to(&file.path).map_err(StateFileError::into_sqlite);
     let state = opened.context(StateStorageSnafu { what: "opening", path: &file.path })?;
     Ok(Some(MovedState { state, file }))
-}
-
-fn copy(state: &SqliteState, new: &Path) -> Result<(), StoreError> {
-    let copied = files::with_background_sync(new, || state.copy_to(new))?;
-    copied.context(StateStorageSnafu { what: "copying the state to", path: new })?;
-    files::sync(new)
 }

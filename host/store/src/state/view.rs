@@ -90,7 +90,7 @@ impl Components for SqliteView<'_> {
         match bytes.map(Bytes::from) {
             // The hash is the checksum of a component.
             Some(bytes) if ComponentHash::of(&bytes) != *hash => {
-                Err(HostError::new("reading a component", "it is not what was stored"))
+                Err(HostError::new("reading a component", "content hash mismatch"))
             }
             bytes => Ok(bytes),
         }
@@ -101,7 +101,7 @@ impl Components for SqliteView<'_> {
             let mut statement = self.0.prepare_cached("SELECT 1 FROM component WHERE hash = ?1")?;
             statement.exists([hash.as_bytes()])
         };
-        get().map_err(|error: rusqlite::Error| HostError::new("looking for a component", error))
+        get().map_err(|error: rusqlite::Error| HostError::new("looking up a component", error))
     }
 
     fn alias(&self, name: &Name) -> Result<Option<Arc<Alias>>, HostError> {
@@ -111,7 +111,7 @@ impl Components for SqliteView<'_> {
             let read = |row: &Row<'_>| alias(row).map(|(_, alias)| alias);
             statement.query_row([name.as_str()], read).optional()
         };
-        get().map_err(|error| HostError::new("reading a name", error))
+        get().map_err(|error| HostError::new("reading an alias", error))
     }
 
     fn aliases(&self) -> Result<Vec<(Name, Arc<Alias>)>, HostError> {
@@ -121,7 +121,7 @@ impl Components for SqliteView<'_> {
             let rows = statement.query_map([], alias)?;
             rows.collect()
         };
-        list().map_err(|error| HostError::new("listing names", error))
+        list().map_err(|error| HostError::new("listing aliases", error))
     }
 }
 

@@ -19,6 +19,7 @@ use crate::replica::Shared;
 use crate::snapshot::Snapshots;
 use crate::state::{self, Flush, SqliteState, StateFile, schema_tests};
 use crate::sync::lock;
+use crate::throttle::IoThrottle;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -96,7 +97,8 @@ fn open() -> Parts {
     let live = Arc::new(Mutex::new(LiveState::new(path, &file, None)));
     let state = BufferedState::new(&mut file, live.clone()).unwrap();
     let snapshots = Snapshots::open(dir.path()).unwrap();
-    let shared = Arc::new(Shared::new(dir.path().to_path_buf(), owner, snapshots, live));
+    let shared =
+        Arc::new(Shared::new(dir.path().to_path_buf(), owner, snapshots, live, IoThrottle::new()));
     let (worker, requests) = (mpsc::channel(1).0, mpsc::channel(1).0.downgrade());
     let reader = StateReader { shared, worker, requests };
     Parts { state, file, reader, _dir: dir }
@@ -121,7 +123,7 @@ fn storage_counts_the_memory_of_records_and_of_change_sets_apart() {
 }
 
 #[test]
-fn storage_read_takes_the_connection_of_the_read_before() {
+fn storage_reads_reuse_connections() {
     let Parts { reader, _dir, .. } = open();
     let first = reader.shared.begin_read().unwrap();
     first.db().pragma_update(None, "cache_size", 77).unwrap();
@@ -174,9 +176,14 @@ proptest! {
                     (committed, is_between) = (model.clone(), true);
                     state.begin();
                 }
-                Step::Read => readers.push((lock(&reader.shared.live).memtables(), committed.clone())),
+                Step::Read => {
+                    readers.push((lock(&reader.shared.live).memtables(), committed.clone()));
+                }
                 Step::BeginFlush if flush.is_none() && is_between => flush = Some(state.flush()),
-                Step::Write => flush.iter().for_each(|flush| file.write(flush).unwrap()),
+                Step::Write => {
+                    let throttle = IoThrottle::unlimited();
+                    flush.iter().for_each(|flush| file.write(flush, &throttle).unwrap());
+                }
                 Step::EndFlush if flush.as_ref().is_some_and(|flush| {
                     flush.progress.applied == file.applied()
                 }) => {

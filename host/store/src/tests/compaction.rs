@@ -51,7 +51,7 @@ struct Machine {
     /// Compaction steps remaining until the power fails.
     budget: u32,
     is_on: bool,
-    exchanges: u32,
+    compactions: u32,
 }
 
 impl Machine {
@@ -61,9 +61,10 @@ impl Machine {
 
     fn step(&mut self, cost: u32) -> io::Result<()> {
         self.is_on &= self.budget >= cost;
-        match self.is_on {
-            true => self.budget -= cost,
-            false => return Err(io::Error::other("no power")),
+        if self.is_on {
+            self.budget -= cost
+        } else {
+            return Err(io::Error::other("no power"));
         }
         Ok(())
     }
@@ -90,7 +91,7 @@ struct File {
 impl Directory {
     fn new() -> Directory {
         let names = vec![Names { log: 0, copy: None }];
-        let machine = Machine { files: vec![], names, budget: 0, is_on: true, exchanges: 0 };
+        let machine = Machine { files: vec![], names, budget: 0, is_on: true, compactions: 0 };
         let directory = Directory(Arc::new(Mutex::new(machine)));
         directory.file();
         assert_eq!(directory.file(), JOURNAL);
@@ -121,7 +122,7 @@ impl Directory {
         let mut machine = self.0.lock().unwrap();
         machine.step(1)?;
         machine.names = vec![machine.now()];
-        machine.exchanges += 1;
+        machine.compactions += 1;
         Ok(())
     }
 }
@@ -142,7 +143,7 @@ impl LogDirectory for Directory {
         Ok(())
     }
 
-    fn make_copy(&self, builder: &Builder) -> Result<Database, DatabaseError> {
+    fn create_copy(&self, builder: &Builder) -> Result<Database, DatabaseError> {
         let new = self.file();
         self.rename(|names| Names { copy: Some(new), ..names })?;
         self.start(builder, new)
@@ -271,8 +272,8 @@ async fn append(log: &mut ShardLog, entries: &[RaftEntry]) -> io::Result<()> {
 
 #[test]
 fn storage_log_loses_nothing_when_the_power_fails_at_any_step_of_a_compaction() {
-    let bounds = CopyBounds { waste_bytes_max: 0, rest_bytes_max: 12_000 };
-    let mut exchanges = 0;
+    let bounds = CopyBounds { waste_bytes_max: 0, final_pass_bytes_max: 12_000 };
+    let mut compactions = 0;
     for steps in 0..300 {
         let mut rng = SmallRng::seed_from_u64(steps.into());
         let (directory, mut answered) = (Directory::new(), Answers::default());
@@ -294,7 +295,7 @@ fn storage_log_loses_nothing_when_the_power_fails_at_any_step_of_a_compaction() 
                 log.close().await.unwrap();
             }
         });
-        exchanges += directory.0.lock().unwrap().exchanges;
+        compactions += directory.0.lock().unwrap().compactions;
     }
-    assert!(exchanges > 300, "only {exchanges} exchanges");
+    assert!(compactions > 300, "only {compactions} compactions");
 }

@@ -19,7 +19,7 @@ impl StoreBuilder<TypeConfig, ShardLog, StateMachine, TempDir> for Builder {
 }
 
 #[test]
-fn storage_passes_the_suite_of_openraft() {
+fn storage_passes_the_openraft_suite() {
     run(Suite::test_all(Builder)).unwrap();
 }
 

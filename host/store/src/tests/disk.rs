@@ -69,9 +69,10 @@ impl Power {
             let left = budget.checked_sub(cost);
             *budget = left.ok_or_else(|| io::Error::from(io::ErrorKind::StorageFull))?;
         }
-        match disk.powered == self.1 {
-            true => Ok(operate(&mut disk)),
-            false => Err(io::Error::other("no power")),
+        if disk.powered == self.1 {
+            Ok(operate(&mut disk))
+        } else {
+            Err(io::Error::other("no power"))
         }
     }
 }
@@ -163,7 +164,7 @@ async fn write_until_failure(log: &Log, mut index: u64, mut term: u64) -> (u64, 
 }
 
 #[test]
-fn storage_log_keeps_what_it_answered_through_power_cuts() {
+fn storage_acknowledged_log_writes_survive_power_failure() {
     for seed in 0..20 {
         run(async {
             let mut rng = SmallRng::seed_from_u64(seed);
@@ -174,7 +175,7 @@ fn storage_log_keeps_what_it_answered_through_power_cuts() {
                 let mut shard = log.shard(SHARD);
                 let kept = shard.try_get_log_entries(0..=index).await.unwrap();
                 let want: Vec<_> = (1..=index).map(|index| entry(1, index, 300)).collect();
-                assert!(kept == want, "seed {seed}: answered entries were lost");
+                assert!(kept == want, "seed {seed}: acknowledged entries were lost");
                 let vote = shard.read_vote().await.unwrap().map_or(0, |vote| vote.leader_id.term);
                 assert!(vote == term || vote == term + 1, "seed {seed}: vote {term}, found {vote}");
                 term = vote;
@@ -202,7 +203,7 @@ fn storage_log_on_a_full_disk_refuses_and_recovers_when_there_is_space() {
         let mut shard = log.shard(SHARD);
         disks.log.lock().unwrap().budget = None;
         let error = shard.save_vote(&Vote::new(99, 1)).await.unwrap_err();
-        assert_eq!(error.to_string(), failed, "a log that failed once takes nothing more");
+        assert_eq!(error.to_string(), failed, "a failed log rejects writes");
         drop(shard);
         assert_eq!(log.close().await.unwrap_err().to_string(), failed, "and can be closed");
         let mut shard = disks.open().shard(SHARD);
@@ -214,7 +215,7 @@ fn storage_log_on_a_full_disk_refuses_and_recovers_when_there_is_space() {
 
 /// Group commit: appends from all shards queue while the writer is busy, then share one fsync.
 #[test]
-fn storage_log_writes_what_waits_with_one_sync() {
+fn storage_group_commit_uses_one_sync() {
     run(async {
         let disks = Disks::default();
         let log = disks.open();

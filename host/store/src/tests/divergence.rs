@@ -105,7 +105,7 @@ fn storage_diverged_replica_uses_neither_its_state_nor_a_tainted_snapshot() {
 }
 
 #[test]
-fn storage_unreadable_mark_still_marks() {
+fn storage_unreadable_marker_still_indicates_divergence() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let (machine, reader, _) = filled(dir.path()).await;
@@ -166,7 +166,7 @@ fn storage_log_gives_up_only_what_contradicts_the_state() {
 }
 
 #[test]
-fn storage_snapshot_reaches_to_where_the_log_is_deleted() {
+fn storage_snapshot_covers_the_purged_log() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let (mut machine, reader, _) = filled(dir.path()).await;

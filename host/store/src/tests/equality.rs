@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use aspen_core::change::ChangeSet;
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Entry, Upload, UploadPart};
 use aspen_core::function::{Call, NoFunctions};
 use aspen_core::ids::{
     ComponentHash, ComponentRef, LeaseId, Name, RequestId, Revision, SessionId, Version,
 };
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Command, Entry, Upload, UploadPart};
 use aspen_core::state::{
     FirstRun, Header, Model, NewSchedule, QuotaLimit, Resident, Retention, State, Verification,
     hash_state,
@@ -49,7 +49,8 @@ fn write() -> impl Strategy<Value = WriteOp> {
     let value = prop_oneof![6 => vec(any::<u8>(), 0..20), 1 => large];
     let value = value.prop_map(|value| Value::new(value).unwrap());
     prop_oneof![
-        3 => (key(), value, expiry()).prop_map(|(key, value, expiry)| WriteOp::Set { key, value, expiry }),
+        3 => (key(), value, expiry())
+            .prop_map(|(key, value, expiry)| WriteOp::Set { key, value, expiry }),
         2 => key().prop_map(|key| WriteOp::Delete { key }),
         1 => (key(), expiry()).prop_map(|(key, expiry)| WriteOp::Expire { key, expiry }),
     ]
@@ -347,12 +348,16 @@ proptest! {
                 let verify = [(None, Command::Verify)];
                 for (request, command) in [first, &verify, rest].concat() {
                     let is_verify = command == Command::Verify;
-                    let command = run_of_due_schedule(&model).filter(|_| command == Command::Tick).unwrap_or(command);
+                    let due = run_of_due_schedule(&model).filter(|_| command == Command::Tick);
+                    let command = due.unwrap_or(command);
                     let entry = proposal(log.len() as u64 + 1, request, command);
-                    let EntryPayload::Normal(proposal) = &entry.payload else { panic!("only commands") };
+                    let EntryPayload::Normal(proposal) = &entry.payload else {
+                        panic!("expected a command")
+                    };
                     let decoded: Entry = decode(&proposal.0).unwrap();
                     let router = ShardRouter::new(1).unwrap();
-                    aspen_core::apply::apply(&mut model, &NoFunctions, SHARD, router, &decoded).unwrap();
+                    aspen_core::apply::apply(&mut model, &NoFunctions, SHARD, router, &decoded)
+                        .unwrap();
                     if is_verify {
                         let (resident, header) = (model.resident(), model.header());
                         let hashed = hash_state(&model, resident, &header, &|_| true).unwrap();
@@ -389,7 +394,8 @@ proptest! {
                         let snapshot = builder.build_snapshot().await.unwrap();
                         drop(builder);
                         let other = tempfile::tempdir().unwrap();
-                        let (mut moved, moved_reader) = open_bounded(other.path(), buffer_bytes_max);
+                        let (mut moved, moved_reader) =
+                            open_bounded(other.path(), buffer_bytes_max);
                         moved.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
                         close_state(machine, reader).await;
                         (machine, reader, home) = (moved, moved_reader, other);

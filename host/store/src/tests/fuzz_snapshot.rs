@@ -17,7 +17,7 @@ const CHUNK_BYTES: usize = 4_000;
 
 /// A fault injected into a transfer's chunks.
 #[derive(Clone, Debug)]
-enum Harm {
+enum Fault {
     Flip(Index, Index, u8),
     Miss(Index),
     Repeat(Index),
@@ -40,21 +40,21 @@ enum Announce {
 /// Length and checksum as announced, and pieces with their offsets.
 type Transfer = (u64, [u8; 32], Vec<(u64, Vec<u8>)>);
 
-fn harm() -> impl Strategy<Value = Harm> {
+fn harm() -> impl Strategy<Value = Fault> {
     let at = any::<Index>;
     let bytes = prop_oneof![any::<u64>(), 0..100_000u64, Just(u64::MAX), Just(0)];
     prop_oneof![
-        (at(), at(), 0..8u8).prop_map(|(piece, at, bit)| Harm::Flip(piece, at, bit)),
-        at().prop_map(Harm::Miss),
-        at().prop_map(Harm::Repeat),
-        (at(), at()).prop_map(|(one, other)| Harm::Swap(one, other)),
-        (at(), at(), any::<bool>()).prop_map(|(piece, at, moves)| Harm::Cut(piece, at, moves)),
+        (at(), at(), 0..8u8).prop_map(|(piece, at, bit)| Fault::Flip(piece, at, bit)),
+        at().prop_map(Fault::Miss),
+        at().prop_map(Fault::Repeat),
+        (at(), at()).prop_map(|(one, other)| Fault::Swap(one, other)),
+        (at(), at(), any::<bool>()).prop_map(|(piece, at, moves)| Fault::Cut(piece, at, moves)),
         (at(), prop::collection::vec(any::<u8>(), 1..20))
-            .prop_map(|(piece, more)| Harm::Longer(piece, more)),
-        at().prop_map(Harm::End),
-        (at(), bytes.clone()).prop_map(|(piece, offset)| Harm::Offset(piece, offset)),
-        at().prop_map(|at| Harm::Announce(Announce::Checksum(at))),
-        bytes.prop_map(|bytes| Harm::Announce(Announce::Bytes(bytes))),
+            .prop_map(|(piece, more)| Fault::Longer(piece, more)),
+        at().prop_map(Fault::End),
+        (at(), bytes.clone()).prop_map(|(piece, offset)| Fault::Offset(piece, offset)),
+        at().prop_map(|at| Fault::Announce(Announce::Checksum(at))),
+        bytes.prop_map(|bytes| Fault::Announce(Announce::Bytes(bytes))),
     ]
 }
 
@@ -63,27 +63,27 @@ fn transfer(file: &SnapshotFile) -> Transfer {
     (file.bytes, file.checksum, (0..file.bytes).step_by(CHUNK_BYTES).map(piece).collect())
 }
 
-impl Harm {
+impl Fault {
     fn apply(&self, (bytes, checksum, pieces): &mut Transfer) {
         let count = pieces.len();
         match self {
-            Harm::Announce(Announce::Checksum(at)) => checksum[at.index(32)] ^= 1,
-            Harm::Announce(Announce::Bytes(other)) => *bytes = *other,
+            Fault::Announce(Announce::Checksum(at)) => checksum[at.index(32)] ^= 1,
+            Fault::Announce(Announce::Bytes(other)) => *bytes = *other,
             _ if count == 0 => {}
-            Harm::Flip(piece, at, bit) => {
+            Fault::Flip(piece, at, bit) => {
                 let data = &mut pieces[piece.index(count)].1;
                 if !data.is_empty() {
                     let at = at.index(data.len());
                     data[at] ^= 1 << bit;
                 }
             }
-            Harm::Miss(piece) => drop(pieces.remove(piece.index(count))),
-            Harm::Repeat(piece) => {
+            Fault::Miss(piece) => drop(pieces.remove(piece.index(count))),
+            Fault::Repeat(piece) => {
                 let at = piece.index(count);
                 pieces.insert(at, pieces[at].clone());
             }
-            Harm::Swap(one, other) => pieces.swap(one.index(count), other.index(count)),
-            Harm::Cut(piece, at, moves) => {
+            Fault::Swap(one, other) => pieces.swap(one.index(count), other.index(count)),
+            Fault::Cut(piece, at, moves) => {
                 let cut = piece.index(count);
                 let before = pieces[cut].1.len();
                 pieces[cut].1.truncate(at.index(before + 1));
@@ -92,9 +92,9 @@ impl Harm {
                     *offset = offset.saturating_sub(missing);
                 }
             }
-            Harm::Longer(piece, more) => pieces[piece.index(count)].1.extend(more),
-            Harm::End(piece) => pieces.truncate(piece.index(count)),
-            Harm::Offset(piece, offset) => pieces[piece.index(count)].0 = *offset,
+            Fault::Longer(piece, more) => pieces[piece.index(count)].1.extend(more),
+            Fault::End(piece) => pieces.truncate(piece.index(count)),
+            Fault::Offset(piece, offset) => pieces[piece.index(count)].0 = *offset,
         }
     }
 }
@@ -128,7 +128,7 @@ fn storage_fuzz_snapshot_arrives_whole_or_not_at_all() {
 
         let harms = prop::collection::vec(harm(), 1..=3);
         let mut runner = TestRunner::new(ProptestConfig::with_cases(2_000));
-        let one = |harms: Vec<Harm>| {
+        let one = |harms: Vec<Fault>| {
             let mut harmed = whole.clone();
             harms.iter().for_each(|harm| harm.apply(&mut harmed));
             match futures::executor::block_on(receive(&reader, &harmed)) {

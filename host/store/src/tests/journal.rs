@@ -45,7 +45,7 @@ fn must_be_refused(dir: &Path, why: &str) {
 
 /// The power fails while writing a record, or while committing a full journal to redb.
 #[test]
-fn storage_journal_keeps_what_it_answered_through_power_cuts() {
+fn storage_acknowledged_journal_writes_survive_power_failure() {
     for seed in 0..20 {
         run(async {
             let (mut rng, disks) = (SmallRng::seed_from_u64(seed), Disks::default());
@@ -132,12 +132,12 @@ fn storage_journal_that_is_corrupt_missing_or_newer_than_its_log_is_refused() {
             let mut bytes = std::fs::read(copy.path().join("log.journal")).unwrap();
             bytes[at] ^= 1;
             std::fs::write(copy.path().join("log.journal"), bytes).unwrap();
-            must_be_refused(copy.path(), "a record of its journal has a wrong checksum");
+            must_be_refused(copy.path(), "checksum mismatch in a journal record");
         }
         let copy = crashed(dir.path());
         std::fs::remove_file(copy.path().join("log.journal")).unwrap();
-        must_be_refused(copy.path(), "its journal, the file that ends in .journal, is missing");
-        must_be_refused(copy.path(), "its journal, the file that ends in .journal, is missing");
+        must_be_refused(copy.path(), "the .journal file is missing");
+        must_be_refused(copy.path(), "the .journal file is missing");
 
         let old = crashed(dir.path());
         log.shard(SHARD).save_vote(&Vote::new(2, 1)).await.unwrap();

@@ -19,7 +19,7 @@ async fn all(log: &mut ShardLog) -> Vec<RaftEntry> {
 }
 
 #[test]
-fn storage_log_answers_all_shards_and_keeps_all_of_it() {
+fn storage_log_acknowledges_and_persists_all_shards() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let log = open_log(dir.path()).unwrap();
@@ -98,7 +98,7 @@ fn storage_log_never_says_that_an_entry_is_committed_which_it_does_not_hold() {
 }
 
 #[test]
-fn storage_log_purges_a_long_past_in_chunks() {
+fn storage_long_log_is_purged_in_chunks() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let log = open_log(dir.path()).unwrap();
@@ -159,7 +159,7 @@ fn storage_log_is_opened_once() {
 
 /// For any corrupted byte, either an error with a remedy is reported or no data is lost.
 #[test]
-fn storage_log_corruption_is_reported_never_answered() {
+fn storage_log_never_returns_corrupt_entries() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log.redb");
     let want: Vec<RaftEntry> = (0..50).map(|index| entry(1, index, 2_000)).collect();
@@ -187,7 +187,7 @@ fn storage_log_corruption_is_reported_never_answered() {
             reported += 1;
             let text = error.to_string();
             assert!(matches!(error, StoreError::LogCorrupt { .. }), "{at}: {text}");
-            assert!(text.contains("log.redb") && text.contains("join it again"), "{text}");
+            assert!(text.contains("log.redb") && text.contains("and rejoin"), "{text}");
         }
     }
     assert!(reported > 10, "{reported}");

@@ -25,11 +25,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::NoFunctions;
 use aspen_core::ids::{Caller, LogIndex, NodeId, RequestId, SessionId, ShardId, Timestamp};
 use aspen_core::key::{Key, Value};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::{Command, Outcome};
 use aspen_core::state::{Retention, Verification};
 use aspen_core::transaction::{Transact, WriteOp};
 use aspen_core::view::Record;
@@ -40,6 +40,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage, RaftStateMachine};
 use openraft::{EntryPayload, Membership};
 use tokio::sync::oneshot;
 
+use crate::throttle::IoThrottle;
 use crate::types::RaftEntry;
 use crate::{
     Identity, Log, LogId, Proposal, Runtime, ShardLog, StateConfig, StateMachine, StateReader,
@@ -91,7 +92,7 @@ pub fn put(index: u64, sequence: Option<u64>, key: &str, value: &str) -> RaftEnt
 pub fn proposal(index: u64, request: Option<RequestId>, command: Command) -> RaftEntry {
     let (stamp, caller) = (Timestamp::new(index * 10), Caller::LOCAL);
     let entry =
-        aspen_core::protocol::Entry { stamp, seed: index, caller, tenant: None, request, command };
+        aspen_core::entry::Entry { stamp, seed: index, caller, tenant: None, request, command };
     normal(1, index, aspen_core::codec::encode(&entry))
 }
 
@@ -107,13 +108,14 @@ pub fn try_open_state(
     dir: &Path,
     purged: Option<LogId>,
 ) -> Result<(StateMachine, StateReader), StoreError> {
-    StateMachine::open(config(dir, purged), Arc::new(NoFunctions))
+    StateMachine::open(config(dir, purged), Arc::new(NoFunctions), IoThrottle::new())
 }
 
 /// Opens a state that starts a flush at `memtable_bytes_max` unflushed bytes.
 pub fn open_bounded(dir: &Path, memtable_bytes_max: usize) -> (StateMachine, StateReader) {
     let functions = Arc::new(NoFunctions);
-    StateMachine::open_bounded(config(dir, None), functions, memtable_bytes_max).unwrap()
+    StateMachine::open_bounded(config(dir, None), functions, IoThrottle::new(), memtable_bytes_max)
+        .unwrap()
 }
 
 fn config(dir: &Path, purged: Option<LogId>) -> StateConfig {

@@ -35,7 +35,7 @@ fn all(view: &PinnedView) -> (Vec<u64>, u64) {
 }
 
 #[test]
-fn storage_pinned_views_stay_while_batches_flushes_and_a_snapshot_come() {
+fn storage_pinned_views_survive_batches_flushes_and_snapshots() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     run(async {
         // With a bound of one byte a flush always runs.

@@ -4,11 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use aspen_core::entry::Command;
 use aspen_core::function::NoFunctions;
 use aspen_core::ids::NodeId;
 use aspen_core::key::{Key, Value};
 use aspen_core::placement::ShardRouter;
-use aspen_core::protocol::Command;
 use aspen_core::transaction::{Expiry, Transact, WriteOp};
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine, StorageHelper};
 
@@ -16,6 +16,7 @@ use super::{
     ME, SHARD, append, apply, close_state, log_id, members, open_log, open_state, proposal, put,
     read, run, try_open_state, value, without_changes,
 };
+use crate::throttle::IoThrottle;
 use crate::types::RaftEntry;
 use crate::{Identity, StateConfig, StateMachine, StoreError};
 
@@ -49,7 +50,7 @@ fn corruption(dir: &Path, corruption: impl FnOnce(&mut Vec<u8>)) {
 }
 
 type Corruption = fn(&mut Vec<u8>);
-const DAMAGES: [Corruption; 4] = [
+const CORRUPTIONS: [Corruption; 4] = [
     |bytes| bytes.clear(),
     |bytes| bytes.truncate(bytes.len() / 2),
     |bytes| bytes[..16].fill(7),
@@ -81,7 +82,7 @@ fn storage_state_reopens_with_everything_it_applied() {
 
 #[test]
 fn storage_corrupt_state_is_set_aside_and_rebuilt_from_the_log() {
-    for ruin in DAMAGES {
+    for ruin in CORRUPTIONS {
         let dir = tempfile::tempdir().unwrap();
         run(async {
             let (mut machine, reader) = open_state(dir.path());
@@ -129,7 +130,7 @@ fn storage_key_that_changed_in_the_index_of_leases_is_corruption() {
 
 #[test]
 fn storage_corrupt_state_is_restored_from_its_snapshot() {
-    for ruin in DAMAGES {
+    for ruin in CORRUPTIONS {
         let dir = tempfile::tempdir().unwrap();
         run(async {
             let (mut machine, reader) = open_state(dir.path());
@@ -167,7 +168,7 @@ fn storage_lost_state_is_refused_when_nothing_can_rebuild_it() {
         fs::write(&snapshot, bytes).unwrap();
         let error = try_open_state(dir.path(), Some(log_id(1, 4))).err().unwrap();
         assert!(matches!(error, StoreError::StateLost { purged, .. } if purged.index == 4));
-        assert!(error.to_string().contains("join it again"), "{error}");
+        assert!(error.to_string().contains("and rejoin"), "{error}");
     });
 }
 
@@ -210,7 +211,7 @@ fn storage_state_behind_the_log_is_applied_again_at_start() {
 }
 
 #[test]
-fn storage_state_of_another_is_refused_and_left_alone() {
+fn storage_foreign_state_is_rejected_unmodified() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let (mut machine, reader) = open_state(dir.path());
@@ -227,7 +228,8 @@ fn storage_state_of_another_is_refused_and_left_alone() {
                 identity,
                 purged: None,
             };
-            let error = StateMachine::open(config, Arc::new(NoFunctions)).err().unwrap();
+            let error =
+                StateMachine::open(config, Arc::new(NoFunctions), IoThrottle::new()).err().unwrap();
             assert!(matches!(error, StoreError::ForeignState { found, .. } if found == ME));
             assert_eq!(state_files(dir.path()), before);
         }

@@ -5,8 +5,8 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use aspen_core::entry::Command;
 use aspen_core::key::Key;
-use aspen_core::protocol::Command;
 use aspen_core::transaction::{Transact, WriteOp};
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 

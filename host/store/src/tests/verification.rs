@@ -4,10 +4,10 @@
 
 use std::path::Path;
 
+use aspen_core::entry::Command;
 use aspen_core::ids::LogIndex;
 use aspen_core::key::Value;
 use aspen_core::limits::VERIFICATIONS_MAX;
-use aspen_core::protocol::Command;
 use aspen_core::state::{StateHash, Verification};
 use aspen_core::view::Record;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
@@ -76,7 +76,7 @@ fn storage_corrupt_row_is_reported_and_stops_the_replica_until_it_is_rebuilt() {
     for (corruption, what) in [
         ("UPDATE kv SET value = x'00' WHERE key = x'6b37'", "scanning keys"),
         ("UPDATE large SET value = x'00' WHERE key = x'6c61726765'", "scanning keys"),
-        ("UPDATE session SET used = used + 1", "reading what lives in memory"),
+        ("UPDATE session SET used = used + 1", "loading the memory-resident state"),
     ] {
         let dir = tempfile::tempdir().unwrap();
         run(async {
@@ -109,7 +109,7 @@ fn storage_corrupt_row_is_reported_and_stops_the_replica_until_it_is_rebuilt() {
 }
 
 #[test]
-fn storage_hash_is_known_for_the_entries_that_asked_last() {
+fn storage_recent_hashes_are_retained() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let (mut machine, reader) = open_state(dir.path());
@@ -135,7 +135,7 @@ fn storage_hash_is_known_for_the_entries_that_asked_last() {
 }
 
 #[test]
-fn storage_hash_is_of_its_entry_though_a_snapshot_takes_the_place_of_the_file() {
+fn storage_hash_is_unaffected_by_a_snapshot_install() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     run(async {
         let (mut machine, reader) = open_state(dir.path());

@@ -33,14 +33,14 @@ fn storage_workers_that_wait_leave_the_threads_to_others() {
 }
 
 #[test]
-fn storage_a_worker_that_panics_ends_alone() {
+fn storage_worker_panic_is_isolated() {
     for _ in 0..100 {
         let worker = Pool::Flush.spawn(async { panic!("on purpose") }).unwrap();
         assert!(!block_on(worker.join()));
     }
     let (sender, answer) = blocking::channel();
     drop(Pool::Flush.spawn(async move { sender.send(7).unwrap() }).unwrap());
-    assert_eq!(answer.try_recv(), Ok(7), "whoever drops a worker has waited for its end");
+    assert_eq!(answer.try_recv(), Ok(7), "dropping a worker joins it");
 }
 
 #[test]

@@ -2,9 +2,12 @@
 //!
 //! Each counter has a single writer. Its value must be at least the number of acknowledged
 //! increments, and at most that number plus the increments with unknown outcomes. The key's version
-//! must agree, and the value must never decrease.
+//! must agree, and the value must never decrease. Only `OutcomeUnknown` counts as unknown: an
+//! increment that failed with any other kind of error must never be applied.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use aspen_client::{Error, ErrorKind};
 
 /// Tracks the increments of one client's counter. Clones share the same state.
 #[derive(Clone, Debug, Default)]
@@ -31,6 +34,13 @@ impl Tally {
         counts.acknowledged += 1;
     }
 
+    /// Records that an increment failed.
+    pub fn failed(&self, error: &Error) {
+        if error.kind() != ErrorKind::OutcomeUnknown {
+            self.lock().unknown -= 1;
+        }
+    }
+
     /// Checks a read of the counter. All in-flight increments must have been recorded as sent.
     ///
     /// # Panics
@@ -40,8 +50,11 @@ impl Tally {
         let Counts { acknowledged, unknown, seen } = *counts;
         assert!(found >= acknowledged, "acknowledged: {key} is {found}, {counts:?}: writes lost");
         let most = acknowledged + unknown;
-        assert!(found <= most, "acknowledged: {key} is {found}, {counts:?}: applied twice");
-        assert!(found >= seen, "acknowledged: {key} is {found}, {counts:?}: it went back");
+        assert!(
+            found <= most,
+            "acknowledged: {key} is {found}, {counts:?}: applied twice, or after a definite error"
+        );
+        assert!(found >= seen, "acknowledged: {key} is {found}, {counts:?}: it decreased");
         counts.seen = found;
     }
 

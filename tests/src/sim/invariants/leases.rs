@@ -13,5 +13,5 @@ use aspen_client::Timestamp;
 pub fn check(key: &str, is_there: bool, time: Timestamp, due: Timestamp, is_steady: bool) {
     let rest = due.get() as i64 - time.get() as i64;
     let is_right = is_there == (rest > 0) || (is_there && !is_steady);
-    assert!(is_right, "leases: {key} with {rest} ms left: is there = {is_there}");
+    assert!(is_right, "leases: {key} with {rest} ms left: exists = {is_there}");
 }

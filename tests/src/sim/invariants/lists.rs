@@ -33,7 +33,7 @@ impl ListTally {
         let (a, b) = (&list[..common], &known.longest[..common]);
         assert_eq!(a, b, "lists: two reads disagree on the order");
         let once: BTreeSet<&String> = list.iter().collect();
-        assert_eq!(once.len(), list.len(), "lists: an element is there twice: {list:?}");
+        assert_eq!(once.len(), list.len(), "lists: duplicate element: {list:?}");
         if list.len() > known.longest.len() {
             known.longest = list.to_vec();
         }

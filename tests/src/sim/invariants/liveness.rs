@@ -23,6 +23,9 @@ pub async fn check(client: &Client, shards: u16) {
             while client.get(&key).await.is_err() {}
         };
         let served = timeout(SERVE_WAIT, served).await;
-        assert!(served.is_ok(), "liveness: shard {shard} does not serve within {SERVE_WAIT:?}");
+        assert!(
+            served.is_ok(),
+            "liveness: shard {shard} is still unavailable after {SERVE_WAIT:?}"
+        );
     }
 }

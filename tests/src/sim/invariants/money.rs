@@ -12,5 +12,5 @@ pub fn check(accounts: &[Item], wanted: u64) {
         u64::from_le_bytes(bytes.try_into().expect("a balance has 8 bytes"))
     };
     let found: u64 = accounts.iter().map(cents).sum();
-    assert_eq!(found, wanted, "money: {} accounts hold another sum", accounts.len());
+    assert_eq!(found, wanted, "money: {} accounts have the wrong total", accounts.len());
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use aspen_core::ids::{LogIndex, NodeId, Revision, ShardId};
-use aspen_core::protocol::ReplicaStatus;
+use aspen_protocol::ReplicaStatus;
 
 /// The revision after each entry, as first seen.
 #[derive(Default)]
@@ -31,6 +31,6 @@ impl Order {
         let after = revisions.range(applied..).next();
         assert!(after.is_none_or(|(_, r)| revision <= r), "{at}: {revision} before {after:?}");
         let same = *revisions.entry(*applied).or_insert(*revision);
-        assert_eq!(same, *revision, "{at}: another replica has another revision");
+        assert_eq!(same, *revision, "{at}: replicas disagree on the revision");
     }
 }

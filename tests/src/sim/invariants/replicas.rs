@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use aspen_client::{Client, ReplicaVerification, VerificationError};
 use aspen_core::digest::Digest;
 use aspen_core::ids::{LogIndex, NodeId, ShardId};
-use aspen_core::protocol::ReplicaStatus;
+use aspen_protocol::ReplicaStatus;
 
 /// The first digest observed for each entry.
 #[derive(Default)]
@@ -26,7 +26,7 @@ impl Replicas {
         let first = *self.digests.entry((*shard, *applied)).or_insert(*digest);
         assert_eq!(
             first, *digest,
-            "replicas: {node} computed otherwise than another at {shard} {applied}"
+            "replicas: {node} diverged from another replica at {shard} {applied}"
         );
     }
 
@@ -63,7 +63,7 @@ pub async fn stored_alike(client: &Client, shards: u16) {
         let mut asked = 0;
         loop {
             asked += 1;
-            let verified = client.verify_shard(shard, |_| {}).await;
+            let verified = client.admin().verify_shard(shard, |_| {}).await;
             let verified = verified.unwrap_or_else(|error| panic!("replicas: {error}"));
             if verified.is_equal() {
                 break;
@@ -77,7 +77,7 @@ pub async fn stored_alike(client: &Client, shards: u16) {
             let is_asked_again =
                 verified.replicas.iter().all(may_deliver_later) && asked < ASKED_MAX;
             let is_alike = verified.differing().is_empty() && is_asked_again;
-            assert!(is_alike, "replicas: what is stored differs: {verified:?}");
+            assert!(is_alike, "replicas: stored states differ: {verified:?}");
         }
     }
 }

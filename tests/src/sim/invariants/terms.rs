@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use aspen_core::ids::{NodeId, ShardId};
-use aspen_core::protocol::ReplicaStatus;
+use aspen_protocol::ReplicaStatus;
 
 use crate::sim::trace::Trace;
 

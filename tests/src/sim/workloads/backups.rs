@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 
 use aspen_client::{
-    At, Item, Key, KeyRange, Record, RequestError, ScanOptions, Timestamp, WatchFrom, WatchOptions,
-    WatchToken,
+    Error, ErrorKind, Item, Key, KeyRange, ReadAt, Record, ScanOptions, Timestamp, WatchFrom,
+    WatchOptions, WatchToken,
 };
 use aspen_core::change::ChangeSet;
 
 use crate::sim::site::Worker;
 
 /// The number of watermarks after which the watch restarts from its token, as a new process would.
-const MARKS: usize = 5;
+const WATERMARKS: usize = 5;
 
 struct Backup {
     time: Timestamp,
@@ -30,19 +30,19 @@ pub async fn back_up(worker: Worker) {
         match follow(&worker, &mut backup, &mut compared).await {
             Ok(()) => {}
             // Runs with large values retain no changes.
-            Err(RequestError::Compacted { horizon, .. }) => {
-                assert!(horizon.is_none(), "backup: changes are missing");
+            Err(error) if error.kind() == ErrorKind::Compacted => {
+                assert!(error.horizon().is_none(), "backup: changes are missing");
                 return;
             }
-            Err(error) => worker.note(format_args!("backup: {error}")),
+            Err(error) => worker.log(format_args!("backup: {error}")),
         }
     }
-    worker.note(format_args!("{compared} moments of a backup compared"));
+    worker.log(format_args!("{compared} restore points compared"));
 }
 
-async fn scan(worker: &Worker, time: Timestamp) -> Result<Vec<Item>, RequestError> {
-    let options = ScanOptions { at: Some(At::Time(time)), ..ScanOptions::default() };
-    worker.client.scan(KeyRange::all(), options).await
+async fn scan(worker: &Worker, time: Timestamp) -> Result<Vec<Item>, Error> {
+    let options = ScanOptions::default().at(ReadAt::Time(time));
+    worker.client.scan_all(KeyRange::all(), options).await
 }
 
 /// Starts or resumes a backup, and checks several points in time.
@@ -50,24 +50,24 @@ async fn follow(
     worker: &Worker,
     backup: &mut Option<Backup>,
     compared: &mut u64,
-) -> Result<(), RequestError> {
+) -> Result<(), Error> {
     let from = backup.as_ref().map_or(WatchFrom::Now, |it| WatchFrom::Token(it.token.clone()));
-    let options = WatchOptions { from, ..WatchOptions::default() };
+    let options = WatchOptions::default().from(from);
     let mut watch = worker.client.watch(KeyRange::all(), options).await?;
     let backup = match backup {
         Some(backup) => backup,
         None => {
             let token = watch.token();
-            let time = worker.client.mark(KeyRange::all()).await?.time;
+            let time = worker.client.watermark(KeyRange::all()).await?.time;
             let records = scan(worker, time).await?.into_iter();
             let records = records.map(|item| (item.key, item.record)).collect();
             backup.insert(Backup { time, records, changes: vec![], until: time, token })
         }
     };
-    for _ in 0..MARKS {
-        let mark = worker.client.mark(KeyRange::all()).await?;
+    for _ in 0..WATERMARKS {
+        let mark = worker.client.watermark(KeyRange::all()).await?;
         let mut changes = vec![];
-        while let Some(set) = watch.next_until(&mark).await? {
+        while let Some(set) = watch.recv_until(&mark).await? {
             changes.push(set);
         }
         backup.changes.extend(changes);
@@ -76,7 +76,7 @@ async fn follow(
         let time = Timestamp::new(time);
         let expected = scan(worker, time).await?.into_iter().map(|item| (item.key, item.record));
         let expected: BTreeMap<Key, Record> = expected.collect();
-        assert_eq!(backup.as_of(time), expected, "backup: another state as of {time:?}");
+        assert_eq!(backup.as_of(time), expected, "backup: wrong state as of {time:?}");
         *compared += 1;
     }
     Ok(())

@@ -1,9 +1,9 @@
 //! A bank: transfers as function calls and as transactions on the same accounts.
 
-use aspen_client::{CallError, Client, KeyRange, ScanOptions, TransactionError, Val};
+use aspen_client::{Client, Error, ErrorKind, KeyRange, ScanOptions, Val};
 
 use crate::sim::invariants::money;
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
 /// One tag: all accounts live on one shard.
 const TAG: &str = "{bank}";
@@ -12,12 +12,12 @@ const CENTS: u64 = 1_000;
 
 pub async fn prepare(client: &Client, site: &Site<'_>) {
     let component = &site.components["bank"];
-    insist(|| client.upload("bank", component.clone())).await;
+    retry_until_ok(|| client.functions().upload("bank", component.clone())).await;
     for account in 0..ACCOUNTS {
         let args = [Val::String(name(account)), Val::U64(CENTS)];
         // A retry after a lost session finds the account already open.
         while let Err(error) = client.call("bank", "open", TAG, &args).await {
-            if matches!(error, CallError::Aborted { .. }) {
+            if error.kind() == ErrorKind::FunctionError {
                 break;
             }
         }
@@ -28,7 +28,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let clients = (0..3).map(|_| site.client(work)).collect();
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            let accounts = insist(|| audit(&client)).await;
+            let accounts = retry_until_ok(|| audit(&client)).await;
             money::check(&accounts, ACCOUNTS * CENTS);
         })
     };
@@ -43,8 +43,8 @@ fn key(number: u64) -> String {
     format!("account/{}", name(number))
 }
 
-async fn audit(client: &Client) -> Result<Vec<aspen_client::Item>, aspen_client::RequestError> {
-    client.scan(KeyRange::prefix(format!("account/{TAG}")), ScanOptions::default()).await
+async fn audit(client: &Client) -> Result<Vec<aspen_client::Item>, aspen_client::Error> {
+    client.scan_all(KeyRange::prefix(format!("account/{TAG}")), ScanOptions::default()).await
 }
 
 async fn work(worker: Worker) {
@@ -67,12 +67,12 @@ async fn work(worker: Worker) {
 async fn call(worker: &Worker, from: u64, to: u64, cents: u64) {
     let args = [Val::String(name(from)), Val::String(name(to)), Val::U64(cents)];
     match worker.client.call("bank", "transfer", TAG, &args).await {
-        Ok(reply) => worker.note(format_args!("call {from} to {to} {cents} at {}", reply.revision)),
+        Ok(reply) => worker.log(format_args!("call {from} to {to} {cents} at {}", reply.revision)),
         // Insufficient funds, a self-transfer, or an unknown outcome.
-        Err(error @ (CallError::Aborted { .. } | CallError::CallRequest { .. })) => {
-            worker.note(format_args!("call {from} to {to} {cents}: {error}"));
+        Err(error) if error.kind() == ErrorKind::FunctionError || is_outage(&error) => {
+            worker.log(format_args!("call {from} to {to} {cents}: {error}"));
         }
-        Err(error) => panic!("bank: a transfer cannot end so: {error}"),
+        Err(error) => panic!("bank: a transfer had an unexpected result: {error}"),
     }
 }
 
@@ -81,16 +81,16 @@ async fn transact(worker: &Worker, from: u64, to: u64, cents: u64) {
         let read = async |number| {
             let value = t.get(key(number)).await?.expect("accounts are open");
             let bytes = value.as_bytes().try_into().expect("a balance has 8 bytes");
-            Ok::<u64, TransactionError>(u64::from_le_bytes(bytes))
+            Ok::<u64, Error>(u64::from_le_bytes(bytes))
         };
         let (has, had) = (read(from).await?, read(to).await?);
-        let Some(left) = has.checked_sub(cents) else { return Err(t.give_up("too few cents")) };
-        t.set(key(from), left.to_le_bytes());
-        t.set(key(to), (had + cents).to_le_bytes());
+        let Some(left) = has.checked_sub(cents) else { return Err(t.abort("insufficient funds")) };
+        t.put(key(from), left.to_le_bytes());
+        t.put(key(to), (had + cents).to_le_bytes());
         Ok(())
     });
     match done.await {
-        Ok(done) => worker.note(format_args!("moved {from} to {to} {cents} at {}", done.revision)),
-        Err(error) => worker.note(format_args!("moved {from} to {to} {cents}: {error}")),
+        Ok(done) => worker.log(format_args!("moved {from} to {to} {cents} at {}", done.revision)),
+        Err(error) => worker.log(format_args!("moved {from} to {to} {cents}: {error}")),
     }
 }

@@ -4,11 +4,11 @@
 //! Each request must get its own outcome, and each write must be applied once. Duplicates arise
 //! naturally from the network and from client retries.
 
-use aspen_client::{CallError, Client, TransactionOutcome, WriteError};
+use aspen_client::Client;
 use futures::future::{join, join_all, join3};
 
 use crate::sim::invariants::acknowledged::Tally;
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
 /// Keys that each burst writes. Their versions count the writes, and differ.
 const KEYS: usize = 5;
@@ -16,8 +16,8 @@ const KEYS: usize = 5;
 const TAKEN: &str = "{pack}/taken";
 
 pub async fn prepare(client: &Client, site: &Site<'_>) {
-    insist(|| client.upload("hostile", site.components["echo"].clone())).await;
-    insist(|| client.put(TAKEN, "x")).await;
+    retry_until_ok(|| client.functions().upload("hostile", site.components["echo"].clone())).await;
+    retry_until_ok(|| client.put(TAKEN, "x")).await;
 }
 
 fn key(slot: usize) -> String {
@@ -31,7 +31,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let check = move |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
             for (slot, tally) in tallies.iter().enumerate() {
-                let found = insist(|| client.get(key(slot))).await;
+                let found = retry_until_ok(|| client.get(key(slot))).await;
                 tally.check(&key(slot), found.map_or(0, |record| record.version.get()));
             }
         })
@@ -53,24 +53,24 @@ async fn put(worker: &Worker, slot: usize, tally: &Tally) {
         Ok(written) => {
             tally.acknowledged();
             tally.check(&key(slot), written.version.get());
-            worker.note(format_args!("pack {slot}: {}", written.version));
+            worker.log(format_args!("batch {slot}: {}", written.version));
         }
-        Err(WriteError::Request { .. }) => worker.note("pack: unknown"),
-        Err(error) => panic!("batches: a put cannot end so: {error}"),
+        Err(error) if is_outage(&error) => worker.log("batch: unknown"),
+        Err(error) => panic!("batches: a put had an unexpected result: {error}"),
     }
 }
 
 /// Requires an existing key to be absent. If the write were applied, it would corrupt a count.
 async fn conflict(worker: &Worker) {
-    match worker.client.transaction().absent(TAKEN).write(key(0), "y").commit().await {
-        Ok(TransactionOutcome::Conflict { .. }) | Err(_) => {}
-        Ok(other) => panic!("batches: a conflict cannot end so: {other:?}"),
+    match worker.client.transaction().expect_absent(TAKEN).put(key(0), "y").commit().await {
+        Err(_) => {}
+        Ok(other) => panic!("batches: a conflict had an unexpected result: {other:?}"),
     }
 }
 
 async fn hostile_call(worker: &Worker) {
     match worker.client.call("hostile", "panic", TAKEN, &[]).await {
-        Err(CallError::Faulted { .. } | CallError::CallRequest { .. }) => {}
-        other => panic!("batches: a call that panics cannot end so: {other:?}"),
+        Err(error) if error.fault().is_some() || is_outage(&error) => {}
+        other => panic!("batches: a call that panics had an unexpected result: {other:?}"),
     }
 }

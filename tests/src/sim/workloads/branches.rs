@@ -7,19 +7,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aspen_client::{
-    At, CallError, Client, Consistency, Item, Key, KeyRange, Record, RequestError, ScanOptions,
-    Timestamp, Transact, Transaction, TransactionBuilder, TransactionError, Val, Value, WatchFrom,
-    WatchOptions, WriteOp,
+    Client, Error, ErrorKind, Item, Key, KeyRange, ReadAt, Record, ScanOptions, Timestamp,
+    Transact, Transaction, TransactionBuilder, Val, Value, WatchFrom, WatchOptions, WriteOp,
 };
 use madsim::time::{sleep, timeout};
 
-use crate::sim::site::{PATIENCE, RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{PATIENCE, RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 use crate::sim::workloads::backups;
 
 const ACCOUNTS: u64 = 8;
 const CENTS: u64 = 1_000;
 /// Scans during which notes are written.
-const LOOKS: usize = 4;
+const CHECKS: usize = 4;
 
 /// No tag: the accounts live on all shards.
 fn name(account: u64) -> String {
@@ -32,9 +31,9 @@ fn key(account: u64) -> String {
 
 pub async fn prepare(client: &Client, site: &Site<'_>) {
     let component = &site.components["bank"];
-    insist(|| client.upload("bank", component.clone())).await;
+    retry_until_ok(|| client.functions().upload("bank", component.clone())).await;
     for account in 0..ACCOUNTS {
-        insist(|| client.put(key(account), CENTS.to_le_bytes())).await;
+        retry_until_ok(|| client.put(key(account), CENTS.to_le_bytes())).await;
     }
 }
 
@@ -44,7 +43,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     clients.push(site.client(backups::back_up));
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            let cents = insist(|| audit(&client)).await;
+            let cents = retry_until_ok(|| audit(&client)).await;
             assert_eq!(cents, ACCOUNTS * CENTS, "money: at the end");
             // Do this in one run out of eight, because an idle minute costs as much as the rest of
             // the run.
@@ -56,27 +55,27 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     RunningWorkload { clients, check: Box::new(check) }
 }
 
-async fn balance(t: &Transaction, account: u64) -> Result<u64, TransactionError> {
+async fn balance(t: &Transaction, account: u64) -> Result<u64, Error> {
     let value = t.get(key(account)).await?.expect("accounts are open");
     Ok(u64::from_le_bytes(value.as_bytes().try_into().expect("a balance has 8 bytes")))
 }
 
 /// Like [`audit`], but scans a range on all shards and writes the result in the same transaction.
-async fn audit_range(client: &Client) -> Result<(u64, u64), TransactionError> {
+async fn audit_range(client: &Client) -> Result<(u64, u64), Error> {
     let audit = client.transact(|t| async move {
-        let accounts = t.scan(KeyRange::prefix("account/branch-"), 0).await?;
+        let accounts = t.scan(KeyRange::prefix("account/branch-"), None).await?;
         let cents = |(_, value): &(Key, Value)| {
             u64::from_le_bytes(value.as_bytes().try_into().expect("a balance has 8 bytes"))
         };
         let sum: u64 = accounts.iter().map(cents).sum();
-        t.set("audit", sum.to_le_bytes());
+        t.put("audit", sum.to_le_bytes());
         Ok((sum, accounts.len() as u64))
     });
     Ok(audit.await?.value)
 }
 
 /// The sum of all accounts, read from one snapshot.
-async fn audit(client: &Client) -> Result<u64, TransactionError> {
+async fn audit(client: &Client) -> Result<u64, Error> {
     let audit = client.transact(|t| async move {
         let mut sum = 0;
         for account in 0..ACCOUNTS {
@@ -88,8 +87,8 @@ async fn audit(client: &Client) -> Result<u64, TransactionError> {
 }
 
 /// As [`audit`], by one read of all accounts.
-async fn audit_read(client: &Client) -> Result<u64, RequestError> {
-    let read = client.read((0..ACCOUNTS).map(key), Consistency::Linearizable).await?;
+async fn audit_read(client: &Client) -> Result<u64, Error> {
+    let read = client.get_many((0..ACCOUNTS).map(key), ReadAt::Latest).await?;
     let cents = |record: &Option<Record>| {
         let record = record.as_ref().expect("accounts are open");
         u64::from_le_bytes(record.value.as_bytes().try_into().expect("a balance has 8 bytes"))
@@ -116,7 +115,7 @@ async fn work(worker: Worker) {
                 Ok(seen) => {
                     assert_eq!(seen, (ACCOUNTS * CENTS, ACCOUNTS), "money: seen by a range");
                 }
-                Err(error) => worker.note(format_args!("audit of a range: {error}")),
+                Err(error) => worker.log(format_args!("audit of a range: {error}")),
             }
             continue;
         }
@@ -127,7 +126,7 @@ async fn work(worker: Worker) {
             };
             match seen {
                 Ok(cents) => assert_eq!(cents, ACCOUNTS * CENTS, "money: seen by an audit"),
-                Err(error) => worker.note(format_args!("audit: {error}")),
+                Err(error) => worker.log(format_args!("audit: {error}")),
             }
             continue;
         }
@@ -144,47 +143,47 @@ async fn work(worker: Worker) {
 /// Audits with a consistent scan, either current or as of a few seconds ago.
 async fn scan(worker: &Worker) {
     let options = match rand::random_bool(0.5) {
-        true => ScanOptions { snapshot: true, ..ScanOptions::default() },
+        true => ScanOptions::default().at(ReadAt::Snapshot),
         false => match past(worker).await {
-            Some(at) => ScanOptions { at: Some(at), ..ScanOptions::default() },
+            Some(at) => ScanOptions::default().at(at),
             None => return,
         },
     };
-    match worker.client.scan(KeyRange::prefix("account/branch-"), options).await {
+    match worker.client.scan_all(KeyRange::prefix("account/branch-"), options).await {
         Ok(items) => {
             let cents = |item: &Item| {
                 let value = item.record.value.as_bytes().try_into();
                 u64::from_le_bytes(value.expect("a balance has 8 bytes"))
             };
             let (seen, accounts) = (items.iter().map(cents).sum::<u64>(), items.len() as u64);
-            let is_whole = accounts == ACCOUNTS || options.at.is_some();
+            let is_whole = accounts == ACCOUNTS || options.at != ReadAt::Snapshot;
             assert!(is_whole && seen == accounts * CENTS, "money: seen by a scan {options:?}");
         }
-        Err(error) => worker.note(format_args!("scan: {error}")),
+        Err(error) => worker.log(format_args!("scan: {error}")),
     }
 }
 
 /// Returns a timestamp within the last few seconds of some shard's clock.
-async fn past(worker: &Worker) -> Option<At> {
+async fn past(worker: &Worker) -> Option<ReadAt> {
     let key = Key::try_from(format!("time/{}", rand::random::<u8>()).as_str()).ok()?;
-    let now = worker.client.write(Transact::writes([WriteOp::Delete { key }])).await.ok()?.time;
+    let now = worker.client.commit(Transact::writes([WriteOp::Delete { key }])).await.ok()?.time;
     let ago = rand::random_range(0..2_000);
-    Some(At::Time(Timestamp::new(now.get().saturating_sub(ago))))
+    Some(ReadAt::Time(Timestamp::new(now.get().saturating_sub(ago))))
 }
 
 /// Maintains a copy of the balances from consistent cuts, and checks the total after each cut.
 async fn follow(worker: Worker) {
     let (mut cents, mut from) = (BTreeMap::new(), WatchFrom::Start);
     while worker.continues().await {
-        let options = WatchOptions { from: from.clone(), ..WatchOptions::default() };
+        let options = WatchOptions::default().from(from.clone());
         let range = KeyRange::prefix("account/branch-");
-        let Ok(mut cuts) = worker.client.watch_cuts(range, options).await else { continue };
+        let Ok(mut cuts) = worker.client.watch_ordered(range, options).await else { continue };
         for _ in 0..rand::random_range(1..20) {
-            let cut = match timeout(Duration::from_secs(1), cuts.next()).await {
+            let cut = match timeout(Duration::from_secs(1), cuts.recv()).await {
                 Ok(Ok(cut)) => cut,
                 Ok(Err(error)) => {
                     // Runs with large values retain no changes.
-                    let is_gone = matches!(error, RequestError::Compacted { horizon: Some(_), .. });
+                    let is_gone = error.horizon().is_some();
                     assert!(!is_gone, "cuts: changes are missing: {error}");
                     break;
                 }
@@ -196,11 +195,11 @@ async fn follow(worker: Worker) {
                 cents.insert(change.key, u64::from_le_bytes(balance));
             }
             let sum: u64 = cents.values().sum();
-            assert_eq!(sum, cents.len() as u64 * CENTS, "money: in a cut up to {:?}", cut.time);
+            assert_eq!(sum, cents.len() as u64 * CENTS, "money: in a batch up to {:?}", cut.time);
             from = WatchFrom::Time(cut.time);
         }
     }
-    worker.note(format_args!("followed {} accounts", cents.len()));
+    worker.log(format_args!("followed {} accounts", cents.len()));
 }
 
 /// Writes pairs of keys in sequence during consistent and transactional scans. No scan may see a
@@ -216,21 +215,21 @@ async fn notes(worker: &Worker, acknowledged: &Mutex<Vec<String>>) {
                 if worker.client.put(&key, "").await.is_err() {
                     return;
                 }
-                acknowledged.lock().expect("nobody panics with it").push(key);
+                acknowledged.lock().expect("lock is not poisoned").push(key);
             }
         }
     };
     let look = async {
-        for _ in 0..LOOKS {
-            let before = acknowledged.lock().expect("nobody panics with it").clone();
-            look_at_notes(worker, before).await;
+        for _ in 0..CHECKS {
+            let before = acknowledged.lock().expect("lock is not poisoned").clone();
+            check_notes(worker, before).await;
         }
         is_over.store(true, Ordering::Relaxed);
     };
     futures::join!(write, look);
 }
 
-async fn look_at_notes(worker: &Worker, mut acknowledged: Vec<String>) {
+async fn check_notes(worker: &Worker, mut acknowledged: Vec<String>) {
     let at = if rand::random_range(0..3) == 0 { past(worker).await } else { None };
     if at.is_some() {
         // They may be later than that timestamp.
@@ -238,14 +237,14 @@ async fn look_at_notes(worker: &Worker, mut acknowledged: Vec<String>) {
     }
     let found = match at.is_some() || rand::random_bool(0.5) {
         true => {
-            let options = ScanOptions { snapshot: at.is_none(), at, ..ScanOptions::default() };
-            let scan = worker.client.scan(KeyRange::prefix("note/"), options).await;
+            let options = ScanOptions::default().at(at.unwrap_or(ReadAt::Snapshot));
+            let scan = worker.client.scan_all(KeyRange::prefix("note/"), options).await;
             scan.map(|items| items.into_iter().map(|item| item.key).collect())
                 .map_err(|error| error.to_string())
         }
         false => {
             let all = worker.client.transact(|t| async move {
-                let items = t.scan(KeyRange::prefix("note/"), 0).await?;
+                let items = t.scan(KeyRange::prefix("note/"), None).await?;
                 Ok(items.into_iter().map(|(key, _)| key).collect::<Vec<Key>>())
             });
             all.await.map(|all| all.value).map_err(|error| error.to_string())
@@ -253,14 +252,14 @@ async fn look_at_notes(worker: &Worker, mut acknowledged: Vec<String>) {
     };
     let found: Vec<Key> = match found {
         Ok(found) => found,
-        Err(error) => return worker.note(format_args!("scan: {error}")),
+        Err(error) => return worker.log(format_args!("scan: {error}")),
     };
     let found: BTreeSet<String> = found.iter().map(Key::to_string).collect();
     let missed = acknowledged.iter().find(|key| !found.contains(*key));
-    assert_eq!(missed, None, "a scan misses what was acknowledged before it");
+    assert_eq!(missed, None, "a scan missed an acknowledged write");
     let mut seconds = found.iter().filter_map(|key| key.strip_suffix("/2"));
     let alone = seconds.find(|pair| !found.contains(&format!("{pair}/1")));
-    assert_eq!(alone, None, "a scan sees what came later and not what came first");
+    assert_eq!(alone, None, "a scan saw a later write without an earlier one");
 }
 
 /// An idle view is closed.
@@ -269,45 +268,48 @@ async fn expire(client: &Client) {
         let keys = (0..1000).map(|n| format!("{{idle}}/{part}{n:03}"));
         let some = keys.fold(TransactionBuilder::new(), |some, key| some.write(key, ""));
         let some = some.build().expect("within the limits");
-        insist(|| client.write(some.clone())).await;
+        retry_until_ok(|| client.commit(some.clone())).await;
     }
-    let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
-    let mut scan = insist(|| client.scan_stream(KeyRange::prefix("{idle}/"), options)).await;
+    let options = ScanOptions::default().at(ReadAt::Snapshot);
+    let mut scan = retry_until_ok(|| client.scan(KeyRange::prefix("{idle}/"), options)).await;
     // The first page is already requested, and its retries keep the view alive.
     sleep(PATIENCE + Duration::from_secs(62)).await;
     // At most two pages were fetched earlier.
     let mut found = 0;
     let lost = loop {
         match scan.next_page().await {
-            Ok(items) => found += items.expect("views: one stays open").len(),
+            Ok(items) => found += items.expect("views: a view leaked").len(),
             Err(error) => break error,
         }
     };
-    assert!(matches!(lost, RequestError::ViewLost { .. }) && found <= 2000, "views: {lost}");
+    assert!(
+        lost.reply() == Some(&aspen_client::ErrorReply::ViewLost) && found <= 2000,
+        "views: {lost}"
+    );
 }
 
 async fn call(worker: &Worker, from: u64, to: u64, cents: u64) {
     let args = [Val::String(name(from)), Val::String(name(to)), Val::U64(cents)];
-    match worker.client.call_across("bank", "transfer", key(from), &args).await {
-        Ok(_) => worker.note(format_args!("called {from} to {to} {cents}")),
+    match worker.client.call_cross_shard("bank", "transfer", key(from), &args).await {
+        Ok(_) => worker.log(format_args!("called {from} to {to} {cents}")),
         // Insufficient funds, a self-transfer, or an unknown outcome.
-        Err(error @ (CallError::Aborted { .. } | CallError::CallRequest { .. })) => {
-            worker.note(format_args!("called {from} to {to} {cents}: {error}"));
+        Err(error) if error.kind() == ErrorKind::FunctionError || is_outage(&error) => {
+            worker.log(format_args!("called {from} to {to} {cents}: {error}"));
         }
-        Err(error) => panic!("branches: a transfer cannot end so: {error}"),
+        Err(error) => panic!("branches: a transfer had an unexpected result: {error}"),
     }
 }
 
 async fn transact(worker: &Worker, from: u64, to: u64, cents: u64) {
     let done = worker.client.transact(|t| async move {
         let (has, had) = (balance(&t, from).await?, balance(&t, to).await?);
-        let Some(left) = has.checked_sub(cents) else { return Err(t.give_up("too few cents")) };
-        t.set(key(from), left.to_le_bytes());
-        t.set(key(to), (had + cents).to_le_bytes());
+        let Some(left) = has.checked_sub(cents) else { return Err(t.abort("insufficient funds")) };
+        t.put(key(from), left.to_le_bytes());
+        t.put(key(to), (had + cents).to_le_bytes());
         Ok(())
     });
     match done.await {
-        Ok(_) => worker.note(format_args!("paid {from} to {to} {cents}")),
-        Err(error) => worker.note(format_args!("paid {from} to {to} {cents}: {error}")),
+        Ok(_) => worker.log(format_args!("paid {from} to {to} {cents}")),
+        Err(error) => worker.log(format_args!("paid {from} to {to} {cents}: {error}")),
     }
 }

@@ -4,12 +4,11 @@
 use std::time::Duration;
 
 use aspen_client::{
-    Client, Consumer, ConsumerError, ConsumerOptions, KeyRange, ScanOptions, TransactionOutcome,
-    WatchFrom,
+    Client, Consumer, ConsumerOptions, Error, ErrorKind, KeyRange, ScanOptions, WatchFrom,
 };
 use madsim::time::{Instant, sleep, timeout};
 
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 
 /// The number of changes that were counted.
 const COUNTED: &str = "counted";
@@ -33,7 +32,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
                     // The next attempt may get the turn.
                     Ok(Err(_)) => {}
                     Err(_) => {
-                        let (counted, written) = insist(|| look(&client)).await;
+                        let (counted, written) = retry_until_ok(|| look(&client)).await;
                         if counted == written {
                             return;
                         }
@@ -49,8 +48,8 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
 
 fn consumer(client: &Client) -> Consumer {
     let takeover = Duration::from_secs(1);
-    let options = ConsumerOptions { from: WatchFrom::Start, takeover, ..Default::default() };
-    client.consumer("counting", KeyRange::prefix("consume/"), options).expect("the name is one")
+    let options = ConsumerOptions::default().from(WatchFrom::Start).takeover_timeout(takeover);
+    client.consumer("counting", KeyRange::prefix("consume/"), options).expect("valid name")
 }
 
 async fn write(worker: Worker) {
@@ -68,7 +67,7 @@ async fn work(worker: Worker) {
             let is_slow = rand::random_range(0..8) == 0;
             let counted = count(&worker.client, &mut consumer, is_slow);
             match timeout(Duration::from_secs(5), counted).await {
-                Ok(Ok(counted)) => worker.note(format_args!("counted {counted}")),
+                Ok(Ok(counted)) => worker.log(format_args!("counted {counted}")),
                 // The worker was canceled, or another worker took over.
                 Ok(Err(_)) | Err(_) => break,
             }
@@ -80,32 +79,29 @@ async fn work(worker: Worker) {
 }
 
 /// Counts the changes of the next change set. Returns the new count.
-async fn count(
-    client: &Client,
-    consumer: &mut Consumer,
-    is_slow: bool,
-) -> Result<u64, ConsumerError> {
-    let set = consumer.next().await?;
+async fn count(client: &Client, consumer: &mut Consumer, is_slow: bool) -> Result<u64, Error> {
+    let set = consumer.recv().await?;
     let seen = client.get(COUNTED).await?;
     if is_slow {
         sleep(Duration::from_millis(1_500)).await;
     }
     let counted = seen.as_ref().map_or(0, |seen| number(seen.value.as_bytes()));
     let counted = counted + set.changes.len() as u64;
-    let effects = client.transaction().read(COUNTED, &seen).write(COUNTED, counted.to_string());
-    let outcome = consumer.commit(effects).await?;
-    let is_done = matches!(outcome, TransactionOutcome::Committed(_));
-    assert!(is_done, "consumers: another worker counted, and the cursor stood still");
+    let effects = client.transaction().expect(COUNTED, &seen).put(COUNTED, counted.to_string());
+    let outcome = consumer.commit(effects).await;
+    let is_conflict = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Conflict);
+    assert!(!is_conflict, "consumers: another worker counted without advancing the cursor");
+    outcome?;
     Ok(counted)
 }
 
 fn number(text: &[u8]) -> u64 {
-    std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).expect("it is a count")
+    std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).expect("valid count")
 }
 
 /// Returns the counted and actual numbers of changes. Requires that there are no concurrent writes.
-async fn look(client: &Client) -> Result<(u64, u64), aspen_client::RequestError> {
-    let mut scan = client.scan_stream(KeyRange::prefix("co"), ScanOptions::default()).await?;
+async fn look(client: &Client) -> Result<(u64, u64), aspen_client::Error> {
+    let mut scan = client.scan(KeyRange::prefix("co"), ScanOptions::default()).await?;
     let (mut counted, mut written) = (0, 0);
     while let Some(items) = scan.next_page().await? {
         for item in items {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use aspen_client::{CallError, Client, Val, WriteError};
+use aspen_client::{Client, ErrorKind, Val};
 
 use crate::sim::invariants::acknowledged::Tally;
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
 const CLIENTS: u8 = 3;
 /// The initial balance: more than a run can transfer.
@@ -13,12 +13,12 @@ const CENTS: u64 = 1 << 40;
 
 pub async fn prepare(client: &Client, site: &Site<'_>) {
     let component = &site.components["bank"];
-    insist(|| client.upload("counter", component.clone())).await;
+    retry_until_ok(|| client.functions().upload("counter", component.clone())).await;
     for slot in 0..CLIENTS {
         for (account, cents) in [("source", CENTS), ("sum", 0)] {
             let args = [Val::String(account_name(slot, account)), Val::U64(cents)];
             while let Err(error) = client.call("counter", "open", tag(slot), &args).await {
-                if matches!(error, CallError::Aborted { .. }) {
+                if error.kind() == ErrorKind::FunctionError {
                     break;
                 }
             }
@@ -52,7 +52,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let check = move |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
             for (slot, (puts, calls)) in tallies {
-                insist(|| look(&client, slot, &puts, &calls)).await;
+                retry_until_ok(|| check_counters(&client, slot, &puts, &calls)).await;
             }
         })
     };
@@ -60,12 +60,12 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
 }
 
 /// Reads both counters. The put counter's value, version and tally must agree.
-async fn look(
+async fn check_counters(
     client: &Client,
     slot: u8,
     puts: &Tally,
     calls: &Tally,
-) -> Result<(), aspen_client::RequestError> {
+) -> Result<(), aspen_client::Error> {
     let found = client.get(put_key(slot)).await?;
     puts.check(&put_key(slot), found.map_or(0, |record| record.version.get()));
     let sum = client.get(sum_key(slot)).await?.expect("the account is open");
@@ -80,8 +80,9 @@ async fn work(worker: Worker, slot: u8, puts: Tally, calls: Tally) {
     while worker.continues().await {
         match rand::random_range(0..8) {
             0 => {
-                // A failed read proves nothing.
-                let _ = look(&worker.client, slot, &puts, &calls).await;
+                if let Err(error) = check_counters(&worker.client, slot, &puts, &calls).await {
+                    assert_ne!(error.kind(), ErrorKind::OutcomeUnknown, "counters: in a read");
+                }
             }
             1..5 => {
                 puts.sent();
@@ -89,10 +90,13 @@ async fn work(worker: Worker, slot: u8, puts: Tally, calls: Tally) {
                     Ok(written) => {
                         puts.acknowledged();
                         puts.check(&put_key(slot), written.version.get());
-                        worker.note(format_args!("put {slot}: {}", written.version));
+                        worker.log(format_args!("put {slot}: {}", written.version));
                     }
-                    Err(WriteError::Request { .. }) => worker.note("put: unknown"),
-                    Err(error) => panic!("counters: a put cannot end so: {error}"),
+                    Err(error) if is_outage(&error) => {
+                        puts.failed(&error);
+                        worker.log(format_args!("put: {}", error.kind()));
+                    }
+                    Err(error) => panic!("counters: a put had an unexpected result: {error}"),
                 }
             }
             _ => {
@@ -102,10 +106,13 @@ async fn work(worker: Worker, slot: u8, puts: Tally, calls: Tally) {
                 match worker.client.call("counter", "transfer", tag(slot), &args).await {
                     Ok(reply) => {
                         calls.acknowledged();
-                        worker.note(format_args!("call {slot} at {}", reply.revision));
+                        worker.log(format_args!("call {slot} at {}", reply.revision));
                     }
-                    Err(CallError::CallRequest { .. }) => worker.note("call: unknown"),
-                    Err(error) => panic!("counters: a call cannot end so: {error}"),
+                    Err(error) if is_outage(&error) => {
+                        calls.failed(&error);
+                        worker.log(format_args!("call: {}", error.kind()));
+                    }
+                    Err(error) => panic!("counters: a call had an unexpected result: {error}"),
                 }
             }
         }

@@ -7,10 +7,12 @@ use aspen_client::{Client, Options};
 use madsim::time::{Instant, sleep};
 
 use crate::sim::invariants::acknowledged::Tally;
-use crate::sim::site::{RunningWorkload, Site, insist};
+use crate::sim::site::{RunningWorkload, Site, retry_until_ok};
 
 pub fn start(site: &Site<'_>) -> RunningWorkload {
-    let options = Options { limit: Duration::from_secs(10), attempt: Duration::from_millis(700) };
+    let options = Options::default()
+        .timeout(Duration::from_secs(10))
+        .attempt_timeout(Duration::from_millis(700));
     let (mut clients, mut tallies, until) = (vec![], vec![], site.until);
     for number in 101..=200 {
         let (key, tally) = (format!("crowd/{number}"), Tally::default());
@@ -22,7 +24,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let check = move |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
             for (key, tally) in tallies {
-                let found = insist(|| client.get(&key)).await;
+                let found = retry_until_ok(|| client.get(&key)).await;
                 tally.check(&key, found.map_or(0, |record| record.version.get()));
             }
         })

@@ -41,7 +41,7 @@ pub fn start(site: &Site<'_>, kind: Kind) -> RunningWorkload {
                     Kind::Transactions | Kind::CrossShard => workload.step().await,
                 }
                 if let Some(last) = recorder.last(process) {
-                    worker.note(last);
+                    worker.log(last);
                 }
             }
         })

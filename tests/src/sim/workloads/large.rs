@@ -11,7 +11,7 @@ use aspen_client::{Client, Record, Retention};
 use aspen_core::limits::VALUE_BYTES_MAX;
 use tokio::time::sleep;
 
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 
 const CLIENTS: usize = 3;
 
@@ -77,7 +77,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let check = move |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
             for (slot, possible) in keys.iter().enumerate() {
-                let found = insist(|| client.get(key(slot))).await;
+                let found = retry_until_ok(|| client.get(key(slot))).await;
                 possible.check(&key(slot), found.as_ref());
             }
         })
@@ -92,7 +92,7 @@ async fn work(worker: Worker, key: String, possible: Possible, retention: Retent
             return;
         }
         sleep(PAUSE).await;
-        is_retained = is_retained || worker.client.retain(retention).await.is_ok();
+        is_retained = is_retained || worker.client.admin().set_retention(retention).await.is_ok();
         let length = match rand::random_range(0..8) {
             0 => None,
             // Sizes that the log may round up.
@@ -107,9 +107,9 @@ async fn work(worker: Worker, key: String, possible: Possible, retention: Retent
         match written {
             None => {
                 possible.acknowledged(number, &mut acknowledged);
-                worker.note(format_args!("{key}: {length:?} bytes"));
+                worker.log(format_args!("{key}: {length:?} bytes"));
             }
-            Some(error) => worker.note(format_args!("{key}: {error}")),
+            Some(error) => worker.log(format_args!("{key}: {error}")),
         }
         if let Ok(found) = worker.client.get(&*key).await {
             possible.check(&key, found.as_ref());

@@ -3,14 +3,12 @@
 
 use std::time::Duration;
 
-use aspen_client::{
-    Client, Expiry, Lease, Operation, OperationResult, Timestamp, WriteError, WriteOp,
-};
+use aspen_client::{Client, Expiry, Lease, Operation, OperationResult, Timestamp, WriteOp};
 use aspen_core::key::{Key, Value};
 use aspen_core::transaction::Transact;
 
 use crate::sim::invariants::{clocks, leases};
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 
 pub fn start(site: &Site<'_>) -> RunningWorkload {
     let mut clients: Vec<_> = (0..2).map(|_| site.client(work)).collect();
@@ -21,7 +19,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
             // All leases expire within seconds of entry time, which advances automatically.
-            insist(|| client.get("{lease}/any")).await;
+            retry_until_ok(|| client.get("{lease}/any")).await;
         })
     };
     RunningWorkload { clients, check: Box::new(check) }
@@ -38,14 +36,14 @@ async fn hold(worker: Worker) {
         if !worker.continues().await {
             return;
         }
-        if let Ok(lease) = worker.client.grant_lease(&key, HELD_TTL).await {
+        if let Ok(lease) = worker.client.leases().grant(&key, HELD_TTL).await {
             break lease;
         }
     };
     while worker.continues().await {
-        let kept = worker.client.keep_alive(lease).await;
-        let is_over = matches!(&kept, Err(WriteError::Refusal { .. }));
-        assert!(!is_over, "leases: {} is over, whose client kept asking for it", lease.id);
+        let kept = worker.client.leases().keep_alive(lease).await;
+        let is_over = kept.as_ref().is_err_and(|error| error.refusal().is_some());
+        assert!(!is_over, "leases: {} expired although its client kept renewing it", lease.id);
     }
 }
 
@@ -69,15 +67,15 @@ async fn work(worker: Worker) {
 /// Exercises one lease with one key until an outcome is unknown.
 async fn keep(worker: &Worker, key: &str) {
     let ttl = millis([300, 1_000, 3_000][rand::random_range(0..3)]);
-    let Ok(lease) = worker.client.grant_lease(key, ttl).await else { return };
+    let Ok(lease) = worker.client.leases().grant(key, ttl).await else { return };
     let Some(mut due) = attach(&worker.client, key, lease).await else { return };
-    worker.note(format_args!("lease {} until {due}", lease.id));
+    worker.log(format_args!("lease {} until {due}", lease.id));
     stray(worker, key, lease).await;
     for _ in 0..rand::random_range(0..6) {
         if !worker.continues().await {
             return;
         }
-        let Ok(later) = worker.client.keep_alive(lease).await else { return };
+        let Ok(later) = worker.client.leases().keep_alive(lease).await else { return };
         due = later;
         look(worker, key, due).await;
     }
@@ -93,17 +91,17 @@ async fn attach(client: &Client, key: &str, lease: Lease) -> Option<Timestamp> {
     let value = Value::try_from("here").expect("the value is short");
     let set = WriteOp::Set { key, value, expiry: Expiry::Lease(lease.id) };
     let then = vec![Operation::KeepAlive(lease.id), Operation::Write(set)];
-    let committed = client.write(Transact { then, ..Transact::default() }).await.ok()?;
+    let committed = client.commit(Transact { then, ..Transact::default() }).await.ok()?;
     match committed.results[0] {
         OperationResult::KeptAlive { due } => Some(due),
-        _ => panic!("leases: a keep-alive was answered otherwise"),
+        _ => panic!("leases: a keep-alive had an unexpected result"),
     }
 }
 
 /// Tries to attach a key on another shard, where another client's lease may have the same ID.
 async fn stray(worker: &Worker, key: &str, lease: Lease) {
     let stray = format!("{{stray}}{key}");
-    let Ok(home) = worker.client.grant_lease(&stray, millis(1_000)).await else { return };
+    let Ok(home) = worker.client.leases().grant(&stray, millis(1_000)).await else { return };
     if home.shard != lease.shard {
         let attached = worker.client.put_expiring(&stray, "lost", lease.into()).await;
         assert!(attached.is_err(), "leases: {} has a key of shard {}", lease.id, home.shard);
@@ -114,12 +112,12 @@ async fn stray(worker: &Worker, key: &str, lease: Lease) {
 async fn look(worker: &Worker, key: &str, due: Timestamp) {
     let get = Operation::Get(Key::try_from(key).expect("the key is short"));
     let transact = Transact { then: vec![get], ..Transact::default() };
-    let Ok(committed) = worker.client.write(transact).await else { return };
+    let Ok(committed) = worker.client.commit(transact).await else { return };
     let is_there = match &committed.results[0] {
         OperationResult::Got(record) => record.is_some(),
-        _ => panic!("leases: a get was answered otherwise"),
+        _ => panic!("leases: a get had an unexpected result"),
     };
-    worker.note(format_args!("at {}, due {due}: is there {is_there}", committed.time));
+    worker.log(format_args!("at {}, due {due}: exists {is_there}", committed.time));
     leases::check(key, is_there, committed.time, due, worker.is_steady);
     clocks::check(committed.time, worker.ahead_ms_max);
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use aspen_client::{Client, Value};
 
 use crate::sim::invariants::lists::ListTally;
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 
 const LISTS: usize = 3;
 
@@ -21,7 +21,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let check = move |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
             for (number, known) in lists.iter().enumerate() {
-                let found = insist(|| client.get(key(number))).await;
+                let found = retry_until_ok(|| client.get(key(number))).await;
                 known.check_end(&found.map_or(vec![], |record| elements(&record.value)));
             }
         })
@@ -50,7 +50,7 @@ async fn work(worker: Worker, lists: Vec<ListTally>, next: Arc<AtomicU64>) {
                 let list = t.get(key(write)).await?;
                 let mut longer = list.as_ref().map_or(vec![], elements);
                 longer.push(element);
-                t.set(key(write), longer.join(" "));
+                t.put(key(write), longer.join(" "));
                 Ok((seen, longer))
             }
         });
@@ -62,9 +62,9 @@ async fn work(worker: Worker, lists: Vec<ListTally>, next: Arc<AtomicU64>) {
                 if read != write {
                     lists[read].check(&seen.as_ref().map_or(vec![], elements));
                 }
-                worker.note(format_args!("append {element} to {write} at {}", done.revision));
+                worker.log(format_args!("append {element} to {write} at {}", done.revision));
             }
-            Err(error) => worker.note(format_args!("append {element} to {write}: {error}")),
+            Err(error) => worker.log(format_args!("append {element} to {write}: {error}")),
         }
     }
 }

@@ -9,18 +9,18 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use aspen_client::{
-    At, ChangeSet, Client, Expectation, Key, KeyRange, Read, RequestError, ScanOptions, Timestamp,
-    Transact, Value, Watch, WatchFrom, WatchOptions, WriteError, WriteOp,
+    ChangeSet, Client, Error, ErrorKind, Expectation, Key, KeyRange, Read, ReadAt, ScanOptions,
+    Timestamp, Transact, Value, Watch, WatchFrom, WatchOptions, WriteOp,
 };
 use madsim::time::timeout;
 
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 
 type State = BTreeMap<Key, Value>;
 
 /// Everything that the clients observed.
 #[derive(Default)]
-struct Notes {
+struct Observations {
     /// The values that were acknowledged, with their commit times.
     commits: Vec<(Value, Timestamp)>,
     /// A value that a client had written or seen, and the time of the client's next commit.
@@ -30,16 +30,16 @@ struct Notes {
 }
 
 #[derive(Clone, Default)]
-struct SharedNotes(Arc<Mutex<Notes>>);
+struct SharedObservations(Arc<Mutex<Observations>>);
 
-impl SharedNotes {
-    fn lock(&self) -> MutexGuard<'_, Notes> {
+impl SharedObservations {
+    fn lock(&self) -> MutexGuard<'_, Observations> {
         self.0.lock().expect("no client panicked")
     }
 }
 
 pub fn start(site: &Site<'_>) -> RunningWorkload {
-    let notes = SharedNotes::default();
+    let notes = SharedObservations::default();
     let start = |number| {
         let notes = notes.clone();
         site.client(move |worker| async move {
@@ -53,9 +53,9 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let clients = (0..5).map(start).collect();
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            let sets = insist(|| everything(&client)).await;
+            let sets = retry_until_ok(|| everything(&client)).await;
             for set in sets.iter().step_by(50) {
-                insist(|| scan(&client, set.time, &notes)).await;
+                retry_until_ok(|| scan(&client, set.time, &notes)).await;
             }
             notes.lock().check(&sets);
         })
@@ -71,7 +71,7 @@ fn any_key() -> Key {
     Key::new(format!("moment/{}", rand::random_range(0..8))).expect("the key is short")
 }
 
-async fn write(worker: Worker, notes: SharedNotes) {
+async fn write(worker: Worker, notes: SharedObservations) {
     let mut seen = vec![];
     while worker.continues().await {
         let value = Value::new(rand::random::<u64>().to_string()).expect("the value is short");
@@ -81,15 +81,17 @@ async fn write(worker: Worker, notes: SharedNotes) {
             Transact::writes([key.clone()].into_iter().chain((kind == 0).then(any_key)).map(set));
         transaction.reads.extend((kind == 1).then(|| Read::key(key, Expectation::Absent)));
         transaction.return_values = true;
-        match worker.client.write(transaction).await {
+        match worker.client.commit(transaction).await {
             Ok(commit) => {
                 let mut notes = notes.lock();
                 notes.causes.extend(seen.drain(..).map(|seen| (seen, commit.time)));
                 notes.commits.push((value.clone(), commit.time));
                 seen.push(value);
             }
-            Err(WriteError::Conflict { conflicts, .. }) => {
-                seen.extend(conflicts.into_iter().filter_map(|it| Some(it.record?.value)));
+            Err(error) if error.kind() == ErrorKind::Conflict => {
+                seen.extend(
+                    error.conflicts().iter().filter_map(|it| Some(it.record.clone()?.value)),
+                );
             }
             // The change log reveals whether the write was applied.
             Err(_) => {}
@@ -97,7 +99,7 @@ async fn write(worker: Worker, notes: SharedNotes) {
     }
 }
 
-async fn read(worker: Worker, notes: SharedNotes) {
+async fn read(worker: Worker, notes: SharedObservations) {
     while worker.continues().await {
         let Some(latest) = notes.lock().commits.last().map(|(_, time)| *time) else { continue };
         let time = match rand::random_range(0..4) {
@@ -110,15 +112,15 @@ async fn read(worker: Worker, notes: SharedNotes) {
     }
 }
 
-async fn scan(client: &Client, time: Timestamp, notes: &SharedNotes) -> Result<(), RequestError> {
-    let options = ScanOptions { at: Some(At::Time(time)), ..ScanOptions::default() };
-    let items = client.scan(range(), options).await?;
+async fn scan(client: &Client, time: Timestamp, notes: &SharedObservations) -> Result<(), Error> {
+    let options = ScanOptions::default().at(ReadAt::Time(time));
+    let items = client.scan_all(range(), options).await?;
     let state = items.into_iter().map(|item| (item.key, item.record.value)).collect();
     notes.lock().states.push((time, state, "a scan"));
     Ok(())
 }
 
-async fn follow(worker: Worker, notes: SharedNotes) {
+async fn follow(worker: Worker, notes: SharedObservations) {
     let (mut sets, mut from) = (vec![], WatchFrom::Start);
     while worker.continues().await {
         let Ok(mut watch) = open(&worker.client, from.clone()).await else { continue };
@@ -131,8 +133,8 @@ async fn follow(worker: Worker, notes: SharedNotes) {
     }
 }
 
-async fn open(client: &Client, from: WatchFrom) -> Result<Watch, RequestError> {
-    client.watch(range(), WatchOptions { from, ..WatchOptions::default() }).await
+async fn open(client: &Client, from: WatchFrom) -> Result<Watch, Error> {
+    client.watch(range(), WatchOptions::default().from(from)).await
 }
 
 /// Adds the changes up to a new watermark to `sets` and returns its timestamp.
@@ -140,15 +142,15 @@ async fn catch_up(
     client: &Client,
     watch: &mut Watch,
     sets: &mut Vec<ChangeSet>,
-) -> Result<Timestamp, RequestError> {
-    let mark = client.mark(range()).await?;
-    while let Some(set) = watch.next_until(&mark).await? {
+) -> Result<Timestamp, Error> {
+    let mark = client.watermark(range()).await?;
+    while let Some(set) = watch.recv_until(&mark).await? {
         sets.push(set);
     }
     Ok(mark.time)
 }
 
-async fn everything(client: &Client) -> Result<Vec<ChangeSet>, RequestError> {
+async fn everything(client: &Client) -> Result<Vec<ChangeSet>, Error> {
     let mut sets = vec![];
     catch_up(client, &mut open(client, WatchFrom::Start).await?, &mut sets).await?;
     Ok(sets)
@@ -168,22 +170,22 @@ fn state_at(sets: &[ChangeSet], moment: Timestamp) -> State {
     earlier.map(|(_, key, value)| (key.clone(), value.clone())).collect()
 }
 
-impl Notes {
+impl Observations {
     fn check(&self, sets: &[ChangeSet]) {
         let (mut of_value, mut of_key) = (BTreeMap::new(), BTreeMap::new());
         for (time, key, value) in writes(sets) {
             let first = *of_value.entry(value.as_bytes()).or_insert(time);
-            assert_eq!(first, time, "point in time: a transaction has two times");
+            assert_eq!(first, time, "point in time: a transaction has two timestamps");
             assert!(
                 of_key.insert(key, time) <= Some(time),
-                "point in time: the times of {key} fall"
+                "point in time: timestamps of {key} decrease"
             );
         }
         for (value, time) in &self.commits {
             assert_eq!(
                 of_value.get(value.as_bytes()),
                 Some(time),
-                "point in time: a commit is not as it was acknowledged"
+                "point in time: a commit differs from its acknowledgment"
             );
         }
         for (seen, time) in &self.causes {

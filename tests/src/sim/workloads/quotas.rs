@@ -4,14 +4,14 @@
 
 use aspen_client::{Amount, Client, KeyRange, QuotaLimit, ScanOptions};
 
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 
 const KEYS: u64 = 48;
 const LIMIT: QuotaLimit = QuotaLimit { keys: Some(12), bytes: Some(400) };
 
 pub async fn prepare(client: &Client) {
-    let prefix = "quota/*".parse().expect("it is a pattern");
-    insist(|| client.set_quota(&prefix, Some(LIMIT))).await;
+    let prefix = "quota/*".parse().expect("valid pattern");
+    retry_until_ok(|| client.admin().set_quota(&prefix, Some(LIMIT))).await;
 }
 
 pub fn start(site: &Site<'_>) -> RunningWorkload {
@@ -19,12 +19,13 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
             let stored = async || {
-                let scan = || client.scan(KeyRange::prefix("quota/"), ScanOptions::default());
-                insist(scan).await
+                let scan = || client.scan_all(KeyRange::prefix("quota/"), ScanOptions::default());
+                retry_until_ok(scan).await
             };
             // A write with an unknown outcome may still be applied.
             loop {
-                let (items, quotas) = (stored().await, insist(|| client.quotas()).await);
+                let (items, quotas) =
+                    (stored().await, retry_until_ok(|| client.admin().quotas()).await);
                 if items == stored().await {
                     let each = items
                         .iter()
@@ -32,7 +33,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
                     let sum = each.fold(Amount::default(), Amount::plus);
                     return assert_eq!(
                         quotas[0].used, sum,
-                        "quotas: the count is not that of the keys"
+                        "quotas: recorded usage does not match the keys"
                     );
                 }
             }
@@ -47,13 +48,13 @@ async fn work(worker: Worker) {
     while worker.continues().await {
         let txn = worker.client.transaction();
         let txn = match rand::random_range(0..3) {
-            0 => txn.write(key(), value()),
-            1 => txn.write(key(), value()).write(key(), value()),
+            0 => txn.put(key(), value()),
+            1 => txn.put(key(), value()).put(key(), value()),
             _ => txn.delete(key()).delete(key()).delete(key()),
         };
         if let Err(error) = txn.commit().await {
-            worker.note(format_args!("writes nothing: {error}"));
-        } else if let Ok(quotas) = worker.client.quotas().await {
+            worker.log(format_args!("writes nothing: {error}"));
+        } else if let Ok(quotas) = worker.client.admin().quotas().await {
             assert!(quotas[0].fullest_percent <= 100, "quotas: a shard holds more than its share");
         }
     }

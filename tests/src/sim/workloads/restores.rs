@@ -8,16 +8,18 @@
 use std::path::Path;
 use std::time::Duration;
 
-use aspen::backup::{self, BackupError, Files, FollowOptions, Keys, RecordsHash, Restorable};
+use aspen_backup::{
+    self as backup, BackupError, Files, FollowOptions, Keys, RecordsHash, Restorable,
+};
 use aspen_client::{
-    At, Client, FirstRun, Item, KeyRange, Lease, LeaseId, ScanOptions, ScheduledCall, Timestamp,
-    after,
+    Client, FirstRun, Item, KeyRange, Lease, LeaseId, ReadAt, ScanOptions, ScheduledCall,
+    Timestamp, ttl,
 };
 use aspen_core::state::QuotaLimit;
 use bytes::Bytes;
 use madsim::time::{sleep, timeout};
 
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 use crate::sim::workload::Workload;
 
 /// Longer than any run, with any clock.
@@ -26,7 +28,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 const STEP: &str = "{step}number";
 
 /// Number of points in time that are compared by hash.
-const MOMENTS: usize = 6;
+const POINTS_IN_TIME: usize = 6;
 
 pub fn start(site: &Site<'_>) -> RunningWorkload {
     let files = Files::new(&site.cluster.states(1).with_file_name("backup"), Keys::default());
@@ -43,11 +45,11 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
                 follow(&worker.client, &followed, rand::random_range(0..3_000)).await;
             }
         });
-        async { work.await.expect("the backup ends without a panic") }
+        async { work.await.expect("the backup does not panic") }
     }));
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         let checked = madsim::task::spawn_local(check(client, files));
-        Box::pin(async { checked.await.expect("the check ends without a panic") })
+        Box::pin(async { checked.await.expect("the check does not panic") })
     };
     RunningWorkload { clients, check: Box::new(check) }
 }
@@ -59,17 +61,17 @@ async fn write(worker: Worker) {
         let txn = worker.client.transaction();
         let txn = match rand::random_range(0..8) {
             0 => txn.delete(key("saved")),
-            1 => txn.write_expiring(key("saved"), value(), after(DAY)),
-            2 => txn.write_expiring(key("brief"), value(), after(Duration::from_millis(700))),
+            1 => txn.put_expiring(key("saved"), value(), ttl(DAY)),
+            2 => txn.put_expiring(key("brief"), value(), ttl(Duration::from_millis(700))),
             3 => {
                 let key = key("saved");
-                let Ok(lease) = worker.client.grant_lease(&key, DAY).await else { continue };
-                txn.write_expiring(key, value(), lease.into())
+                let Ok(lease) = worker.client.leases().grant(&key, DAY).await else { continue };
+                txn.put_expiring(key, value(), lease.into())
             }
-            _ => txn.write(key("saved"), value()).write(key("saved"), value()),
+            _ => txn.put(key("saved"), value()).put(key("saved"), value()),
         };
         if let Err(error) = txn.commit().await {
-            worker.note(format_args!("may not have written: {error}"));
+            worker.log(format_args!("may not have written: {error}"));
         }
     }
 }
@@ -77,33 +79,40 @@ async fn write(worker: Worker) {
 /// Changes the catalog in rounds of five steps, and writes the number of each step to [`STEP`]
 /// first.
 async fn change_catalog(worker: Worker, bank: Bytes) {
-    let (client, prefix) = (&worker.client, "{step}unused/*".parse().expect("it is a pattern"));
-    let component = insist(|| client.upload("kept", bank.clone())).await;
+    let (client, prefix) = (&worker.client, "{step}unused/*".parse().expect("valid pattern"));
+    let component = retry_until_ok(|| client.functions().upload("kept", bank.clone())).await;
     let call = ScheduledCall::new("kept", "touch", STEP, &[]).expect("the call is small");
     let later = FirstRun::After(DAY.as_millis() as u64);
     let mut step = 0;
     while step % 5 != 0 || worker.continues().await {
         step += 1;
-        insist(|| client.put(STEP, step.to_string())).await;
+        retry_until_ok(|| client.put(STEP, step.to_string())).await;
         let limit = QuotaLimit { keys: Some(step), bytes: None };
         match step % 5 {
-            1 => insist(|| client.set_quota(&prefix, Some(limit))).await,
-            2 => insist(|| client.point("brief", component)).await,
-            3 => drop(insist(|| client.schedule("brief", call.clone(), later, None)).await),
-            4 => drop(insist(|| client.unschedule("brief", STEP)).await),
-            _ => drop(insist(|| client.remove_name("brief")).await),
+            1 => retry_until_ok(|| client.admin().set_quota(&prefix, Some(limit))).await,
+            2 => retry_until_ok(|| client.functions().set_alias("brief", component)).await,
+            3 => drop(
+                retry_until_ok(|| client.functions().schedule("brief", call.clone(), later, None))
+                    .await,
+            ),
+            4 => drop(retry_until_ok(|| client.functions().unschedule("brief", STEP)).await),
+            _ => drop(retry_until_ok(|| client.functions().remove_alias("brief")).await),
         }
     }
 }
 
 /// A restored catalog must match either the recorded step or the previous one.
 async fn compare_catalog(client: &Client) {
-    let Some(step) = insist(|| client.get(STEP)).await else { return };
+    let Some(step) = retry_until_ok(|| client.get(STEP)).await else { return };
     let step: u64 = String::from_utf8_lossy(step.value.as_bytes()).parse().unwrap();
-    let quota = insist(|| client.quotas()).await.pop().and_then(|quota| quota.limit.keys);
-    let has_name =
-        insist(|| client.components()).await.iter().any(|it| it.name.as_str() == "brief");
-    let found = (quota, has_name, !insist(|| client.schedules()).await.is_empty());
+    let quota =
+        retry_until_ok(|| client.admin().quotas()).await.pop().and_then(|quota| quota.limit.keys);
+    let has_name = retry_until_ok(|| client.functions().list())
+        .await
+        .iter()
+        .any(|it| it.name.as_str() == "brief");
+    let found =
+        (quota, has_name, !retry_until_ok(|| client.functions().schedules()).await.is_empty());
     let after = |step: u64| {
         let quota = step.checked_sub(1).map(|before| step - before % 5);
         (quota, (2..=4).contains(&(step % 5)), step % 5 == 3)
@@ -134,31 +143,31 @@ async fn check(client: Client, files: Files) {
     let mut for_ms = 2_000;
     while !follow(&client, &files, for_ms).await {
         for_ms *= 2;
-        assert!(for_ms < 300_000, "backup: none is made though everything is mended");
+        assert!(for_ms < 300_000, "backup: no backup completed although all faults are healed");
     }
     let ranges = backup::ranges(&files).unwrap();
-    let moment = || {
+    let point = || {
         let (first, last) = ranges[rand::random_range(0..ranges.len())];
         Timestamp::new(rand::random_range(first.get()..=last.get()))
     };
     let mut hashes = vec![];
-    for time in (0..MOMENTS).map(|_| moment()) {
-        let expected = insist(|| RecordsHash::of_cluster(&client, Some(time), drop)).await;
-        assert_eq!(hash(&files, time).unwrap(), expected, "backup: other records as of {time}");
+    for time in (0..POINTS_IN_TIME).map(|_| point()) {
+        let expected = retry_until_ok(|| RecordsHash::of_cluster(&client, Some(time), drop)).await;
+        assert_eq!(hash(&files, time).unwrap(), expected, "backup: wrong records as of {time}");
         hashes.push((time, expected));
     }
     let shards = client.router().shards();
     let (time, expected) = hashes[0];
     assert_eq!(restore(&client, &files, time, shards).await, expected, "restore: another hash");
-    restore(&client, &files, moment(), shards % 3 + 1).await;
+    restore(&client, &files, point(), shards % 3 + 1).await;
 
     if lose_a_segment(&files.directory().join("changes")) {
-        assert!(backup::check(&files, drop).is_err(), "backup: it passes its check with a hole");
+        assert!(backup::check(&files, drop).is_err(), "backup: verification missed a gap");
     }
     for (time, expected) in hashes {
         match hash(&files, time) {
             Err(BackupError::NoRestorePoint { .. }) => {}
-            found => assert_eq!(found.unwrap(), expected, "restore: a hole is passed over"),
+            found => assert_eq!(found.unwrap(), expected, "restore: a gap was ignored"),
         }
     }
     end_leases(&client).await;
@@ -173,20 +182,20 @@ fn hash(files: &Files, time: Timestamp) -> Result<RecordsHash, BackupError> {
 async fn restore(client: &Client, files: &Files, time: Timestamp, shards: u16) -> RecordsHash {
     let directory = files.directory().with_file_name(format!("restored-{shards}"));
     let store = aspen_node::open_sharded(directory, shards).await.unwrap();
-    let moment = Restorable::find(files, Some(time)).unwrap();
-    let hash = moment.restore(store.node(), true, drop).await.unwrap();
+    let point = Restorable::find(files, Some(time)).unwrap();
+    let hash = point.restore(store.node(), true, drop).await.unwrap();
     sleep(Duration::from_secs(2)).await;
-    let saved = async |client: &Client, at| {
-        let options = ScanOptions { at, ..ScanOptions::default() };
-        let items = insist(|| client.scan(KeyRange::prefix("saved/"), options)).await;
+    let saved = async |client: &Client, at: Option<ReadAt>| {
+        let options = ScanOptions::default().at(at.unwrap_or_default());
+        let items = retry_until_ok(|| client.scan_all(KeyRange::prefix("saved/"), options)).await;
         let kept = |Item { key, record }| {
             (key, record.value, record.version, record.lease != LeaseId::NONE)
         };
         items.into_iter().map(kept).collect::<Vec<_>>()
     };
     let (found, expected) =
-        (saved(&store.client(), None).await, saved(client, Some(At::Time(time))).await);
-    assert_eq!(found, expected, "restore: other keys on {shards} shards");
+        (saved(&store.client(), None).await, saved(client, Some(ReadAt::Time(time))).await);
+    assert_eq!(found, expected, "restore: wrong keys on {shards} shards");
     compare_catalog(&store.client()).await;
     store.close().await;
     hash
@@ -206,13 +215,13 @@ fn lose_a_segment(changes: &Path) -> bool {
 
 /// Revokes the day-long leases, because none may remain at the end of a run.
 async fn end_leases(client: &Client) {
-    insist(|| client.delete_range(KeyRange::prefix("saved/"), drop)).await;
+    retry_until_ok(|| client.delete_range(KeyRange::prefix("saved/"), drop)).await;
     for shard in client.router().all() {
         loop {
-            let (_, leases) = insist(|| client.leases(shard, LeaseId::NONE)).await;
+            let (_, leases) = retry_until_ok(|| client.leases().list(shard, LeaseId::NONE)).await;
             let long = leases.iter().filter(|it| u128::from(it.ttl_ms) == DAY.as_millis());
             let ends: Vec<_> =
-                long.map(|it| client.revoke_lease(Lease { shard, id: it.lease })).collect();
+                long.map(|it| client.leases().revoke(Lease { shard, id: it.lease })).collect();
             if ends.is_empty() {
                 break;
             }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use aspen_client::{CallEndKind, Client, FirstRun, RequestError, ScheduledCall, Val, WriteError};
+use aspen_client::{CallEndKind, Client, Error, ErrorKind, FirstRun, ScheduledCall, Val};
 use madsim::time::{Instant, sleep};
 
 use crate::sim::invariants::acknowledged::Tally;
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
 const TAG: &str = "{schedule}";
 /// The initial balance: more than a run can transfer.
@@ -16,23 +16,27 @@ const RUN_WAIT: Duration = Duration::from_secs(60);
 
 pub async fn prepare(client: &Client, site: &Site<'_>) {
     let component = &site.components["bank"];
-    insist(|| client.upload("scheduled", component.clone())).await;
+    retry_until_ok(|| client.functions().upload("scheduled", component.clone())).await;
     for (name, cents) in [("source", CENTS), ("again", 0), ("once", 0)] {
         let args = [Val::String(account(name)), Val::U64(cents)];
         // An earlier attempt whose response was lost may have opened it already.
-        insist(async || match client.call("scheduled", "open", TAG, &args).await {
-            Err(aspen_client::CallError::Aborted { .. }) => Ok(()),
+        retry_until_ok(async || match client.call("scheduled", "open", TAG, &args).await {
+            Err(error) if error.kind() == ErrorKind::FunctionError => Ok(()),
             other => other.map(|_| ()),
         })
         .await;
     }
     let every = Some(Duration::from_secs(1));
-    insist(async || {
-        match client.schedule("again", transfer("again"), FirstRun::After(0), every).await {
+    retry_until_ok(async || {
+        match client
+            .functions()
+            .schedule("again", transfer("again"), FirstRun::After(0), every)
+            .await
+        {
             Ok(_) => Ok(()),
             // An earlier attempt whose response was lost created the schedule. Recreating it would
             // reset its run count.
-            Err(error) => match client.schedules().await {
+            Err(error) => match client.functions().schedules().await {
                 Ok(all) if all.iter().any(|(name, _)| name.as_str() == "again") => Ok(()),
                 _ => Err(error),
             },
@@ -51,7 +55,7 @@ fn transfer(to: &str) -> ScheduledCall {
     ScheduledCall::new("scheduled", "transfer", TAG, &args).expect("the call is within all limits")
 }
 
-async fn cents(client: &Client, name: &str) -> Result<u64, RequestError> {
+async fn cents(client: &Client, name: &str) -> Result<u64, Error> {
     let found = client.get(format!("account/{}", account(name))).await?;
     let found = found.expect("the account is open");
     Ok(u64::from_le_bytes(found.value.as_bytes().try_into().expect("8 bytes")))
@@ -63,22 +67,22 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let clients = vec![work(once.clone()), work(once.clone())];
     let check = move |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            insist(|| look(&client)).await;
-            insist(|| client.unschedule("again", TAG)).await;
+            retry_until_ok(|| look(&client)).await;
+            retry_until_ok(|| client.functions().unschedule("again", TAG)).await;
             // All one-time schedules run within seconds of entry time.
             let begun = Instant::now();
-            while !insist(|| client.schedules()).await.is_empty() {
-                assert!(begun.elapsed() < RUN_WAIT, "schedules: one that is due does not run");
+            while !retry_until_ok(|| client.functions().schedules()).await.is_empty() {
+                assert!(begun.elapsed() < RUN_WAIT, "schedules: a due schedule did not run");
                 sleep(Duration::from_millis(200)).await;
             }
-            once.check("scheduled calls", insist(|| cents(&client, "once")).await);
+            once.check("scheduled calls", retry_until_ok(|| cents(&client, "once")).await);
         })
     };
     RunningWorkload { clients, check: Box::new(check) }
 }
 
 /// Checks that the account reflects every run of the recurring call.
-async fn look(client: &Client) -> Result<(), RequestError> {
+async fn look(client: &Client) -> Result<(), Error> {
     let before = runs(client).await?;
     let cents = cents(client, "again").await?;
     let after = runs(client).await?;
@@ -89,10 +93,10 @@ async fn look(client: &Client) -> Result<(), RequestError> {
     Ok(())
 }
 
-async fn runs(client: &Client) -> Result<u64, RequestError> {
-    let all = client.schedules().await?;
+async fn runs(client: &Client) -> Result<u64, Error> {
+    let all = client.functions().schedules().await?;
     let again = all.iter().find(|(name, _)| name.as_str() == "again");
-    let (_, again) = again.expect("schedules: one that repeats is gone");
+    let (_, again) = again.expect("schedules: a recurring schedule disappeared");
     if let Some(last) = &again.last {
         assert_eq!(last.ended, Ok(CallEndKind::Returned), "schedules: a run failed");
         assert!(last.time < again.due, "schedules: the next run is not after the last one");
@@ -113,13 +117,13 @@ async fn work(worker: Worker, once: Tally) {
         let name = format!("once-{}-{turn}", worker.number);
         let first = FirstRun::After(rand::random_range(0..3_000));
         once.sent();
-        match worker.client.schedule(&name, transfer("once"), first, None).await {
+        match worker.client.functions().schedule(&name, transfer("once"), first, None).await {
             Ok(due) => {
                 once.acknowledged();
-                worker.note(format_args!("{name} is due at {due}"));
+                worker.log(format_args!("{name} is due at {due}"));
             }
-            Err(WriteError::Request { .. }) => worker.note(format_args!("{name}: unknown")),
-            Err(error) => panic!("schedules: one cannot end so: {error}"),
+            Err(error) if is_outage(&error) => worker.log(format_args!("{name}: unknown")),
+            Err(error) => panic!("schedules: a request had an unexpected result: {error}"),
         }
     }
 }

@@ -6,11 +6,11 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use aspen_client::{Client, stale};
+use aspen_client::{Client, ReadAt};
 use madsim::time::Instant;
 
 use crate::sim::invariants::staleness::Acknowledgements;
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 
 const KEY: &str = "{stale}/key";
 
@@ -27,7 +27,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     }
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            insist(|| client.get("{stale}/any")).await;
+            retry_until_ok(|| client.get("{stale}/any")).await;
         })
     };
     RunningWorkload { clients, check: Box::new(check) }
@@ -53,11 +53,11 @@ async fn read(worker: Worker, writes: Writes) {
 async fn look(worker: &Worker, writes: &Writes) {
     let bound = Duration::from_millis([0, 100, 1_000][rand::random_range(0..3)]);
     let begun = Instant::now();
-    let Ok(read) = worker.client.read([KEY], stale(bound)).await else { return };
+    let Ok(read) = worker.client.get_many([KEY], ReadAt::Stale(bound)).await else { return };
     let found = read.records[0].as_ref().map_or(0, |record| {
         let text = String::from_utf8_lossy(record.value.as_bytes()).into_owned();
         text.parse().expect("a number was written")
     });
-    worker.note(format_args!("stale {bound:?}: {found}"));
+    worker.log(format_args!("stale {bound:?}: {found}"));
     writes.lock().unwrap_or_else(PoisonError::into_inner).check(begun, bound, found);
 }

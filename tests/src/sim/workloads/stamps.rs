@@ -5,9 +5,9 @@
 
 use std::sync::{Arc, Mutex};
 
-use aspen_client::{CallError, Client, GuestFault, Val};
+use aspen_client::{Client, GuestFault, Val};
 
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
 const PREFIX: &str = "{stamps}";
 
@@ -15,7 +15,7 @@ const PREFIX: &str = "{stamps}";
 type Acknowledged = Arc<Mutex<Vec<(String, String)>>>;
 
 pub async fn prepare(client: &Client, site: &Site<'_>) {
-    insist(|| client.upload("probe", site.components["probe"].clone())).await;
+    retry_until_ok(|| client.functions().upload("probe", site.components["probe"].clone())).await;
 }
 
 pub fn start(site: &Site<'_>) -> RunningWorkload {
@@ -29,10 +29,10 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
         let acknowledged = acknowledged.lock().unwrap().clone();
         Box::pin(async move {
             for (key, id) in acknowledged {
-                let found = insist(|| client.get(&key)).await;
+                let found = retry_until_ok(|| client.get(&key)).await;
                 let ids = found.as_ref().map_or(&[][..], |record| record.value.as_bytes());
                 let ids = String::from_utf8_lossy(ids);
-                assert!(ids.contains(&id), "stamps: {key} lacks {id}, it has {ids:?}");
+                assert!(ids.contains(&id), "stamps: {key} is missing {id}; found {ids:?}");
             }
         })
     };
@@ -49,7 +49,7 @@ async fn work(worker: Worker, acknowledged: Acknowledged) {
         let is_cross_shard = rand::random_bool(0.5);
         let reply = if is_cross_shard {
             let coordinator = format!("{{coordinator{}}}", rand::random_range(0..4));
-            worker.client.call_across("probe", "stamp", coordinator, &args).await
+            worker.client.call_cross_shard("probe", "stamp", coordinator, &args).await
         } else {
             worker.client.call("probe", "stamp", PREFIX, &args).await
         };
@@ -58,12 +58,14 @@ async fn work(worker: Worker, acknowledged: Acknowledged) {
                 let Some(Val::U64(number)) = reply.value else { panic!("{:?}", reply.value) };
                 let is_right = source != "revision" || number == reply.revision.get();
                 assert!(is_right, "stamps: {id} saw revision {number}, not {}", reply.revision);
-                worker.note(format_args!("stamp {id} by {source}"));
+                worker.log(format_args!("stamp {id} by {source}"));
                 acknowledged.lock().unwrap().push((format!("{PREFIX}/{source}/{number}"), id));
             }
-            Err(CallError::Faulted { fault: GuestFault::RevisionUnknown, .. })
-                if is_cross_shard && source == "revision" => {}
-            Err(CallError::CallRequest { .. }) => worker.note(format_args!("stamp {id}: unknown")),
+            Err(error)
+                if error.fault() == Some(&GuestFault::RevisionUnknown)
+                    && is_cross_shard
+                    && source == "revision" => {}
+            Err(error) if is_outage(&error) => worker.log(format_args!("stamp {id}: unknown")),
             Err(error) => panic!("stamps: {id} by {source} must not fail: {error}"),
         }
     }

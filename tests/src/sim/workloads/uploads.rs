@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aspen_client::{CallError, Client, Val};
+use aspen_client::{Client, Val};
 use aspen_core::limits::COMPONENT_BYTES_MAX;
 use aspen_core::refusal::Refusal;
 use madsim::time::{sleep, timeout};
 
 use crate::guests::padded;
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
 /// Two examples: only the first has a function `touch`, only the second one `place`.
 const COMPONENTS: [&str; 2] = ["bank", "purchases"];
@@ -24,7 +24,7 @@ const LARGE_PATIENCE: Duration = Duration::from_secs(5);
 
 pub async fn prepare(client: &Client, site: &Site<'_>) {
     let component = &site.components[COMPONENTS[0]];
-    insist(|| client.upload(NAME, component.clone())).await;
+    retry_until_ok(|| client.functions().upload(NAME, component.clone())).await;
 }
 
 pub fn start(site: &Site<'_>) -> RunningWorkload {
@@ -41,10 +41,10 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
                 component = padded(&component, COMPONENT_BYTES_MAX + turn);
             }
             let bytes = component.len();
-            match timeout(LARGE_PATIENCE, worker.client.upload(NAME, component)).await {
-                Ok(Ok(hash)) => worker.note(format_args!("upload {hash}, {bytes} bytes")),
-                Ok(Err(error)) => worker.note(format_args!("upload: {error}")),
-                Err(_) => worker.note(format_args!("upload of {bytes} bytes given up")),
+            match timeout(LARGE_PATIENCE, worker.client.functions().upload(NAME, component)).await {
+                Ok(Ok(hash)) => worker.log(format_args!("upload {hash}, {bytes} bytes")),
+                Ok(Err(error)) => worker.log(format_args!("upload: {error}")),
+                Err(_) => worker.log(format_args!("upload of {bytes} bytes abandoned")),
             }
         }
     });
@@ -52,8 +52,9 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let components = Arc::clone(&site.components);
     let check = move |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            insist(|| client.upload(NAME, components[COMPONENTS[0]].clone())).await;
-            insist(|| client.call(NAME, "touch", "{teller}", &[])).await;
+            retry_until_ok(|| client.functions().upload(NAME, components[COMPONENTS[0]].clone()))
+                .await;
+            retry_until_ok(|| client.call(NAME, "touch", "{teller}", &[])).await;
         })
     };
     RunningWorkload { clients, check: Box::new(check) }
@@ -62,17 +63,17 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
 async fn work(worker: Worker) {
     while worker.continues().await {
         match worker.client.call(NAME, "touch", "{teller}", &[]).await {
-            Ok(reply) => worker.note(format_args!("touch at {}", reply.revision)),
+            Ok(reply) => worker.log(format_args!("touch at {}", reply.revision)),
             // The other component is currently deployed.
-            Err(CallError::CallRefusal { refusal: Refusal::FunctionUnknown }) => {
-                worker.note("no touch");
+            Err(error) if matches!(error.refusal(), Some(Refusal::FunctionUnknown)) => {
+                worker.log("no touch");
             }
-            Err(CallError::CallRequest { .. }) => worker.note("touch: unknown"),
-            Err(error) => panic!("uploads: a call cannot end so: {error}"),
+            Err(error) if is_outage(&error) => worker.log("touch: unknown"),
+            Err(error) => panic!("uploads: a call had an unexpected result: {error}"),
         }
         let args = [Val::String("{teller}/nobody".into())];
         match worker.client.call(NAME, "balance", "{teller}", &args).await {
-            Err(CallError::Faulted { fault, .. }) => panic!("uploads: {fault}"),
+            Err(error) if error.fault().is_some() => panic!("uploads: {error}"),
             _ => {}
         }
     }

@@ -8,13 +8,13 @@
 //!
 //! Only the bank can read the marker, and no call to it may see a 2.
 
-use aspen_client::{CallError, Client, Val, WriteError};
+use aspen_client::{Client, Error, Val};
 use aspen_core::ids::ComponentHash;
 use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
 use futures::future::join_all;
 
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
 const NAME: &str = "acting";
 /// An account whose balance is the marker, and an empty account.
@@ -43,10 +43,11 @@ pub async fn prepare(client: &Client, site: &Site<'_>) {
     for (name, component) in
         [("spare-bank", "bank"), ("spare-purchases", "purchases"), (NAME, "bank")]
     {
-        insist(|| client.upload(name, site.components[component].clone())).await;
+        retry_until_ok(|| client.functions().upload(name, site.components[component].clone()))
+            .await;
     }
     for account in [MARK, OTHER] {
-        insist(|| client.put(account_key(account), NONE.to_le_bytes())).await;
+        retry_until_ok(|| client.put(account_key(account), NONE.to_le_bytes())).await;
     }
 }
 
@@ -56,7 +57,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let changes = site.client(move |worker| async move {
         // A change with an unknown outcome may still be applied, so later calls prove nothing.
         if let Err(error) = change(&worker, bank, purchases).await {
-            worker.note(format_args!("change: {error}"));
+            worker.log(format_args!("change: {error}"));
         }
     });
     let shards = site.plan.shards;
@@ -64,9 +65,9 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let clients = vec![changes, calls(), calls()];
     let check = move |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            insist(|| client.point(NAME, bank)).await;
+            retry_until_ok(|| client.functions().set_alias(NAME, bank)).await;
             let args = [Val::String(MARK.into())];
-            insist(|| client.call_across(NAME, "balance", key(shards), &args)).await;
+            retry_until_ok(|| client.call_cross_shard(NAME, "balance", key(shards), &args)).await;
         })
     };
     RunningWorkload { clients, check: Box::new(check) }
@@ -76,15 +77,15 @@ async fn change(
     worker: &Worker,
     bank: ComponentHash,
     purchases: ComponentHash,
-) -> Result<(), WriteError> {
+) -> Result<(), Error> {
     let client = &worker.client;
     let mark = |mark: u64| client.put(account_key(MARK), mark.to_le_bytes());
     while worker.continues().await {
         for (component, says) in [(purchases, PURCHASES), (bank, BANK)] {
             mark(NONE).await?;
-            client.point(NAME, component).await?;
+            client.functions().set_alias(NAME, component).await?;
             mark(says).await?;
-            worker.note(format_args!("marked {says}"));
+            worker.log(format_args!("marked {says}"));
         }
     }
     Ok(())
@@ -100,10 +101,10 @@ async fn work(worker: Worker, key: String) {
 async fn call(worker: &Worker, key: &str) {
     let client = &worker.client;
     let called = match rand::random_bool(0.5) {
-        true => client.call_across(NAME, "balance", key, &[MARK.into()]).await,
+        true => client.call_cross_shard(NAME, "balance", key, &[MARK.into()]).await,
         false => {
             let nothing = [OTHER.into(), MARK.into(), 0u64.into()];
-            client.call_across(NAME, "transfer", key, &nothing).await
+            client.call_cross_shard(NAME, "transfer", key, &nothing).await
         }
     };
     let found = match called {
@@ -116,12 +117,15 @@ async fn call(worker: &Worker, key: &str) {
             other => panic!("versions: {other:?}"),
         },
         // The purchases component has no such functions.
-        Err(CallError::CallRefusal { refusal: Refusal::FunctionUnknown }) => return,
-        Err(error @ CallError::CallRequest { .. }) => {
-            return worker.note(format_args!("call: {error}"));
+        Err(error) if matches!(error.refusal(), Some(Refusal::FunctionUnknown)) => return,
+        Err(error) if is_outage(&error) => {
+            return worker.log(format_args!("call: {error}"));
         }
-        Err(error) => panic!("versions: a call cannot end so: {error}"),
+        Err(error) => panic!("versions: a call had an unexpected result: {error}"),
     };
-    worker.note(format_args!("found {found}"));
-    assert_ne!(found, PURCHASES, "versions: a call ran what its name did not mean any more");
+    worker.log(format_args!("found {found}"));
+    assert_ne!(
+        found, PURCHASES,
+        "versions: a call ran a component that its alias no longer pointed to"
+    );
 }

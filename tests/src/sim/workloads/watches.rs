@@ -6,15 +6,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aspen_client::{
-    ChangeSet, Client, KeyRange, RequestError, Revision, ScanOptions, ShardId, WatchFrom,
-    WatchOptions, WatchToken, after,
+    ChangeSet, Client, Error, KeyRange, ReadAt, Revision, ScanOptions, ShardId, WatchFrom,
+    WatchOptions, WatchToken, ttl,
 };
 use aspen_core::key::{Key, Value};
 use aspen_core::transaction::{Transact, WriteOp};
 use aspen_core::view::Record;
 use madsim::time::{Instant, timeout};
 
-use crate::sim::site::{RunningWorkload, Site, Worker, insist};
+use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 
 /// The watchers' copies, each with its resume position.
 type Copies = Arc<Mutex<Vec<(WatchCopy, WatchFrom)>>>;
@@ -48,7 +48,7 @@ fn range() -> KeyRange {
 }
 
 fn options(from: WatchFrom) -> WatchOptions {
-    WatchOptions { from, before: true, keys_only: false }
+    WatchOptions::default().from(from).before(true)
 }
 
 async fn write(worker: Worker) {
@@ -62,8 +62,8 @@ async fn write(worker: Worker) {
         // Watchers see whatever was applied, even if the outcome is unknown.
         let _ = match rand::random_range(0..8) {
             0 | 1 => client.delete(key()).await.map(drop),
-            2 => client.put_expiring(key(), value, after(Duration::from_secs(1))).await.map(drop),
-            3 => client.write(Transact::writes([set(), set()])).await.map(drop),
+            2 => client.put_expiring(key(), value, ttl(Duration::from_secs(1))).await.map(drop),
+            3 => client.commit(Transact::writes([set(), set()])).await.map(drop),
             _ => client.put(key(), value).await.map(drop),
         };
     }
@@ -82,7 +82,7 @@ async fn watch(worker: Worker, copies: Copies) {
         let opened = worker.client.watch(range(), options(from.clone())).await;
         let Ok(mut watch) = opened.map_err(|error| check_error(&error)) else { continue };
         for _ in 0..rand::random_range(1..40) {
-            match timeout(Duration::from_millis(500), watch.next()).await {
+            match timeout(Duration::from_millis(500), watch.recv()).await {
                 Ok(Ok(set)) => copy.take(&set),
                 Ok(Err(error)) => check_error(&error),
                 Err(_) => {}
@@ -91,7 +91,7 @@ async fn watch(worker: Worker, copies: Copies) {
                 break;
             }
         }
-        let token = watch.token().to_string().parse().expect("a token survives its text");
+        let token = watch.token().to_string().parse().expect("a token round-trips through text");
         from = WatchFrom::Token(token);
         if rand::random_range(0..4) == 0
             && let Ok((records, token)) = read(&worker.client).await
@@ -99,25 +99,25 @@ async fn watch(worker: Worker, copies: Copies) {
             (copy.records, from) = (records, WatchFrom::Token(token));
         }
     }
-    worker.note(format_args!("watched {} keys", copy.records.len()));
+    worker.log(format_args!("watched {} keys", copy.records.len()));
     copies.lock().expect("no client panicked").push((copy, from));
 }
 
 /// Reads a snapshot of the keys and the token for watching later changes.
-async fn read(client: &Client) -> Result<(BTreeMap<Key, Record>, WatchToken), RequestError> {
-    let options = ScanOptions { snapshot: true, ..ScanOptions::default() };
-    let mut scan = client.scan_stream(range(), options).await?;
+async fn read(client: &Client) -> Result<(BTreeMap<Key, Record>, WatchToken), Error> {
+    let options = ScanOptions::default().at(ReadAt::Snapshot);
+    let mut scan = client.scan(range(), options).await?;
     let mut records = BTreeMap::new();
     while let Some(items) = scan.next_page().await? {
         records.extend(items.into_iter().map(|item| (item.key, item.record)));
     }
-    let token = scan.watch_token().expect("the scan came to its end");
+    let token = scan.watch_token().expect("the scan is complete");
     Ok((records, token))
 }
 
 /// Nodes may be unavailable, but no history is compacted during a run.
-fn check_error(error: &RequestError) {
-    let is_gone = matches!(error, RequestError::Compacted { .. } | RequestError::Refused { .. });
+fn check_error(error: &Error) {
+    let is_gone = error.reply().is_some();
     assert!(!is_gone, "watches: changes are missing: {error}");
 }
 
@@ -132,7 +132,7 @@ impl WatchCopy {
             let had = self.records.get(key).cloned();
             assert_eq!(
                 reported, had,
-                "watches: {key} at {shard} {revision}: what was before differs"
+                "watches: {key} at {shard} {revision}: previous record differs"
             );
             let Some(after) = &change.after else {
                 self.records.remove(key);
@@ -140,23 +140,23 @@ impl WatchCopy {
             };
             let mut after = after.clone();
             after.value = after.value.or(had.map(|record| record.value));
-            let record = after.record().expect("a value that stays was there");
+            let record = after.record().expect("an unchanged value already exists");
             self.records.insert(key.clone(), record);
         }
     }
 
     /// Drains the remaining changes and compares the copy with the stored keys.
     async fn complete(mut self, client: &Client, from: WatchFrom) {
-        let mut watch = insist(|| client.watch(range(), options(from.clone()))).await;
+        let mut watch = retry_until_ok(|| client.watch(range(), options(from.clone()))).await;
         let end = Instant::now() + PATIENCE;
         loop {
-            while let Ok(next) = timeout(SILENCE, watch.next()).await {
+            while let Ok(next) = timeout(SILENCE, watch.recv()).await {
                 match next {
                     Ok(set) => self.take(&set),
                     Err(error) => check_error(&error),
                 }
             }
-            let (present, _) = insist(|| read(client)).await;
+            let (present, _) = retry_until_ok(|| read(client)).await;
             if self.records == present {
                 return;
             }

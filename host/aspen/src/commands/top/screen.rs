@@ -1,7 +1,7 @@
 //! Selection state and rendering for `aspen top`.
 //!
 //! ```text
-//! all is well: nodes 3, shards 8
+//! cluster is healthy: nodes 3, shards 8
 //!
 //!                get     scan    write     call    query    watch    other
 //! per second    1204        0      311       50        0        3        1
@@ -22,7 +22,7 @@ use ratatui::widgets::{Row, Table as TableWidget, TableState};
 
 use crate::commands::top::summary::{Cell, Summary, Table, short, short_ms};
 
-const KEYS: &str = "tab: table   left, right: sort   up, down, enter: details   q: end";
+const KEYS: &str = "tab: table   left, right: sort   up, down, enter: details   q: quit";
 
 /// Maps each table to its drill-down table.
 const DETAILS: [(&str, &str); 3] =
@@ -83,13 +83,16 @@ impl Screen {
         let parts = lines.into_iter().chain([Constraint::Fill(1), Constraint::Length(1)]);
         let parts = Layout::vertical(parts).split(frame.area());
         frame.render_widget(Line::from(KEYS).dim(), parts[6]);
-        let Some(summary) = summary else { return frame.render_widget("asks the nodes", parts[0]) };
+        let Some(summary) = summary else { return frame.render_widget("querying nodes", parts[0]) };
         frame.render_widget(Line::from(summary.headline.as_str()).bold(), parts[0]);
         frame.render_widget(requests(summary), parts[2]);
         let Some(table) = summary.tables.get(self.table) else { return };
-        let name = |(at, it): (usize, &Table)| match at == self.table {
-            true => Span::from(format!("[{}]", it.name)).bold(),
-            false => Span::from(format!(" {} ", it.name)),
+        let name = |(at, it): (usize, &Table)| {
+            if at == self.table {
+                Span::from(format!("[{}]", it.name)).bold()
+            } else {
+                Span::from(format!(" {} ", it.name))
+            }
         };
         let names: Vec<Span<'_>> = summary.tables.iter().enumerate().map(name).collect();
         frame.render_widget(Line::from(names), parts[4]);
@@ -112,9 +115,12 @@ impl Screen {
         let is_name = |at: usize| {
             table.rows.iter().all(|row| row.get(at).is_none_or(|cell| cell.number.is_none()))
         };
-        let place = |at: usize, text: Span<'a>| match is_name(at) && !table.rows.is_empty() {
-            true => Line::from(text),
-            false => Line::from(text).right_aligned(),
+        let place = |at: usize, text: Span<'a>| {
+            if is_name(at) && !table.rows.is_empty() {
+                Line::from(text)
+            } else {
+                Line::from(text).right_aligned()
+            }
         };
         let head = table.columns.iter().enumerate().map(|(at, name)| {
             let name = Span::from(*name);
@@ -126,10 +132,10 @@ impl Screen {
         let width = |at: usize| {
             let cells = table.rows.iter().filter_map(|row| row.get(at));
             let widest = cells.map(|cell| cell.text.chars().count()).max().unwrap_or(0);
-            match at + 1 == table.columns.len() && is_name(at) && !table.rows.is_empty() {
-                // Keep long text from squeezing the other columns.
-                true => Constraint::Fill(1),
-                false => Constraint::Length(widest.max(table.columns[at].len()) as u16),
+            if at + 1 == table.columns.len() && is_name(at) && !table.rows.is_empty() {
+                Constraint::Fill(1)
+            } else {
+                Constraint::Length(widest.max(table.columns[at].len()) as u16)
             }
         };
         TableWidget::new(self.rows(table).iter().map(row), (0..table.columns.len()).map(width))
@@ -177,7 +183,7 @@ mod tests {
         let row = |name: &str, rate: f64| vec![cell(name, None), cell(&short(rate), Some(rate))];
         let columns = &["node", "requests/s"];
         Summary {
-            headline: "all is well: nodes 2, shards 1".into(),
+            headline: "cluster is healthy: nodes 2, shards 1".into(),
             requests: vec![("get", 1204.4, 430), ("scan", 0.0, 0), ("write", 311.0, 2_100)],
             tables: vec![
                 Table { name: "nodes", columns, rows: vec![row("n1", 5.0), row("n2", 70.0)] },
@@ -198,7 +204,7 @@ mod tests {
     fn screen_shows_the_chosen_table_in_the_chosen_order() {
         let (summary, mut screen) = (summary(), Screen::default());
         let head = "\
-all is well: nodes 2, shards 1
+cluster is healthy: nodes 2, shards 1
 
                  get    scan   write
 per second      1204       0     311
@@ -216,6 +222,6 @@ p99 ms          0.43       -    2.10
         screen.press(KeyCode::Tab, Some(&summary));
         check(&screen, " nodes [clients]\nclient\n\n\n");
         screen.press(KeyCode::Left, None);
-        assert!(seen(&screen, None).starts_with("asks the nodes"));
+        assert!(seen(&screen, None).starts_with("querying nodes"));
     }
 }

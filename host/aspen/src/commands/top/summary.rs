@@ -8,15 +8,15 @@ use std::time::Instant;
 
 use aspen_core::function::{CallEndKind, CallNote, FunctionStatistics, Histogram};
 use aspen_core::ids::{NodeId, ShardId};
-use aspen_core::protocol::{
+use aspen_protocol::{
     ClientUsage, ClusterInfo, NodeMetrics, NodeStatus, ReplicaStatus, RequestKind,
 };
 
-use crate::health::Diagnosis;
 use crate::print::{size, time};
+use aspen_server::health::Diagnosis;
 
 /// One sample of all nodes.
-pub struct Look {
+pub struct Sample {
     pub at: Instant,
     pub info: ClusterInfo,
     pub nodes: Vec<NodeMetrics>,
@@ -100,7 +100,7 @@ fn p99(histogram: &Histogram) -> u64 {
 
 impl Summary {
     /// Summarizes the activity between two samples.
-    pub fn between(before: &Look, now: &Look) -> Summary {
+    pub fn between(before: &Sample, now: &Sample) -> Summary {
         let seconds = now.at.duration_since(before.at).as_secs_f64().max(0.001);
         let earlier = before.nodes.iter().map(|node| (node.node, node)).collect();
         let change = Change { now, earlier, seconds };
@@ -128,13 +128,13 @@ fn moves_to(info: &ClusterInfo, shard: ShardId) -> String {
     moving.iter().flat_map(|it| &it.target).map(|node| format!("{node} ")).collect()
 }
 
-fn replicas(look: &Look) -> Table {
+fn replicas(sample: &Sample) -> Table {
     let row = |node: NodeId, replica: &ReplicaStatus| {
         let state = match (&replica.failed, replica.receiving) {
-            (_, Some((has, of))) => format!("receives {} of {}", size(has), size(of)),
+            (_, Some((has, of))) => format!("receiving {} of {}", size(has), size(of)),
             (Some(reason), _) => reason.clone(),
-            _ if replica.leader == Some(node) => "leads".into(),
-            _ => "follows".into(),
+            _ if replica.leader == Some(node) => "leader".into(),
+            _ => "follower".into(),
         };
         let (applied, last) = (replica.applied.get(), replica.last.get());
         let counts = [replica.term, applied, last.saturating_sub(applied), replica.keys];
@@ -144,25 +144,26 @@ fn replicas(look: &Look) -> Table {
             .chain([Cell::text(state)])
             .collect()
     };
-    let rows = look.nodes.iter().flat_map(|node| node.replicas.iter().map(|it| row(node.node, it)));
+    let rows =
+        sample.nodes.iter().flat_map(|node| node.replicas.iter().map(|it| row(node.node, it)));
     let columns = &["node", "shard", "term", "applied", "to apply", "keys", "state"];
     Table { name: "replicas", columns, rows: rows.collect() }
 }
 
 /// Returns the log lines and faults of calls, the latest first.
-fn log(look: &Look) -> Table {
+fn log(sample: &Sample) -> Table {
     let mut rows = vec![];
-    for note in &look.notes {
-        let fault = match &note.ended {
+    for record in &sample.notes {
+        let fault = match &record.ended {
             CallEndKind::Faulted(fault) => Some(format!("fault: {fault}")),
             _ => None,
         };
-        let (at, function) = (time(note.time), format!("{}:{}", note.named, note.function));
+        let (at, function) = (time(record.time), format!("{}:{}", record.named, record.function));
         let of_day = at.split_once('T').map_or(&*at, |(_, of_day)| of_day);
         let row = |line: &String| {
             [of_day, &function, &line.replace(char::is_control, " ")].map(Cell::text).to_vec()
         };
-        rows.extend(note.lines.iter().chain(&fault).map(row));
+        rows.extend(record.lines.iter().chain(&fault).map(row));
     }
     rows.reverse();
     Table { name: "log", columns: &["time", "function", "line"], rows }
@@ -181,7 +182,7 @@ fn status(node: &NodeMetrics) -> NodeStatus {
 fn headline(diagnosis: &Diagnosis<'_>) -> String {
     let problems = diagnosis.problems();
     match &problems[..] {
-        [] => diagnosis.all_is_well(),
+        [] => diagnosis.healthy_summary(),
         [problem] => problem.clone(),
         [worst, others @ ..] => {
             format!("{} problems, see `aspen status`: {worst}", others.len() + 1)
@@ -191,7 +192,7 @@ fn headline(diagnosis: &Diagnosis<'_>) -> String {
 
 /// Two samples and the time between them.
 struct Change<'a> {
-    now: &'a Look,
+    now: &'a Sample,
     earlier: BTreeMap<NodeId, &'a NodeMetrics>,
     seconds: f64,
 }
@@ -230,8 +231,8 @@ impl Change<'_> {
             // A watch's duration is waiting time, not latency.
             let served = |node: &NodeMetrics| {
                 let mut all = Histogram::default();
-                let asked = node.requests.iter().filter(|it| it.kind != RequestKind::Watch);
-                asked.for_each(|it| all.add(&it.micros));
+                let responses = node.requests.iter().filter(|it| it.kind != RequestKind::Watch);
+                responses.for_each(|it| all.add(&it.micros));
                 all
             };
             let (requests, commits) =
@@ -251,7 +252,7 @@ impl Change<'_> {
             name: "nodes",
             columns: &[
                 "node",
-                "leads",
+                "leaders",
                 "requests/s",
                 "p99 ms",
                 "commits/s",
@@ -294,7 +295,7 @@ impl Change<'_> {
                 "keys",
                 "size",
                 "replicas",
-                "moves to",
+                "moving to",
             ],
             rows: diagnosis.shards().into_iter().map(row).collect(),
         }
@@ -367,7 +368,7 @@ impl Change<'_> {
         };
         Table {
             name: "conflicts",
-            columns: &["per second", "in all", "key"],
+            columns: &["per second", "total", "key"],
             rows: all.into_iter().map(row).collect(),
         }
     }

@@ -1,4 +1,4 @@
-"""Exports that the tests add to the project of `aspen new`."""
+"""Test exports added to a project created by `aspen new`."""
 
 import collections
 import contextlib
@@ -81,21 +81,30 @@ class Probes:
             found = store.get_versioned(tag + name)
             if found is None:
                 return "-"
-            created, written = (aspen_guest.context.revision() - of for of in (found.create_revision, found.mod_revision))
+            created, written = (
+                aspen_guest.context.revision() - of
+                for of in (found.create_revision, found.mod_revision)
+            )
             return f"{found.value.decode()}:{found.version}:{created}:{written}"
 
         def names(entries: Iterable[store.Entry]) -> str:
             return ",".join(entry.key.decode()[len(tag) :] for entry in entries)
 
         if step == 0:
-            return " ".join([aspen_guest.context.principal() or "nobody", *aspen_guest.context.roles()])
+            return " ".join(
+                [aspen_guest.context.principal() or "nobody", *aspen_guest.context.roles()]
+            )
         if step == 1:
             for name in "abcdefgh":
                 store.put(tag + name, name * 2)
             removed = [store.delete(tag + "b"), store.delete(tag + "b"), store.delete(tag + "e")]
             store.put(tag + "b", "new")
-            there = "".join(str(int(it)) for it in [*removed, store.exists(tag + "a"), store.exists(tag + "e")])
-            return " ".join([there, show("a"), show("b"), show("e"), names(store.range(tag + "b", tag + "g"))])
+            there = "".join(
+                str(int(it)) for it in [*removed, store.exists(tag + "a"), store.exists(tag + "e")]
+            )
+            return " ".join(
+                [there, show("a"), show("b"), show("e"), names(store.range(tag + "b", tag + "g"))]
+            )
         if step == 2:
             seen = []
             for entry in store.prefix_iter(tag, reverse=True):
@@ -105,17 +114,33 @@ class Probes:
                     store.delete(tag + "c")
                     store.put(tag + "z", "behind")
             page = store.scan(tag, tag + "~", limit=2)
-            return " ".join([names(seen), names(page.entries), str(int(page.more)), show("b"), show("cc")])
+            return " ".join(
+                [names(seen), names(page.entries), str(int(page.more)), show("b"), show("cc")]
+            )
         if step == 3:
             store.put(tag + "a", "lost")
             raise Err("no")
         store.put_json(tag + "j", {"é": [1, None, True]})
         store.put_u64(tag + "n", (1 << 64) - 2)
-        key = aspen_guest.Key.tagged("t").part("x").part(-300).part(0).part(1 << 63).part(True).part(b"\0a")
+        key = (
+            aspen_guest.Key.tagged("t")
+            .part("x")
+            .part(-300)
+            .part(0)
+            .part(1 << 63)
+            .part(True)
+            .part(b"\0a")
+        )
         for number in (1, 2, 3):
             store.put(aspen_guest.Key.tagged(tag[1:-1]).part("cart").part(number), "")
         carts = sum(1 for _ in store.below(aspen_guest.Key.tagged(tag[1:-1]).part("cart")))
         same = aspen_guest.parts(key)[1] == ["x", -300, 0, 1 << 63, True, b"\0a"]
         read = store.get_json(tag + "j") == {"é": [1, None, True]}
-        facts = [str(store.get_u64(tag + "n")), key.hex(), str(carts), str(int(same)), str(int(read))]
+        facts = [
+            str(store.get_u64(tag + "n")),
+            key.hex(),
+            str(carts),
+            str(int(same)),
+            str(int(read)),
+        ]
         return " ".join([show("a"), (store.get(tag + "j") or b"").decode(), *facts])

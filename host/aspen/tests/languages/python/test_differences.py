@@ -1,4 +1,4 @@
-"""The rows of the Python section of docs/guest-differences.md."""
+"""The rows of the Python section of docs/reference/guest-differences.md."""
 
 import ast
 import time
@@ -81,7 +81,7 @@ class DifferencesTest(unittest.TestCase):
                 "str(datetime.date.today())": "2027-01-15",
             }
         )
-        self.check_faults({"time.sleep(1)": "cannot sleep"})
+        self.check_faults({"time.sleep(1)": "sleep is not available"})
 
     def test_time_zone_must_be_loaded_at_the_top_level(self) -> None:
         self.check_values({"datetime.datetime.now(EAST).hour": 9})

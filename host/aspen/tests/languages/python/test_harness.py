@@ -44,7 +44,7 @@ class HarnessTest(unittest.TestCase):
             with self.assertRaisesRegex(Fault, "length|bytes"):
                 shard.call("evaluate", f"store.put({args})")
         two_tags = "store.put('one', ''), store.put('other', '')"
-        with self.assertRaisesRegex(Fault, "another tag"):
+        with self.assertRaisesRegex(Fault, "different tag"):
             shard.call("evaluate", two_tags)
         self.assertEqual((shard.revision, shard.scan()), (0, []))
         Harness(cross_shard=True).call("evaluate", two_tags)

@@ -1,5 +1,5 @@
-//! The Rust rows of `docs/guest-differences.md`, the test vectors, and the harness, all against the
-//! component.
+//! The Rust rows of `docs/reference/guest-differences.md`, the test vectors, and the harness, all
+//! against the component.
 
 use std::fmt::Debug;
 
@@ -67,17 +67,17 @@ fn second_tag_faults_unless_the_call_is_cross_shard() {
     let touch = |shard: &mut Harness, prefix: &str| {
         shard.try_invoke(Probes::touch, ("{a}new".into(), prefix.into()))
     };
-    assert_faults(touch(&mut shard, "{b}/"), "another tag");
+    assert_faults(touch(&mut shard, "{b}/"), "different tag");
     assert!(touch(&mut shard, "untagged").is_err());
     assert_eq!(shard.get("{a}new"), None);
     assert_eq!(touch(&mut shard, "{a}/"), Ok(()));
     assert_eq!((shard.get("{a}/old"), shard.get("{a}new")), (None, Some("touched".into())));
-    assert_eq!(touch(&mut shard.across(), "{b}/"), Ok(()));
+    assert_eq!(touch(&mut shard.cross_shard(), "{b}/"), Ok(()));
 }
 
 #[test]
 fn cross_shard_call_has_the_limit_of_a_transaction() {
-    let mut shard = Harness::new().across();
+    let mut shard = Harness::new().cross_shard();
     shard.invoke(Probes::rewrite, (512,));
     let fault = format!("{:?}", shard.try_invoke(Probes::rewrite, (513,)));
     assert!(fault.contains("513 reads"), "{fault}");
@@ -131,7 +131,7 @@ fn stack_has_64_kib_and_println_prints_nothing() {
     let mut shard = Harness::new();
     assert_eq!(shard.invoke(Probes::recurse, (20,)), 21);
     assert!(shard.log_lines().is_empty());
-    assert_faults(shard.try_invoke(Probes::recurse, (64,)), "an address below zero");
+    assert_faults(shard.try_invoke(Probes::recurse, (64,)), "negative address");
 }
 
 #[test]

@@ -21,7 +21,7 @@ try {
   atBuild.uuid = String(error);
 }
 
-/** Async functions of each syntax, which reject an amount above 1. */
+/** One async function per syntax form. Each rejects amounts above 1. */
 async function debit(amount: number): Promise<number> {
   if (amount > 1) throw 'insufficient';
   return amount;

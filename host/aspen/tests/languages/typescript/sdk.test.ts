@@ -1,4 +1,4 @@
-// Tests of the TypeScript SDK, with each row of its section in docs/guest-differences.md.
+// Tests of the TypeScript SDK, with each row of its section in docs/reference/guest-differences.md.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
@@ -102,7 +102,7 @@ test('arguments of the wrong type throw', () =>
     [`Key.tagged(7)`, /tag is 7/],
     [`Key.tagged('t').part(new Date())`, /key part is an instance of Date/],
     [`Key.tagged('t').part([1, 2])`, /key part is an instance of Array/],
-    [`Key.tagged('t').part(1.5)`, /no safe integer/],
+    [`Key.tagged('t').part(1.5)`, /not a safe integer/],
   ]));
 
 test('what the host returns can be passed back to it', async () => {
@@ -167,9 +167,9 @@ test('a result that does not fit its type faults and writes nothing', async () =
     ['asF32', '1e39', /range of f32/],
     ['asList', 'Int32Array.of(1, -1)', /result\[1\] is -1/],
     ['asRow', '({ unitPrice: 1, delta: 2n ** 63n })', /result\.ok\.delta is 9223372036854775808n/],
-    ['asRow', '({ unitPrice: 1, detla: 2n, counts: [], blob: [] })', /unknown field detla, and lacks delta/],
+    ['asRow', '({ unitPrice: 1, detla: 2n, counts: [], blob: [] })', /unknown field detla and is missing delta/],
     ['asRow', `({ tag: 'ok', val: debits[0](1) })`, /an instance of Promise; expected a record/],
-    ['asOutcome', `({ tag: 'ok', value: 1 })`, /unknown field value, and lacks val/],
+    ['asOutcome', `({ tag: 'ok', value: 1 })`, /unknown field value and is missing val/],
     ['asRow', `throw 'green'`, /result\.err is a string; expected one of light-red, blue/],
     ['asNothing', `({ tag: 'err', val: 'no' })`, /the function has no WIT result/],
     ['asOutcome', 'null.x', /TypeError/],
@@ -273,7 +273,7 @@ test('async function commits all of its writes or none', async () => {
 });
 
 test('rejected promise that nobody awaits faults', async () => {
-  const ignored = /nobody awaits was rejected: insufficient/;
+  const ignored = /unhandled promise rejection: insufficient/;
   for (const debit of [0, 1, 2, 3, 4].map((index) => `debits[${index}]`)) {
     await faults([[`const left = ${debit}(2); 'done'`, ignored]]);
     await gives([
@@ -349,10 +349,10 @@ test('harness enforces the limits of a node', async () => {
     [`store.put('k', new Uint8Array((1 << 20) + 1))`, /length/],
     ['for (;;);', /out of fuel/],
   ]);
-  // A function cannot catch the end of its call.
+  // A function cannot catch a fault.
   const twoTags = `store.put('one', ''); try { store.put('other', '') } catch {}`;
   const shard = harness();
-  await assert.rejects(shard.call('evaluate', twoTags), /another tag/);
+  await assert.rejects(shard.call('evaluate', twoTags), /different tag/);
   assert.equal(shard.revision, 0n);
   await new Harness({ crossShard: true }).call('evaluate', twoTags);
 });

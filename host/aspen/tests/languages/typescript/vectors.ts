@@ -4,7 +4,7 @@ import vectors from './vectors.json' with { type: 'json' };
 
 type Vector = { value: unknown; hex: string; text: string; tag: string; parts: unknown[] };
 
-/** Throws unless the SDK does what one case demands. */
+/** Throws unless the SDK passes the given test vector. */
 export function checkVector(group: string, index: number): void {
   const { value, hex, text, tag, parts: keyParts } = (vectors as any)[group][index] as Vector;
   switch (group) {
@@ -26,7 +26,7 @@ export function checkVector(group: string, index: number): void {
       store.put('k', text);
       return fails(() => store.getJson('k'), 'is not JSON');
     case 'json_unwritable':
-      return fails(() => store.putJson('k', build(value)), 'JSON cannot hold it');
+      return fails(() => store.putJson('k', build(value)), 'JSON cannot represent it');
     case 'keys': {
       const given = build(keyParts) as Part[];
       equal(given.reduce((key: Key, part) => key.part(part), Key.tagged(tag)).bytes, fromHex(hex));
@@ -51,7 +51,7 @@ function build(value: any, asJson = false): unknown {
     : new Map(entries);
 }
 
-/** Returns a text that differs for values of different type, content or order. */
+/** Returns a fingerprint of a value's type, content and order. */
 function show(value: unknown): string {
   if (typeof value !== 'object' || value === null) {
     return `${typeof value} ${Object.is(value, -0) ? '-0' : JSON.stringify(String(value))}`;

@@ -1,0 +1,479 @@
+//! `aspen auth`: role-based access control.
+//!
+//! Guarantees that a ticket is printed on its own to standard output, so it can be redirected, and
+//! that a change is in effect when the command exits. Out of scope: authorizing requests
+//! (`aspen-node`).
+
+mod holdings;
+mod keys;
+mod reports;
+
+use std::fmt::Display;
+use std::num::NonZeroU32;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use aspen_client::{AccessChange, Client, Permission};
+use aspen_core::ids::{Caller, Name, NodeId, Owner};
+use aspen_core::key::Pattern;
+use aspen_net::limits::TICKET_NODES_MAX;
+use aspen_net::{PeerAddr, PeerId, Secret};
+use aspen_node::replace_file;
+use aspen_store::directory_of;
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use self::holdings::{holdings, owner, release};
+use self::keys::{complete, new_key, rescue, ticket};
+use self::reports::{full_list, list, log, usage, who};
+use crate::commands::values::{Limit, duration, limit, name};
+use crate::commands::{audit, quota};
+use crate::failure::Failure;
+use crate::print::{emit, print_line};
+
+const AUTH_HELP: &str = "\
+Permissions:
+  call:shop:sell     Call this function; the caller needs no permissions on its keys
+  query:shop:stock   Run this function as a query
+  dry-run:shop:sell  Run this function as a dry run or a historical query
+  read:orders/*      Get, scan and watch keys with this prefix, including their history
+  write:orders/*     Put and delete keys with this prefix
+  deploy:shop        Upload components to this alias, read their logs and schedule calls
+  sign:shop          Sign components for this alias, which then rejects unsigned ones
+  observe            Read node status and metrics
+  backup             Read all data that a backup contains
+  join               Add one node to the cluster; see `invite`
+  admin              All permissions except sign
+Omit the last part to match everything, as in `call:shop` or `read`.
+Functions can access only their deployer's keys, unless the alias has a key scope.
+
+Examples:
+  # Create a role, and a principal that has it
+  aspen auth role till call:shop:sell 'read:catalog/*'
+  aspen auth add till-1 --role till --ticket till-1.ticket
+  # Restrict an alias to two key prefixes
+  aspen auth scope shop 'shop/*' 'catalog/*'
+  # Limit a prefix to 200 work units per second on each node
+  aspen auth budget 'reports/*' 200
+  # Create a single-use ticket for `aspen node --join`
+  aspen auth invite n4 --ticket n4.ticket
+  # Issue a new key; the old one remains valid for a day
+  aspen auth rotate till-1 --ticket new.ticket";
+
+/// `aspen auth`
+#[derive(Debug, Args)]
+#[command(after_help = AUTH_HELP)]
+pub struct Auth {
+    /// Print as JSON.
+    #[arg(long, global = true)]
+    pub json: bool,
+    /// The action; by default, roles and principals are listed.
+    #[command(subcommand)]
+    pub command: Option<AuthCommand>,
+}
+
+/// An action on the access list.
+#[derive(Debug, Subcommand)]
+pub enum AuthCommand {
+    /// Create a role, or replace its permissions.
+    Role {
+        /// The name of a new or existing role.
+        #[arg(value_parser = name)]
+        role: Name,
+        /// The role's complete set of permissions.
+        #[arg(required = true)]
+        permissions: Vec<Permission>,
+    },
+    /// Remove a role that is not assigned to any principal.
+    RemoveRole {
+        /// The name of the role to remove.
+        #[arg(value_parser = name)]
+        role: Name,
+    },
+    /// Create a principal (a client key with roles) and print its ticket.
+    Add {
+        /// A name for the new principal, such as the name of its application.
+        #[arg(value_parser = name)]
+        principal: Name,
+        /// Role to assign; repeat for multiple roles.
+        #[arg(long = "role", value_name = "ROLE", required = true, value_parser = name)]
+        roles: Vec<Name>,
+        #[command(flatten)]
+        limits: Limits,
+        /// Write the ticket to this new file, which only its owner can read, instead of printing
+        /// it.
+        #[arg(long, value_name = "FILE")]
+        ticket: Option<PathBuf>,
+        /// Use this public key from `new-key`. The ticket then contains no secret; the client adds
+        /// its own with `complete`.
+        #[arg(long)]
+        key: Option<PeerId>,
+    },
+    /// Create and print a ticket that only allows one node to join.
+    Invite {
+        /// A name for the ticket's principal, such as the host name.
+        #[arg(value_parser = name)]
+        principal: Name,
+        /// How long the node has to join.
+        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration)]
+        expires: Duration,
+        /// Admit only the node with this public key, printed by
+        /// `aspen auth new-key DATA/node.key` on its machine.
+        #[arg(long, value_name = "KEY")]
+        node_key: Option<PeerId>,
+        /// Write the ticket to this new file, which only its owner can read, instead of printing
+        /// it.
+        #[arg(long, value_name = "FILE")]
+        ticket: Option<PathBuf>,
+    },
+    /// Change a principal's roles, expiry or budget; other settings are kept.
+    Change {
+        /// The name of the principal to change.
+        #[arg(value_parser = name)]
+        principal: Name,
+        /// Role to assign, replacing the current roles; repeat for multiple roles.
+        #[arg(long = "role", value_name = "ROLE", value_parser = name)]
+        roles: Vec<Name>,
+        #[command(flatten)]
+        limits: Limits,
+    },
+    /// Remove a principal. Once the command returns, no node accepts its key.
+    Remove {
+        /// The name of the principal to remove.
+        #[arg(value_parser = name)]
+        principal: Name,
+    },
+    /// Issue a new key for a principal and print its ticket.
+    Rotate(Rotate),
+    /// Show each principal's highest per-shard usage of shared resources.
+    Holdings,
+    /// Release a principal's sessions, read views, schedules and unfinished uploads.
+    Release {
+        /// The name of a current or removed principal, or the number that `holdings` prints.
+        #[arg(value_parser = owner)]
+        principal: Owner,
+        /// Also revoke its leases and TTLs. This deletes their keys.
+        #[arg(long)]
+        leases: bool,
+    },
+    /// Set an alias's key scope: the keys its functions can access, regardless of the caller.
+    ///
+    /// Without one, a function may read and write the keys that its deployer could read and write
+    /// when it deployed the component.
+    Scope {
+        /// An alias or alias prefix: `shop`, `shop-*`.
+        names: Pattern,
+        /// The keys that the functions may read and write.
+        #[arg(required_unless_present = "everything")]
+        keys: Vec<Pattern>,
+        /// Remove the key scope, so that the keys of the deployer apply: all keys for an
+        /// administrator.
+        #[arg(long, conflicts_with = "keys")]
+        everything: bool,
+    },
+    /// Limit the work that each node does for a key prefix, across all clients.
+    Budget {
+        /// The prefix, such as `reports/*`.
+        prefix: Pattern,
+        /// Units per second, or any. One unit is a request, 4 KiB in either direction, or a million
+        /// fuel.
+        #[arg(value_parser = |text: &str| limit(text, "any", units))]
+        units: Limit<u32>,
+    },
+    /// Limit the keys and bytes stored under a prefix, or show quota usage.
+    Quota(quota::Quota),
+    /// Print the audit log of cluster changes and denied requests.
+    Audit(audit::Audit),
+    /// Print the principals that have a permission. Node tickets are omitted; they always
+    /// have `admin`.
+    Who {
+        /// The permission, such as `write:catalog/7` or `call:shop:sell`.
+        permission: Permission,
+    },
+    /// Print each principal's requests and denials since the nodes started, plus budgets and
+    /// quotas.
+    Usage,
+    /// Print recent changes to roles and principals, with their time and author.
+    Log,
+    /// Generate a client's secret key and print its public key for `add --key`.
+    NewKey {
+        /// The file for the secret key.
+        file: PathBuf,
+    },
+    /// Add this client's secret to a ticket that has none, and print the result.
+    Complete {
+        /// The ticket, as a string or a file.
+        ticket: String,
+        /// The file created by `new-key`.
+        #[arg(long, value_name = "FILE")]
+        key_file: PathBuf,
+    },
+    /// Print an administrator's ticket for a stopped node, when no administrator is left.
+    ///
+    /// The ticket is valid only during the node's next run.
+    Rescue {
+        /// The node's directory.
+        data: PathBuf,
+    },
+}
+
+/// `aspen auth rotate`
+#[derive(Debug, Args)]
+pub struct Rotate {
+    /// The name of the principal.
+    #[arg(value_parser = name)]
+    pub principal: Name,
+    /// How long the old key remains valid; 0 revokes all earlier keys immediately.
+    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = duration)]
+    pub overlap: Duration,
+    /// Revoke the old key from the last rotation now, without creating a new one.
+    #[arg(long, conflicts_with_all = ["overlap", "ticket", "key"])]
+    pub finish: bool,
+    /// Write the ticket to this new file, which only its owner can read, instead of printing it.
+    #[arg(long, value_name = "FILE")]
+    pub ticket: Option<PathBuf>,
+    /// Use this public key from `new-key` instead of generating a key pair.
+    #[arg(long)]
+    pub key: Option<PeerId>,
+}
+
+/// The limits of a principal.
+#[derive(Debug, Args)]
+pub struct Limits {
+    /// Expire the principal after this time: 12h, 30d or never. New principals do not expire by
+    /// default
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| limit(text, "never", duration))]
+    pub expires: Option<Limit<Duration>>,
+    /// Work units per second on each node, or any. One unit is a request, 4 KiB in either
+    /// direction, or a million fuel. New principals are unlimited by default
+    #[arg(long, value_name = "UNITS", value_parser = |text: &str| limit(text, "any", units))]
+    pub budget: Option<Limit<u32>>,
+}
+
+fn units(text: &str) -> Result<u32, String> {
+    let units = text.parse().ok().filter(|units| *units > 0);
+    units.ok_or_else(|| "expected a number from 1 to 4294967295".into())
+}
+
+impl Auth {
+    /// Runs an action that needs no cluster; returns `None` for all others.
+    pub fn run_offline(&self) -> Option<Result<(), Failure>> {
+        let (field, made) = match self.command.as_ref()? {
+            AuthCommand::NewKey { file } => ("key", new_key(file)),
+            AuthCommand::Complete { ticket, key_file } => ("ticket", complete(ticket, key_file)),
+            AuthCommand::Rescue { data } => ("ticket", rescue(data)),
+            _ => return None,
+        };
+        Some(made.and_then(|text| emit(self.json, &text, &json!({ field: text }))))
+    }
+}
+
+/// Runs `aspen auth`.
+pub async fn run(client: &Client, options: &Auth, limit: Option<Duration>) -> Result<(), Failure> {
+    use AuthCommand as Action;
+    let Some(command) = &options.command else { return list(client, options.json).await };
+    let json = options.json;
+    let change = |client, wanted| change_and_report(client, wanted, json);
+    match command {
+        Action::Role { role, permissions } => {
+            let (role, permissions) = (role.clone(), permissions.clone());
+            change(client, AccessChange::SetRole { role, permissions }).await
+        }
+        Action::RemoveRole { role } => {
+            must_exist("role", role, full_list(client).await?.roles.contains_key(role))?;
+            change(client, AccessChange::RemoveRole { role: role.clone() }).await
+        }
+        Action::Add { principal, roles, limits, ticket, key } => {
+            let secret = key.is_none().then(Secret::generate);
+            let key = key.or_else(|| secret.as_ref().map(Secret::public));
+            let principal = set_principal(principal, roles, limits, key);
+            add(client, principal, secret, ticket.as_deref(), json).await
+        }
+        Action::Invite { principal, expires, node_key, ticket } => {
+            let (principal, secret) = invitation(client, principal, *expires, *node_key).await?;
+            add(client, principal, Some(secret), ticket.as_deref(), json).await
+        }
+        Action::Change { roles, limits: Limits { expires: None, budget: None }, .. }
+            if roles.is_empty() =>
+        {
+            let message = "nothing to change: specify --role, --expires or --budget".into();
+            Err(Failure::Usage { message })
+        }
+        Action::Change { principal, roles, limits } => {
+            change(client, set_principal(principal, roles, limits, None)).await
+        }
+        Action::Remove { principal } => {
+            let list = full_list(client).await?;
+            must_exist("principal", principal, list.principals.contains_key(principal))?;
+            change(client, AccessChange::RemovePrincipal { principal: principal.clone() }).await
+        }
+        Action::Scope { names, keys, everything } => {
+            if *everything {
+                let list = full_list(client).await?;
+                must_exist("key scope for", names, list.key_scopes.contains_key(names))?;
+            }
+            let (names, keys) = (names.clone(), keys.clone());
+            change(client, AccessChange::SetKeyScope { names, keys }).await
+        }
+        Action::Budget { prefix, units } => budget(client, prefix, units.0, json).await,
+        Action::Rotate(options) => rotate(client, options, json).await,
+        Action::Quota(options) => quota::run(client, options).await,
+        Action::Audit(options) => audit::run(client, options, limit).await,
+        Action::Holdings => holdings(client, json).await,
+        Action::Release { principal, leases } => release(client, *principal, *leases, json).await,
+        Action::Who { permission } => who(client, permission, json).await,
+        Action::Usage => usage(client, json).await,
+        Action::Log => log(client, json).await,
+        Action::NewKey { .. } | Action::Complete { .. } | Action::Rescue { .. } => {
+            Err(Failure::Usage { message: "this command runs offline".into() })
+        }
+    }
+}
+
+async fn change_and_report(
+    client: &Client,
+    wanted: AccessChange,
+    json: bool,
+) -> Result<(), Failure> {
+    let text = wanted.to_string();
+    let silent = change(client, wanted).await?;
+    if json { print_line(&json!({ "change": text, "silent": silent }).to_string()) } else { Ok(()) }
+}
+
+async fn rotate(client: &Client, options: &Rotate, as_json: bool) -> Result<(), Failure> {
+    let Rotate { principal, overlap, finish, ticket, key } = options;
+    let rotation =
+        |key, overlap_ms| AccessChange::RotateKey { principal: principal.clone(), key, overlap_ms };
+    if *finish {
+        let present = full_list(client).await?.principals.remove(principal).map(|it| it.key);
+        must_exist("principal", principal, present.is_some())?;
+        let silent = change(client, rotation(present.unwrap_or(Caller::LOCAL), 0)).await?;
+        let text = format!("key rotation for {principal} is complete");
+        return emit(as_json, &text, &json!({ "change": text, "silent": silent }));
+    }
+    let secret = Secret::generate();
+    let public = Caller::new(*key.unwrap_or_else(|| secret.public()).as_bytes());
+    let rotation = rotation(public, u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX));
+    add(client, rotation, key.is_none().then_some(secret), ticket.as_deref(), as_json).await
+}
+
+async fn budget(
+    client: &Client,
+    prefix: &Pattern,
+    units: Option<u32>,
+    as_json: bool,
+) -> Result<(), Failure> {
+    client.admin().set_budget(prefix, units.and_then(NonZeroU32::new)).await?;
+    if as_json {
+        print_line(&json!({ "prefix": prefix.to_prefix(), "budget": units }).to_string())
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns a new principal that may let one node join, and its secret.
+async fn invitation(
+    client: &Client,
+    principal: &Name,
+    expires: Duration,
+    node: Option<PeerId>,
+) -> Result<(AccessChange, Secret), Failure> {
+    let (role, secret) = (joining_role(client, node).await?, Secret::generate());
+    let limits = Limits { expires: Some(Limit(Some(expires))), budget: None };
+    Ok((set_principal(principal, &[role], &limits, Some(secret.public())), secret))
+}
+
+/// Returns a role that only allows a node to join, creating it if necessary.
+async fn joining_role(client: &Client, node: Option<PeerId>) -> Result<Name, Failure> {
+    let key = node.map(|key| key.to_string());
+    let role = key.as_ref().map_or("join".into(), |key| format!("join-{key:.12}"));
+    let role = name(&role).map_err(|message| Failure::Usage { message })?;
+    let permissions =
+        vec![Permission::Join(key.map_or(Pattern::all(), |key| Pattern::of_name(&key)))];
+    match full_list(client).await?.roles.get(&role) {
+        Some(held) if *held == permissions => {}
+        Some(_) => {
+            let message =
+                format!("role {role} already exists with different permissions: remove it first");
+            return Err(Failure::Refused { message });
+        }
+        None => {
+            drop(change(client, AccessChange::SetRole { role: role.clone(), permissions }).await?)
+        }
+    }
+    Ok(role)
+}
+
+fn must_exist(what: &str, name: &impl Display, exists: bool) -> Result<(), Failure> {
+    let message = format!("{what} {name} does not exist");
+    if exists { Ok(()) } else { Err(Failure::NotFound { message }) }
+}
+
+fn set_principal(
+    principal: &Name,
+    roles: &[Name],
+    limits: &Limits,
+    key: Option<PeerId>,
+) -> AccessChange {
+    let ms = |lasts: Duration| u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX);
+    let key = key.map(|key| Caller::new(*key.as_bytes()));
+    AccessChange::SetPrincipal {
+        principal: principal.clone(),
+        key,
+        roles: roles.to_vec(),
+        lasts_ms: limits.expires.map(|Limit(expires)| expires.map(ms)),
+        budget: limits.budget.map(|Limit(budget)| budget),
+    }
+}
+
+/// Makes a change and reports the nodes that have not applied it.
+async fn change(client: &Client, change: AccessChange) -> Result<Vec<NodeId>, Failure> {
+    let silent: Vec<NodeId> = client.admin().change_access(change).await?;
+    for node in &silent {
+        eprintln!(
+            "aspen: warning: {node} is unreachable; it will not serve clients until it has \
+             applied the change"
+        );
+    }
+    Ok(silent)
+}
+
+/// Creates a principal and prints its ticket or writes it to a file.
+async fn add(
+    client: &Client,
+    principal: AccessChange,
+    secret: Option<Secret>,
+    file: Option<&Path>,
+    as_json: bool,
+) -> Result<(), Failure> {
+    if let Some(file) = file.filter(|file| file.exists()) {
+        let message =
+            format!("{} already exists: remove it or choose a different file", file.display());
+        return Err(Failure::Refused { message });
+    }
+    if let Some(directory) = file.map(directory_of).filter(|directory| !directory.is_dir()) {
+        let message = format!(
+            "{} is not a directory: create it or choose a different path",
+            directory.display()
+        );
+        return Err(Failure::Refused { message });
+    }
+    // Do this first: a failure after the change would lose the only copy of the secret.
+    let info = client.admin().cluster().await?;
+    change(client, principal).await?;
+    let nodes = info.placement.nodes.values().filter_map(|node| node.address.parse().ok());
+    let nodes: Vec<PeerAddr> = nodes.take(TICKET_NODES_MAX).collect();
+    let ticket = ticket(info.cluster, nodes, secret)?;
+    let print = || emit(as_json, &ticket, &json!({ "ticket": ticket }));
+    let Some(file) = file else { return print() };
+    if let Err(error) = replace_file(file, format!("{ticket}\n").as_bytes()) {
+        // This is the only copy of the secret.
+        eprintln!("aspen: warning: {error}; printing the ticket instead");
+        return print();
+    }
+    if as_json {
+        print_line(&json!({ "file": file.to_string_lossy() }).to_string())
+    } else {
+        Ok(())
+    }
+}

@@ -1,0 +1,270 @@
+//! A backup's catalog: aliases, schedules, settings and the access policy, with their history.
+//!
+//! A listing is never taken at exactly the restore time. Each one therefore includes undo records
+//! for recent changes, which [`Functions::rewind`] uses to roll it back.
+
+use std::collections::BTreeMap;
+
+use aspen_core::access::{Policy, Tenant};
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::function::{Call, CallScope};
+use aspen_core::ids::{Caller, CallerPrincipal, ComponentRef, Name, ShardId, Timestamp};
+use aspen_core::key::{Key, Pattern, escape, unescape};
+use aspen_core::placement::ShardRouter;
+use aspen_core::state::{CatalogChange, CatalogItem, QuotaLimit, Retention, Schedule};
+use aspen_core::view::{Alias, AliasTarget};
+use data_encoding::HEXLOWER;
+use serde::{Deserialize, Serialize};
+
+use aspen_protocol::exact_time;
+
+/// A cluster's components, aliases, schedules, settings and access policy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Functions {
+    /// The SHA-256 of each component, 64 hex digits. Its file is `component-SHA256.wasm`.
+    pub components: Vec<String>,
+    pub names: Vec<AliasContent>,
+    pub schedules: Vec<ScheduleContent>,
+    /// Change log retention, or `None` if it is stored in the encrypted file.
+    pub retention: Option<Retention>,
+    /// Quota limits by prefix.
+    pub quotas: BTreeMap<Pattern, QuotaLimit>,
+    pub policy: Policy,
+    /// The changes before the listing, the oldest first.
+    pub undo: Vec<Undo>,
+    /// The known differences from the cluster, as sentences for the operator.
+    pub differences: Vec<String>,
+    /// The encrypted file that holds these fields instead, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encrypted: Option<String>,
+}
+
+/// An alias, with its history.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AliasContent {
+    pub name: String,
+    /// The components that the alias has pointed to, ending with the current one.
+    pub history: Vec<String>,
+    /// The canary component and the percentage of calls it receives.
+    pub canary: Option<(String, u8)>,
+    /// The components that tenants deployed, each with its default key scope.
+    pub deployers: BTreeMap<String, Tenant>,
+}
+
+/// A scheduled call.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScheduleContent {
+    pub name: String,
+    /// The key of the call, as `aspen scan` prints it.
+    pub key: String,
+    /// An alias, or `sha256:` followed by a hash.
+    pub component: String,
+    pub function: String,
+    /// The arguments as Aspen encodes them, in hex.
+    pub args: String,
+    /// The public key of the client that created the schedule, in hex.
+    pub caller: String,
+    /// The client's name and roles at that time.
+    pub principal: Option<CallerPrincipal>,
+    /// The keys that the function may access, or `null` for all keys.
+    pub key_scope: Option<Vec<Pattern>>,
+    /// The next run, in milliseconds since 1970.
+    pub due: u64,
+    /// Milliseconds between runs, or `null` to run once.
+    pub every_ms: Option<u64>,
+    /// The number of runs so far.
+    pub runs: u64,
+}
+
+/// How to undo one change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Undo {
+    /// The commit time of the change, in milliseconds since 1970.
+    pub time: u64,
+    pub before: Before,
+}
+
+/// An item before a change. `None`: it did not exist.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Before {
+    Name(String, Option<AliasContent>),
+    Schedule(u16, String, Option<Box<ScheduleContent>>),
+    Quota(Pattern, Option<QuotaLimit>),
+    Retention(Retention),
+    /// This shard had dropped the records of changes up to this time.
+    Dropped(u16),
+}
+
+impl Functions {
+    /// Undoes the changes later than `time`.
+    pub fn rewind(&mut self, time: Timestamp, router: ShardRouter) {
+        let undo = std::mem::take(&mut self.undo).into_iter().rev();
+        let is_undone = |undo: &Undo| undo.time > time.get() && !is_injected(Bug::LateCatalog);
+        for Undo { time: changed, before } in undo.filter(is_undone) {
+            match before {
+                Before::Name(name, alias) => {
+                    self.names.retain(|it| it.name != name);
+                    self.names.extend(alias);
+                }
+                Before::Schedule(shard, name, schedule) => {
+                    let home = |it: &ScheduleContent| Some(router.shard(&unescape(&it.key).ok()?));
+                    let shard = Some(ShardId::new(shard));
+                    self.schedules.retain(|it| it.name != name || home(it) != shard);
+                    self.schedules.extend(schedule.map(|schedule| *schedule));
+                }
+                Before::Quota(prefix, Some(limit)) => drop(self.quotas.insert(prefix, limit)),
+                Before::Quota(prefix, None) => drop(self.quotas.remove(&prefix)),
+                Before::Retention(retention) => self.retention = Some(retention),
+                Before::Dropped(shard) => self.differences.push(format!(
+                    "aliases, schedules, quotas and retention on s{shard} are restored as of {}: \
+                     their earlier history was compacted before it was backed up",
+                    exact_time(Timestamp::new(changed))
+                )),
+            }
+        }
+    }
+
+    /// Returns the components referenced by aliases, including those in undo records.
+    pub fn mentioned(&self) -> impl Iterator<Item = &String> {
+        let earlier = self.undo.iter().filter_map(|undo| match &undo.before {
+            Before::Name(_, alias) => alias.as_ref(),
+            _ => None,
+        });
+        let aliases = self.names.iter().chain(earlier);
+        aliases.flat_map(|it| it.history.iter().chain(it.canary.iter().map(|(hash, _)| hash)))
+    }
+
+    /// Removes references to components that the cluster deleted before they could be saved.
+    pub fn drop_unsaved_components(&mut self) {
+        let Functions { components, names, differences, .. } = self;
+        names.retain_mut(|AliasContent { name, history, canary, .. }| {
+            let mut is_lost = |hash: &String, effect: &str| {
+                let is_lost = !components.contains(hash);
+                let cause = format!("component {hash} was deleted before it was backed up");
+                differences.extend(is_lost.then(|| format!("{name} {effect}: {cause}")));
+                is_lost
+            };
+            if history.last().is_none_or(|active| is_lost(active, "is missing")) {
+                return false;
+            }
+            history.retain(|hash| !is_lost(hash, "is missing an earlier version"));
+            canary.take_if(|(hash, _)| is_lost(hash, "is missing its canary"));
+            true
+        });
+    }
+}
+
+impl Undo {
+    /// Converts a change to a shard's catalog. Aliases and retention are identical on every shard,
+    /// so they are taken only from the first.
+    pub fn new(shard: ShardId, change: CatalogChange) -> Option<Undo> {
+        let before = match change.before {
+            CatalogItem::Alias(..) | CatalogItem::Retention(_) if shard.get() > 0 => return None,
+            CatalogItem::Alias(name, alias) => {
+                Before::Name(name.to_string(), alias.map(|it| AliasContent::new(&name, &it)))
+            }
+            CatalogItem::Schedule(name, schedule) => {
+                let content = schedule.map(|it| Box::new(ScheduleContent::new(&name, &it)));
+                Before::Schedule(shard.get(), name.to_string(), content)
+            }
+            CatalogItem::Quota(prefix, limit) => Before::Quota(prefix, limit),
+            CatalogItem::Retention(retention) => Before::Retention(retention),
+            CatalogItem::Dropped => Before::Dropped(shard.get()),
+        };
+        Some(Undo { time: change.time.get(), before })
+    }
+}
+
+impl AliasContent {
+    /// Describes an alias.
+    pub fn new(name: &Name, alias: &Alias) -> AliasContent {
+        let deployer = |it: &AliasTarget| Some((it.component.to_string(), *it.deployer.clone()?));
+        AliasContent {
+            name: name.to_string(),
+            history: alias.history.iter().map(|target| target.component.to_string()).collect(),
+            canary: alias.canary.as_ref().map(|it| (it.pointed.component.to_string(), it.percent)),
+            deployers: alias.targets().filter_map(deployer).collect(),
+        }
+    }
+}
+
+impl ScheduleContent {
+    /// Describes a schedule.
+    pub fn new(name: &Name, schedule: &Schedule) -> ScheduleContent {
+        let Schedule { call, caller, due, every_ms, runs, last: _ } = schedule;
+        ScheduleContent {
+            name: name.to_string(),
+            key: escape(call.key.as_bytes()),
+            component: call.component.to_string(),
+            function: call.function.clone(),
+            args: HEXLOWER.encode(&call.args),
+            caller: HEXLOWER.encode(caller.as_bytes()),
+            principal: call.scope.principal.as_deref().cloned(),
+            key_scope: call.scope.keys.clone(),
+            due: due.get(),
+            every_ms: *every_ms,
+            runs: *runs,
+        }
+    }
+
+    /// Returns the schedule, or `None` if the description is invalid.
+    pub fn schedule(&self) -> Option<(Name, Schedule)> {
+        let component: ComponentRef = self.component.parse().ok()?;
+        let call = Call {
+            key: Key::new(unescape(&self.key).ok()?).ok()?,
+            component,
+            function: self.function.clone(),
+            args: HEXLOWER.decode(self.args.as_bytes()).ok()?.into(),
+            reads: vec![],
+            scope: CallScope {
+                keys: self.key_scope.clone(),
+                principal: self.principal.clone().map(Box::new),
+                single_tag: false,
+            },
+        };
+        let caller = Caller::new(HEXLOWER.decode(self.caller.as_bytes()).ok()?.try_into().ok()?);
+        let (due, every_ms, runs) = (Timestamp::new(self.due), self.every_ms, self.runs);
+        let schedule = Schedule { call, caller, due, every_ms, runs, last: None };
+        Some((Name::new(self.name.as_str()).ok()?, schedule))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn alias(history: &[&str]) -> AliasContent {
+        let history = history.iter().map(ToString::to_string).collect();
+        AliasContent { name: "bank".into(), history, canary: None, deployers: BTreeMap::new() }
+    }
+
+    #[test]
+    fn rewind_reports_what_it_cannot_bring_back() {
+        let undo = |time, before| Undo { time, before };
+        let listed = Functions {
+            components: vec!["a".into()],
+            undo: vec![
+                undo(10, Before::Dropped(0)),
+                undo(20, Before::Name("bank".into(), Some(alias(&["a"])))),
+                undo(30, Before::Name("bank".into(), Some(alias(&["a", "b"])))),
+            ],
+            ..Functions::default()
+        };
+        let at = |time| {
+            let mut functions = listed.clone();
+            functions.rewind(Timestamp::new(time), ShardRouter::new(1).unwrap());
+            functions.drop_unsaved_components();
+            (functions.names, functions.differences.concat())
+        };
+        assert_eq!(at(30), (vec![], String::new()));
+        let lost = "bank is missing: component b was deleted before it was backed up";
+        assert_eq!(at(29), (vec![], lost.into()));
+        assert_eq!(at(10), (vec![alias(&["a"])], String::new()));
+        assert!(
+            at(9).1.contains("on s0 are restored as of 1970-01-01T00:00:00.010Z"),
+            "{:?}",
+            at(9)
+        );
+    }
+}

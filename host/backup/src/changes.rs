@@ -1,0 +1,112 @@
+//! The changes in a continuous backup: the keys each revision modified, and their new values.
+//!
+//! ```text
+//! change set   u16 shard | u64 revision | u64 commit time in ms | u32 number of changes | changes
+//! change       u8 kind: see `SavedChange` | record: see `part.rs`
+//! lease        u16 shard | lease: see `part.rs`
+//! ```
+//!
+//! Numbers are little-endian. Out of scope: previous values and causes, which a restore does not
+//! need.
+
+use aspen_core::change::{Cause, Change, ChangeSet, Image};
+use aspen_core::ids::{Revision, ShardId, Timestamp};
+use aspen_core::key::Key;
+
+use super::error::BackupError;
+use super::part::{
+    LEASE_BYTES, LeaseEntry, PartReader, PartWriter, RECORD_HEAD, number, record_entry,
+};
+
+/// Size of a change set header in bytes.
+const SET_HEAD: usize = 22;
+
+/// A change set as stored in a backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SavedSet {
+    pub shard: ShardId,
+    pub revision: Revision,
+    pub time: Timestamp,
+    pub changes: Vec<(Key, SavedChange)>,
+}
+
+/// A change to a key. Each variant lists its code in the file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SavedChange {
+    /// 0: the key was removed.
+    Removed,
+    /// 1: the key was written; 2: it was written with an unchanged value, which the image omits.
+    Written(Image),
+    /// 3: the key was removed because its lease or TTL expired.
+    Ended,
+}
+
+impl PartWriter {
+    /// Adds a change set.
+    pub fn change_set(&mut self, set: &ChangeSet) -> Result<(), BackupError> {
+        let mut entry = set.shard.get().to_le_bytes().to_vec();
+        entry.extend_from_slice(&set.revision.get().to_le_bytes());
+        entry.extend_from_slice(&set.time.get().to_le_bytes());
+        entry.extend_from_slice(&(set.changes.len() as u32).to_le_bytes());
+        for Change { key, before: _, after } in &set.changes {
+            let value = after.as_ref().and_then(|image| image.value.as_ref());
+            entry.push(match after {
+                None if set.cause == Cause::Expiry => 3,
+                None => 0,
+                Some(_) if value.is_some() => 1,
+                Some(_) => 2,
+            });
+            let numbers = after.as_ref().map_or([0; 4], |image| {
+                let Image { value: _, version, create_revision, mod_revision, lease } = image;
+                [version.get(), create_revision.get(), mod_revision.get(), lease.get()]
+            });
+            let value = value.map_or(&[][..], |value| value.as_bytes());
+            entry.extend_from_slice(&record_entry(key, value, numbers));
+        }
+        self.add(&entry)
+    }
+
+    /// Adds a lease of a shard.
+    pub fn lease_of(&mut self, shard: ShardId, lease: &LeaseEntry) -> Result<(), BackupError> {
+        self.add(&[&shard.get().to_le_bytes()[..], &lease.to_bytes()].concat())
+    }
+}
+
+impl PartReader {
+    /// Reads the next change set, or returns `None` at the end of an intact file.
+    pub fn change_set(&mut self) -> Result<Option<SavedSet>, BackupError> {
+        let Some(head) = self.entry::<SET_HEAD>()? else { return Ok(None) };
+        let shard = ShardId::new(u16::from_le_bytes([head[0], head[1]]));
+        let (revision, time) = (Revision::new(number(&head, 2)), Timestamp::new(number(&head, 10)));
+        let count = u32::from_le_bytes([head[18], head[19], head[20], head[21]]);
+        // The count may be corrupt, so do not preallocate.
+        let mut changes = vec![];
+        for _ in 0..count {
+            let mut head = [0; 1 + RECORD_HEAD];
+            self.fill(&mut head)?;
+            let [kind, record @ ..] = head;
+            let (key, record) = self.rest_of_record(record)?;
+            let image = Image::from(&record);
+            changes.push((
+                key,
+                match kind {
+                    0 => SavedChange::Removed,
+                    1 => SavedChange::Written(image),
+                    2 => SavedChange::Written(Image { value: None, ..image }),
+                    3 => SavedChange::Ended,
+                    _ => return self.corrupt("unknown change type"),
+                },
+            ));
+        }
+        Ok(Some(SavedSet { shard, revision, time, changes }))
+    }
+
+    /// Reads the next lease and its shard, or returns `None` at the end of an intact file.
+    pub fn lease_of(&mut self) -> Result<Option<(ShardId, LeaseEntry)>, BackupError> {
+        let Some([low, high, lease @ ..]) = self.entry::<{ 2 + LEASE_BYTES }>()? else {
+            return Ok(None);
+        };
+        let shard = ShardId::new(u16::from_le_bytes([low, high]));
+        Ok(Some((shard, LeaseEntry::from_bytes(&lease))))
+    }
+}

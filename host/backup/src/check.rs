@@ -1,0 +1,133 @@
+//! Backup verification. A backup is valid if every file matches its manifest, no segment is
+//! missing, and the latest point in time is covered by a full backup and all subsequent changes.
+
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::ids::Timestamp;
+use aspen_core::key::Key;
+use aspen_core::placement::ShardRouter;
+use snafu::ensure;
+
+use super::catalog::Functions;
+use super::chain::{CHANGES, Segment, numbers};
+use super::error::*;
+use super::files::Files;
+use super::functions::{check_schedules, decrypt, read_component};
+use super::hash::RecordsHash;
+use super::manifest::{Manifest, Totals};
+use super::part::PartReader;
+use super::restore::Restorable;
+use super::restore_point::{all_bases, find, ranges, with_ranges};
+
+/// The report for a successfully verified backup.
+#[derive(Debug)]
+pub struct CheckReport {
+    /// The cluster, 32 hex digits.
+    pub cluster: String,
+    /// The differences from the cluster that a restore of the latest point in time reports.
+    pub differences: Vec<String>,
+    /// The size of the newest full backup.
+    pub totals: Totals,
+    /// The records hash at the latest point in time, if a full backup was taken at that time.
+    pub hash: Option<RecordsHash>,
+    /// The restorable time ranges, each with an inclusive start and end.
+    pub ranges: Vec<(Timestamp, Timestamp)>,
+}
+
+/// Reads the entire backup and fails on the first corrupt file. Calls `progress` after each file.
+pub fn check(files: &Files, progress: impl Fn(Totals)) -> Result<CheckReport, BackupError> {
+    let bases = all_bases(files)?.into_iter().collect::<Result<Vec<_>, _>>();
+    let bases = bases.map_err(|error| with_ranges(files, error))?;
+    let Some((_, newest)) = bases.last() else {
+        return IncompleteSnafu { path: files.directory() }.fail();
+    };
+    let totals = newest.totals();
+    for (base, manifest) in &bases {
+        check_base(base, manifest, &progress)?;
+    }
+    let changes = files.inside(CHANGES);
+    let numbers = numbers(&changes)?;
+    let is_trusted = is_injected(Bug::TrustChecksums);
+    for number in numbers.first().map_or(0, |first| *first)..numbers.last().map_or(0, |it| it + 1) {
+        let segment = match Segment::read(&changes, number) {
+            Err(BackupError::Missing { .. }) if is_trusted => continue,
+            segment => segment.map_err(|error| with_ranges(files, error))?,
+        };
+        let reason = format!("segment {number} belongs to a different cluster");
+        ensure!(
+            segment.cluster == newest.cluster,
+            CorruptSnafu { path: changes.directory(), reason }
+        );
+        check_segment(&changes, &segment, &progress)?;
+    }
+    let differences = match Restorable::find(files, None) {
+        Err(_) if is_trusted => vec![],
+        latest => latest?.differences().to_vec(),
+    };
+    let ranges = ranges(files)?;
+    let is_last = ranges.last().is_some_and(|(_, last)| last.get() == newest.time);
+    let hash = RecordsHash::of_manifest(newest).filter(|_| is_last);
+    Ok(CheckReport { cluster: newest.cluster.clone(), differences, totals, hash, ranges })
+}
+
+/// Returns a backup's cluster and latest point in time, if all required files exist with the
+/// expected sizes. Needs no key.
+pub fn latest(files: &Files) -> Result<(String, Timestamp), BackupError> {
+    find(files, None).map(|restore_point| (restore_point.manifest.cluster, restore_point.time))
+}
+
+fn check_base(
+    files: &Files,
+    manifest: &Manifest,
+    progress: &impl Fn(Totals),
+) -> Result<(), BackupError> {
+    let router = ShardRouter::new(manifest.shards).ok();
+    for (shard, content) in &manifest.content {
+        let (mut last, mut hash) = (None::<Key>, RecordsHash::default());
+        for part in &content.records {
+            let mut reader = PartReader::open(files, part)?;
+            while let Some((key, record)) = reader.record()? {
+                let home = router.as_ref().map(|router| router.shard(key.as_bytes()).get());
+                let is_good = home == Some(*shard)
+                    && last.as_ref() < Some(&key)
+                    && record.mod_revision.get() <= content.revision;
+                let reason = format!("key {key} is out of order, on the wrong shard or too recent");
+                ensure!(is_good, CorruptSnafu { path: files.directory().join(&part.file), reason });
+                hash.add(&key, &record);
+                last = Some(key);
+            }
+            progress(Totals { keys: part.entries, bytes: part.bytes });
+        }
+        hash.must_match(files, *shard, content)?;
+        if let Some(part) = &content.leases {
+            let mut reader = PartReader::open(files, part)?;
+            while reader.lease()?.is_some() {}
+        }
+    }
+    check_functions(files, &manifest.functions)
+}
+
+fn check_segment(
+    files: &Files,
+    segment: &Segment,
+    progress: &impl Fn(Totals),
+) -> Result<(), BackupError> {
+    for part in &segment.changes {
+        let mut reader = PartReader::open(files, part)?;
+        let mut keys = 0;
+        while let Some(set) = reader.change_set()? {
+            keys += set.changes.len() as u64;
+        }
+        progress(Totals { keys, bytes: part.bytes });
+    }
+    if let Some(part) = &segment.leases {
+        let mut reader = PartReader::open(files, part)?;
+        while reader.lease_of()?.is_some() {}
+    }
+    check_functions(files, &segment.functions)
+}
+
+fn check_functions(files: &Files, functions: &Functions) -> Result<(), BackupError> {
+    let functions = decrypt(files, functions)?;
+    check_schedules(files, &functions)?;
+    functions.components.iter().try_for_each(|component| read_component(files, component).map(drop))
+}

@@ -1,0 +1,292 @@
+//! Online full backups.
+//!
+//! ```text
+//! leases | time T | catalog | each shard's records as of T, up to 16 shards at a time | manifest
+//! ```
+//!
+//! Guarantees a consistent snapshot across all shards: complete transactions, their dependencies,
+//! and every commit acknowledged before the backup began. A backup blocks no other work. An
+//! interrupted backup resumes with the remaining shards at the same timestamp, or restarts if the
+//! cluster has dropped the changes since then. If the change log is disabled or is missing a
+//! required old value, the backup uses a snapshot read.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use aspen_client::{
+    Client, Error, ErrorKind, Item, KeyRange, ReadAt, ScanOptions, ShardId, Timestamp,
+};
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::ids::{LeaseId, Revision};
+use aspen_core::state::LeaseImage;
+use futures::stream::{StreamExt, iter};
+use snafu::{ResultExt, ensure};
+
+use super::catalog::Functions;
+use super::error::*;
+use super::files::Files;
+use super::functions;
+use super::hash::RecordsHash;
+use super::manifest::{Manifest, Part, ShardContent, Totals};
+use super::part::{LeaseEntry, PartFiles, PartWriter};
+use super::throttle::Throttle;
+
+/// Maximum number of shards copied concurrently.
+const SHARDS_AT_ONCE: usize = 16;
+
+/// Backs up `client`'s cluster to a directory, or resumes an unfinished backup there. Copies at
+/// most `rate` bytes per second if set; otherwise yields to writers. Calls `progress` with the
+/// amount copied since the previous call.
+pub async fn create(
+    client: &Client,
+    files: &Files,
+    rate: Option<u64>,
+    progress: impl Fn(Totals),
+) -> Result<Manifest, BackupError> {
+    create_with(client, files, rate, Fallback::SnapshotRead, progress).await
+}
+
+/// The fallback if the change log no longer covers the backup's timestamp.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fallback {
+    /// Copy a snapshot read, which is slightly later than the time in the manifest.
+    SnapshotRead,
+    /// Fail. The base of a continuous backup needs an exact time.
+    None,
+}
+
+pub(crate) async fn create_with(
+    client: &Client,
+    files: &Files,
+    rate: Option<u64>,
+    fallback: Fallback,
+    progress: impl Fn(Totals),
+) -> Result<Manifest, BackupError> {
+    let cluster = client.admin().cluster().await?.cluster;
+    let has_history =
+        client.admin().change_logs().await?.iter().all(|(_, log)| log.retention.is_on());
+    let (_lock, mut files) = (files.lock()?, files.clone());
+    if let Some(begun) = Manifest::read_begun(&files)? {
+        let is_same = begun.cluster == format!("{cluster:032x}");
+        ensure!(is_same, OtherClusterSnafu { path: files.directory() });
+        files = files.continued(&begun.recipients)?;
+        let is_lost = |part: &Part| part.must_exist(&files).is_err();
+        if has_history && !begun.content.values().flat_map(ShardContent::parts).any(is_lost) {
+            match finish(client, &files, begun, rate, &progress).await {
+                Err(error) if is_history_unavailable(&error) => {}
+                made => return made,
+            }
+        }
+    }
+    if has_history {
+        let manifest = begin(client, &files, cluster).await?;
+        match finish(client, &files, manifest, rate, &progress).await {
+            Err(error) if fallback == Fallback::SnapshotRead && is_history_unavailable(&error) => {}
+            made => return made,
+        }
+    }
+    let manifest = begin(client, &files, cluster).await?;
+    finish_from_view(client, &files, manifest, rate, &progress).await
+}
+
+/// Returns true if a historical read has failed permanently. Any writer can cause this.
+fn is_history_unavailable(error: &BackupError) -> bool {
+    let BackupError::Request { source } = error else { return false };
+    source.kind() == ErrorKind::Compacted
+}
+
+/// Saves the catalog as of the time of the manifest.
+async fn copy_catalog(
+    client: &Client,
+    files: &Files,
+    manifest: &mut Manifest,
+    has_history: bool,
+) -> Result<(), BackupError> {
+    let time = Timestamp::new(manifest.time);
+    let mut listed = functions::copy(client, files, time).await?;
+    if !has_history && !listed.undo.is_empty() {
+        let line = "aliases, schedules or quotas changed while the backup was starting and are \
+            slightly older than the keys: a scheduled call may run again after a restore";
+        listed.differences.push(line.into());
+    }
+    listed.rewind(time, *client.router());
+    manifest.functions = functions::encrypt(files, listed, "functions.json".into())?;
+    manifest.save_begun(files)
+}
+
+/// Copies all shards in one pass over a snapshot read, which needs no change log.
+async fn finish_from_view(
+    client: &Client,
+    files: &Files,
+    mut manifest: Manifest,
+    rate: Option<u64>,
+    progress: &impl Fn(Totals),
+) -> Result<Manifest, BackupError> {
+    let options = ScanOptions::default().at(ReadAt::Snapshot);
+    let mut scan = client.scan(KeyRange::all(), options).await?;
+    copy_catalog(client, files, &mut manifest, false).await?;
+    // A view lasts only minutes, so it is not throttled unless the operator asks for it.
+    let (throttle, router) = (Throttle::new(client, rate.or(Some(u64::MAX))), *client.router());
+    let mut shards: Vec<_> =
+        (0..manifest.shards).map(|shard| ShardCopy::new(files, shard)).collect();
+    while let Some(items) = scan.next_page().await.context(NoHistorySnafu)? {
+        let mut size = Totals { keys: items.len() as u64, bytes: 0 };
+        let add = move || {
+            for item in &items {
+                size.bytes +=
+                    shards[usize::from(router.shard(item.key.as_bytes()).get())].add(item)?;
+            }
+            Ok((shards, size))
+        };
+        (shards, size) = in_background(add).await?;
+        progress(size);
+        throttle.wait(size.bytes).await;
+    }
+    scan.close().await;
+    for (shard, ShardCopy { records, hash, revision }) in (0..).zip(shards) {
+        manifest.add(shard, ShardContent::of(records, hash, revision.get())?);
+    }
+    manifest.complete(files)?;
+    Ok(manifest)
+}
+
+/// Copies the remainder of an unfinished backup as of its timestamp.
+async fn finish(
+    client: &Client,
+    files: &Files,
+    mut manifest: Manifest,
+    rate: Option<u64>,
+    progress: &impl Fn(Totals),
+) -> Result<Manifest, BackupError> {
+    let time = Timestamp::new(manifest.time);
+    if is_injected(Bug::ManifestFirst) {
+        manifest.complete(files)?;
+    }
+    if manifest.functions == Functions::default() {
+        copy_catalog(client, files, &mut manifest, true).await?;
+    }
+    let left = manifest.missing_shards();
+    // A queued shard has no view yet, and every write makes its historical read more expensive.
+    let throttle =
+        Throttle::new(client, rate.or((left.len() > SHARDS_AT_ONCE).then_some(u64::MAX)));
+    let (mut failure, stop) = (None, AtomicBool::new(false));
+    let left = left.into_iter().take_while(|_| !stop.load(Ordering::Relaxed));
+    let copies = left.map(|shard| copy(client, files, shard, time, &throttle, &stop, progress));
+    let mut copies = iter(copies).buffer_unordered(SHARDS_AT_ONCE);
+    while let Some(copied) = copies.next().await {
+        match copied {
+            Ok(Some((shard, copied))) => {
+                manifest.add(shard, copied);
+                manifest.save_begun(files)?;
+            }
+            Ok(None) => {}
+            // The next attempt reuses the file names, so no write may still be in flight.
+            Err(error) if is_history_unavailable(&error) => {
+                stop.store(true, Ordering::Relaxed);
+                failure = Some(error);
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    failure.map_or(Ok(()), Err)?;
+    manifest.complete(files)?;
+    Ok(manifest)
+}
+
+/// Empties the directory, chooses the time, and saves the leases.
+async fn begin(client: &Client, files: &Files, cluster: u128) -> Result<Manifest, BackupError> {
+    Manifest::claim(files)?;
+    let router = client.router();
+    // List twice, because a lease may be granted or expire in between.
+    let mut leases: BTreeMap<ShardId, BTreeMap<_, LeaseImage>> = BTreeMap::new();
+    let mut time = Timestamp::default();
+    for round in 0..2 {
+        for shard in router.all() {
+            let (now, of_shard) = client.leases().list(shard, LeaseId::NONE).await?;
+            time = if round == 0 { time.max(now) } else { time };
+            let known = leases.entry(shard).or_default();
+            known.extend(of_shard.into_iter().map(|lease| (lease.lease, lease)));
+        }
+    }
+    let mut manifest = Manifest::new(files, cluster, router.shards(), time);
+    for (shard, of_shard) in leases {
+        let mut file = PartWriter::create(files, format!("shard-{}.leases.gz", shard.get()))?;
+        let mut of_shard = of_shard.values();
+        of_shard.try_for_each(|lease| file.lease(&LeaseEntry::new(lease, time)))?;
+        let leases = Some(file.finish()?);
+        manifest.content.insert(shard.get(), ShardContent { leases, ..ShardContent::default() });
+    }
+    manifest.save_begun(files)?;
+    Ok(manifest)
+}
+
+/// Copies the records of a shard as of `time`. Returns `None` once `stop` is set.
+async fn copy(
+    client: &Client,
+    files: &Files,
+    shard: u16,
+    time: Timestamp,
+    throttle: &Throttle<'_>,
+    stop: &AtomicBool,
+    progress: &impl Fn(Totals),
+) -> Result<Option<(u16, ShardContent)>, BackupError> {
+    let options = ScanOptions::default().at(ReadAt::Time(time));
+    let mut scan = client.admin().scan_shard(ShardId::new(shard), options).await?;
+    let mut copy = ShardCopy::new(files, shard);
+    while let Some(items) = scan.next_page().await? {
+        if stop.load(Ordering::Relaxed) {
+            scan.close().await;
+            return Ok(None);
+        }
+        let keys = items.len() as u64;
+        let add = move || {
+            let bytes = items.iter().map(|item| copy.add(item)).sum::<Result<u64, _>>()?;
+            Ok((copy, bytes))
+        };
+        let bytes;
+        (copy, bytes) = in_background(add).await?;
+        progress(Totals { keys, bytes });
+        throttle.wait(bytes).await;
+    }
+    // A cross-shard transaction may finish after a later commit, and thus above the view's
+    // revision.
+    let revision = copy.revision.max(scan.revision().unwrap_or_default());
+    scan.close().await;
+    Ok(Some((shard, ShardContent::of(copy.records, copy.hash, revision.get())?)))
+}
+
+/// The records copied so far from one shard.
+struct ShardCopy {
+    records: PartFiles,
+    hash: RecordsHash,
+    /// The highest revision of a record.
+    revision: Revision,
+}
+
+impl ShardCopy {
+    fn new(files: &Files, shard: u16) -> ShardCopy {
+        let records = PartFiles::new(files, format!("shard-{shard}"), "records");
+        ShardCopy { records, hash: RecordsHash::default(), revision: Revision::default() }
+    }
+
+    /// Adds a record and returns its size in the backup.
+    fn add(&mut self, Item { key, record }: &Item) -> Result<u64, BackupError> {
+        self.revision = self.revision.max(record.mod_revision);
+        self.records.file()?.record(key, record)?;
+        Ok(self.hash.add(key, record))
+    }
+}
+
+/// Runs blocking work on another thread, except in the single-threaded simulator.
+#[cfg_attr(madsim, expect(deprecated, reason = "the simulator never reaches `spawn_blocking`"))]
+pub async fn in_background<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
+) -> Result<T, BackupError> {
+    if cfg!(madsim) {
+        return work();
+    }
+    // The thread panics only if there is a bug.
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|_| Error::new(ErrorKind::Internal, "background task panicked"))?
+}

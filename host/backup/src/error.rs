@@ -1,0 +1,126 @@
+//! Errors from creating, verifying and restoring backups.
+
+use std::path::PathBuf;
+
+use aspen_client::{Error, Timestamp};
+use aspen_protocol::ErrorReply;
+use snafu::Snafu;
+
+use aspen_protocol::exact_time;
+
+/// A backup cannot be created, read or restored.
+#[derive(Debug, Snafu)]
+#[snafu(visibility(pub(crate)))]
+pub enum BackupError {
+    /// Reading or writing failed.
+    #[snafu(display("cannot {what} {}: {source}", path.display()))]
+    Io {
+        /// The action that failed.
+        what: &'static str,
+        path: PathBuf,
+        source: std::io::Error,
+    },
+    /// The directory for a new backup is not empty.
+    #[snafu(display("{} is not empty: use a new directory for each backup", path.display()))]
+    NotEmpty { path: PathBuf },
+    /// The directory contains a partial backup of another cluster.
+    #[snafu(display("{} is a backup of a different cluster: use a new directory", path.display()))]
+    OtherCluster { path: PathBuf },
+    /// The backup was started with different encryption settings.
+    #[snafu(display(
+        "{} is {}: omit --recipient to resume it, or use a new directory",
+        path.display(),
+        if recipients.is_empty() {
+            "not encrypted".into()
+        } else {
+            format!("encrypted for {}", recipients.join(" and "))
+        }
+    ))]
+    OtherRecipients { path: PathBuf, recipients: Vec<String> },
+    /// A file is missing or corrupt, but some points in time do not need it.
+    #[snafu(display(
+        "{source}; `aspen backup restore --to` can still restore {}",
+        format_ranges(ranges)
+    ))]
+    PartiallyRestorable { source: Box<BackupError>, ranges: Vec<(Timestamp, Timestamp)> },
+    /// The snapshot read ended prematurely on a cluster without a change log.
+    #[snafu(display(
+        "{source}; a backup of this size requires the change log: see `aspen cluster retention`"
+    ))]
+    NoHistory { source: Error },
+    /// The path is a file, such as a streamed backup, rather than a directory.
+    #[snafu(display("{} is not a directory: extract the archive first with `tar xf ARCHIVE -C \
+        DIRECTORY`", path.display()))]
+    Archive { path: PathBuf },
+    /// The directory has no manifest.
+    #[snafu(display("{} is not a complete backup: manifest.json is missing; `aspen backup` resumes \
+        an interrupted backup", path.display()))]
+    Incomplete { path: PathBuf },
+    /// A backup file is missing.
+    #[snafu(display("{} is missing", path.display()))]
+    Missing { path: PathBuf },
+    /// The requested point in time cannot be restored.
+    #[snafu(display(
+        "{} cannot be restored to {}: it covers {}",
+        path.display(), exact_time(*time), format_ranges(ranges)
+    ))]
+    NoRestorePoint { path: PathBuf, time: Timestamp, ranges: Vec<(Timestamp, Timestamp)> },
+    /// The directory for a continuous backup contains unrelated files.
+    #[snafu(display("{} is not a continuous backup: use a new directory or one created by `aspen \
+        backup follow`", path.display()))]
+    NotFollowed { path: PathBuf },
+    /// Another process is writing the backup.
+    #[snafu(display("another `aspen backup` process is writing to {}", path.display()))]
+    InUse { path: PathBuf },
+    /// A file is encrypted, and no key was given.
+    #[snafu(display("{} is encrypted: specify the secret key with `--key-file`", path.display()))]
+    Encrypted { path: PathBuf },
+    /// A file cannot be decrypted.
+    #[snafu(display("cannot decrypt {}: {source}", path.display()))]
+    Decrypt { path: PathBuf, source: age::DecryptError },
+    /// The manifest cannot be read.
+    #[snafu(display("{} is corrupt: {source}", path.display()))]
+    Manifest { path: PathBuf, source: serde_json::Error },
+    /// The backup was written by a different version of Aspen.
+    #[snafu(display("{} has format {format}, but this binary supports format {expected}: use a \
+        newer version of Aspen", path.display()))]
+    Format { path: PathBuf, format: u32, expected: u32 },
+    /// A file differs from what the manifest says.
+    #[snafu(display("{} is corrupt: {reason}", path.display()))]
+    Corrupt { path: PathBuf, reason: String },
+    /// The cluster did not respond or rejected a request.
+    #[snafu(display("{source}"), context(false))]
+    Request { source: Error },
+    /// The cluster rejected a component or alias.
+    #[snafu(display("restoring {what}: {source}"))]
+    Write { what: String, source: Error },
+    /// The schedules do not fit the shards of the new cluster.
+    #[snafu(display(
+        "a shard would have {count} schedules; the limit is {}: restore with the original {shards} \
+         shards",
+        aspen_core::limits::SCHEDULES_MAX
+    ))]
+    TooManySchedules { count: usize, shards: u16 },
+
+    /// The new node rejected a part.
+    #[snafu(display("the new node rejected part of the backup: {refused}"))]
+    Refused { refused: ErrorReply },
+    /// The records read back from the new node differ from the backup.
+    #[snafu(display("restored data does not match the backup: check the disk and restore again"))]
+    Differs,
+    /// The new node's key count differs from the backup's.
+    #[snafu(display("restored {found} keys, but the backup contains {expected}"))]
+    Keys { found: u64, expected: u64 },
+}
+
+/// Formats the restorable time ranges for display.
+pub fn format_ranges(ranges: &[(Timestamp, Timestamp)]) -> String {
+    let range = |(first, last): &(Timestamp, Timestamp)| {
+        if first == last {
+            exact_time(*first)
+        } else {
+            format!("any time from {} to {}", exact_time(*first), exact_time(*last))
+        }
+    };
+    ranges.iter().map(range).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,416 @@
+//! Continuous backup, which trails the cluster by a few seconds for as long as the process runs.
+//!
+//! ```text
+//! changes   | watch from the last token | watermark | segment up to it | repeat every few seconds
+//! base      | a full backup at the start, then daily; old ones are pruned
+//! ```
+//!
+//! Guarantees a gapless chain across process restarts, node failures and disconnects, as long as
+//! the cluster retains the intervening changes. A longer outage leaves a gap and immediately
+//! triggers a new base backup, as does the loss of files from the directory.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use aspen_client::{
+    Client, Error, ErrorKind, KeyRange, ShardId, Timestamp, Watch, WatchFrom, WatchOptions,
+};
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::change::ChangeSet;
+use aspen_core::ids::LeaseId;
+use futures::future::{FutureExt, Shared};
+use snafu::{ResultExt, ensure};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::catalog::Functions;
+use super::chain::{CHANGES, Segment, begins_after, numbered, numbers, readable};
+use super::create::{Fallback, create_with, in_background};
+use super::error::*;
+use super::files::Files;
+use super::functions;
+use super::manifest::{Manifest, Part, Totals, is_of_disk};
+use super::part::{LeaseEntry, PartFiles, PartWriter};
+use super::restore_point::{BASE, bases, find};
+
+/// Size in bytes of a batch of changes.
+const BATCH_BYTES: usize = 4 << 20;
+
+/// Delay before a failed step is retried.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Timeout for saving the final changes on shutdown.
+const STOP_WAIT: Duration = Duration::from_secs(10);
+
+/// Ratio of pause to file check time, which limits checking to 2% of a core.
+const CHECK_PAUSE_FACTOR: u32 = 50;
+
+/// Options for a continuous backup.
+#[derive(Clone, Copy, Debug)]
+pub struct FollowOptions {
+    /// The time between two segments.
+    pub every: Duration,
+    /// The interval between full backups.
+    pub base_every: Duration,
+    /// The point-in-time recovery window, or `None` to keep everything.
+    pub keep: Option<Duration>,
+    /// The rate limit for full backups, as in [`super::create()`].
+    pub rate: Option<u64>,
+}
+
+/// A progress event from a continuous backup.
+#[derive(Debug)]
+pub enum FollowEvent<'a> {
+    /// Changes up to `time` were saved. `is_restorable` is false until they have a base backup.
+    Until { time: Timestamp, change_sets: u64, is_restorable: bool },
+    /// A full backup completed.
+    Base(&'a Manifest),
+    /// Part of a full backup was copied.
+    Copied(Totals),
+    /// A step failed and will be retried.
+    Failed(&'a BackupError),
+}
+
+/// Starts or resumes a continuous backup in a directory. When `stop` completes, saves the changes
+/// up to that point and returns. Fails only on non-retryable errors.
+pub async fn follow(
+    client: &Client,
+    files: &Files,
+    options: FollowOptions,
+    stop: impl Future<Output = ()>,
+    report: impl Fn(FollowEvent<'_>),
+) -> Result<(), BackupError> {
+    let cluster = format!("{:032x}", client.admin().cluster().await?.cluster);
+    let (_lock, files) = open(files, &cluster)?;
+    let (files, progress, stop) = (&files, &Progress::default(), stop.shared());
+    let changes = async {
+        loop {
+            let ended = async {
+                let mut follower = Follower::begin(client, files, &cluster, progress).await?;
+                follower.run(options.every, progress, &stop, &report).await
+            };
+            match ended.await {
+                Err(error) if stop.peek().is_none() => fails(error, &report).await?,
+                Ok(()) if stop.peek().is_none() => {}
+                ended => return ended,
+            }
+        }
+    };
+    let late = async {
+        stop.clone().await;
+        sleep(STOP_WAIT).await;
+        let message = "timed out saving the latest changes; rerun the command to resume";
+        Err(Error::new(ErrorKind::Unavailable, message).into())
+    };
+    let whole = keep_base(client, files, options, progress, &report);
+    tokio::select! {
+        biased;
+        ended = changes => ended,
+        ended = whole => ended,
+        ended = late => ended
+    }
+}
+
+/// The state that the two halves of [`follow`] share.
+#[derive(Default)]
+struct Progress {
+    /// The time at which change capture started, if it has; 0 if it started in an earlier run.
+    since: Cell<Option<Timestamp>>,
+    /// The time of a full backup from which the chain of changes is unbroken.
+    base: Cell<Option<u64>>,
+    /// Files are missing, so the chain must restart.
+    is_broken: Cell<bool>,
+}
+
+/// Takes a full backup whenever the chain has none or the latest is too old.
+async fn keep_base(
+    client: &Client,
+    files: &Files,
+    options: FollowOptions,
+    progress: &Progress,
+    report: &impl Fn(FollowEvent<'_>),
+) -> Result<(), BackupError> {
+    loop {
+        let (begun, had) = (Instant::now(), progress.base.get());
+        let checked = files.clone();
+        let found = in_background(move || find(&checked, None)).await;
+        let found = found.map(|restore_point| restore_point.manifest.time);
+        if let (Err(error), Some(_)) = (&found, had) {
+            report(FollowEvent::Failed(error));
+            progress.since.set(None);
+            progress.is_broken.set(true);
+        }
+        let since = progress.since.get();
+        let newest = found.ok().filter(|time| since.is_none_or(|since| *time >= since.get()));
+        progress.base.set(newest);
+        let is_due = newest.is_none_or(|it| now().saturating_sub(it) >= millis(options.base_every));
+        match since.filter(|_| is_due) {
+            Some(since) => match base(client, files, since, options, report).await {
+                Ok(manifest) => progress.base.set(Some(manifest.time)),
+                Err(error) => fails(error, report).await?,
+            },
+            None => sleep(RETRY.max(begun.elapsed() * CHECK_PAUSE_FACTOR)).await,
+        }
+    }
+}
+
+/// Prepares the directory and returns it with the existing backup's recipients. It stays locked
+/// until the returned file is dropped.
+fn open(files: &Files, cluster: &str) -> Result<(File, Files), BackupError> {
+    let (path, changes) = (files.directory(), files.inside(CHANGES));
+    let file = files.lock()?;
+    let is_new =
+        path.read_dir().is_ok_and(|mut all| all.all(|it| it.is_ok_and(|it| is_of_disk(&it))));
+    ensure!(is_new || changes.directory().exists(), NotFollowedSnafu { path });
+    std::fs::create_dir_all(changes.directory()).context(IoSnafu { what: "create", path })?;
+    let of_base = |number: u64| {
+        let base = files.inside(&format!("{BASE}{number}"));
+        let found =
+            Manifest::find(&base).ok().flatten().or_else(|| Manifest::read_begun(&base).ok()?);
+        found.map(|manifest| (manifest.cluster, manifest.recipients))
+    };
+    let of_segment = readable(&changes)?.next_back().map(|it| (it.cluster, it.recipients));
+    match of_segment.or(numbered(files, BASE, "")?.into_iter().rev().find_map(of_base)) {
+        Some((saved, recipients)) => {
+            ensure!(saved == cluster, OtherClusterSnafu { path });
+            Ok((file, files.continued(&recipients)?))
+        }
+        // Without a readable manifest, it is unknown whether the backup was encrypted.
+        None => match numbers(&changes)?.last() {
+            Some(last) => Segment::read(&changes, *last).map(|_| (file, files.clone())),
+            None => Ok((file, files.clone())),
+        },
+    }
+}
+
+/// Reports a transient error and waits, or returns a permanent one.
+async fn fails(error: BackupError, report: &impl Fn(FollowEvent<'_>)) -> Result<(), BackupError> {
+    if matches!(&error, BackupError::Request { source }
+        if source.kind() == ErrorKind::PermissionDenied)
+    {
+        return Err(error);
+    }
+    report(FollowEvent::Failed(&error));
+    sleep(RETRY).await;
+    Ok(())
+}
+
+fn now() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, millis)
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Writes the changes.
+struct Follower<'a> {
+    client: &'a Client,
+    files: Files,
+    watch: Watch,
+    /// The last segment. Initially a placeholder with only a start time and no token.
+    last: Segment,
+    /// The catalog as of the last segment of this run, without undo records.
+    functions: Functions,
+    /// The leases already saved in this run: the last TTL lease on each shard, and the shared
+    /// leases.
+    private: BTreeMap<ShardId, LeaseId>,
+    shared: BTreeSet<LeaseId>,
+}
+
+impl Follower<'_> {
+    /// Resumes after the last segment, or begins a chain if that is corrupt or too old.
+    async fn begin<'a>(
+        client: &'a Client,
+        files: &Files,
+        cluster: &str,
+        progress: &Progress,
+    ) -> Result<Follower<'a>, BackupError> {
+        let (files, path) = (files.inside(CHANGES), files.directory());
+        std::fs::create_dir_all(files.directory()).context(IoSnafu { what: "create", path })?;
+        let number = numbers(&files)?.last().copied().unwrap_or(0);
+        let last = Segment::read(&files, number).ok().filter(|_| !progress.is_broken.get());
+        let from = |from| client.watch(KeyRange::all(), WatchOptions::default().from(from));
+        let (functions, private, shared) = Default::default();
+        if let Some((token, last)) = last.and_then(|last| Some((last.token.parse().ok()?, last))) {
+            let is_forgotten = is_injected(Bug::ForgetStart);
+            match from(if is_forgotten { WatchFrom::Now } else { WatchFrom::Token(token) }).await {
+                Err(error) if error.kind() == ErrorKind::Compacted => {}
+                watch => {
+                    let watch = watch?;
+                    progress.since.set(Some(Timestamp::default()));
+                    return Ok(Follower { client, files, watch, last, functions, private, shared });
+                }
+            }
+        }
+        let watch = from(WatchFrom::Now).await?;
+        let since = client.watermark(KeyRange::all()).await?.time;
+        let first = Segment::first(cluster.into(), number, since.get());
+        let last = Segment { recipients: files.recipients(), ..first };
+        progress.since.set(Some(since));
+        progress.is_broken.set(false);
+        Ok(Follower { client, files, watch, last, functions, private, shared })
+    }
+
+    /// Saves a segment at intervals, until the chain is broken. Saves a last one after `stop`.
+    async fn run(
+        &mut self,
+        every: Duration,
+        progress: &Progress,
+        stop: &Shared<impl Future<Output = ()>>,
+        report: &impl Fn(FollowEvent<'_>),
+    ) -> Result<(), BackupError> {
+        let mut is_last = false;
+        loop {
+            let (change_sets, time) = (self.step().await?, Timestamp::new(self.last.until));
+            let both = progress.base.get().zip(progress.since.get());
+            let is_restorable = both.is_some_and(|(base, since)| base >= since.get());
+            report(FollowEvent::Until { time, change_sets, is_restorable });
+            if is_last || progress.is_broken.get() {
+                return Ok(());
+            }
+            is_last = timeout(every, stop.clone()).await.is_ok();
+        }
+    }
+
+    /// Saves everything up to now. Returns the number of change sets.
+    async fn step(&mut self) -> Result<u64, BackupError> {
+        let mark = self.client.watermark(KeyRange::all()).await?;
+        // List the catalog after taking the watermark, so that no alias from that time is missed.
+        let after = Timestamp::new(self.last.until);
+        let functions = functions::copy(self.client, &self.files, after).await?;
+        let number = self.last.number + 1;
+        let mut parts = PartFiles::new(&self.files, format!("segment-{number}"), "changes");
+        let (mut batch, mut bytes) = (vec![], 0);
+        while let Some(set) = self.watch.recv_until(&mark).await? {
+            bytes += set.bytes();
+            batch.push(set);
+            if bytes >= BATCH_BYTES {
+                parts = write(parts, std::mem::take(&mut batch)).await?;
+                bytes = 0;
+            }
+        }
+        let changes = write(parts, batch).await?.finish()?;
+        let change_sets = changes.iter().map(|part| part.entries).sum();
+        let leases = self.leases(number, mark.time).await?;
+        let (token, until) = (self.watch.token().to_string(), mark.time.get());
+        let is_quiet = changes.is_empty() && leases.is_none() && functions == self.functions;
+        let last = self.last.clone();
+        self.last = if is_quiet && !last.token.is_empty() {
+            // Extend the last segment.
+            Segment { until, token, ..last }
+        } else {
+            self.functions = Functions { undo: vec![], ..functions.clone() };
+            let name = format!("segment-{number}.functions.json");
+            let functions = functions::encrypt(&self.files, functions, name)?;
+            let (after, is_first) = (last.until, last.token.is_empty());
+            Segment { number, is_first, after, until, token, changes, leases, functions, ..last }
+        };
+        self.last.save(&self.files)?;
+        Ok(change_sets)
+    }
+
+    /// Saves the leases that no segment has yet.
+    async fn leases(&mut self, number: u64, time: Timestamp) -> Result<Option<Part>, BackupError> {
+        let (mut file, mut shared) = (None, BTreeSet::new());
+        for shard in self.client.router().all() {
+            let last = self.private.entry(shard).or_default();
+            for lease in self.client.leases().list(shard, *last).await?.1 {
+                // Leases with a shard in their ID are listed last, regardless of the cursor.
+                let is_known = match lease.lease.shard() {
+                    Some(_) => shared.insert(lease.lease) && self.shared.contains(&lease.lease),
+                    None => std::mem::replace(last, lease.lease) == lease.lease,
+                };
+                if is_known {
+                    continue;
+                }
+                let file = match &mut file {
+                    Some(file) => file,
+                    None => file.insert(PartWriter::create(
+                        &self.files,
+                        format!("segment-{number}.leases.gz"),
+                    )?),
+                };
+                file.lease_of(shard, &LeaseEntry::new(&lease, time))?;
+            }
+        }
+        self.shared = shared;
+        file.map(PartWriter::finish).transpose()
+    }
+}
+
+async fn write(mut parts: PartFiles, sets: Vec<ChangeSet>) -> Result<PartFiles, BackupError> {
+    let write = move || {
+        sets.iter().try_for_each(|set| parts.file()?.change_set(set))?;
+        Ok(parts)
+    };
+    in_background(write).await
+}
+
+/// Takes a full backup as of `since` or later, and prunes expired data.
+async fn base(
+    client: &Client,
+    files: &Files,
+    since: Timestamp,
+    options: FollowOptions,
+    report: &impl Fn(FollowEvent<'_>),
+) -> Result<Manifest, BackupError> {
+    let last = numbered(files, BASE, "")?.last().copied().unwrap_or(0);
+    let named = |number: u64| files.inside(&format!("{BASE}{number}"));
+    let create = |files: Files| async move {
+        let progress = |size| report(FollowEvent::Copied(size));
+        create_with(client, &files, options.rate, Fallback::None, progress).await
+    };
+    let unfinished = named(last);
+    let is_unfinished =
+        unfinished.directory().exists() && matches!(Manifest::find(&unfinished), Ok(None));
+    // The chain may have begun again in this run, or in an earlier one.
+    let can_resume = match Manifest::read_begun(&unfinished) {
+        Ok(Some(begun)) => {
+            begun.time >= since.get() && !begins_after(&files.inside(CHANGES), begun.time)?
+        }
+        Ok(None) | Err(_) => false,
+    };
+    if is_unfinished && !can_resume {
+        let path = unfinished.directory();
+        std::fs::remove_dir_all(path).context(IoSnafu { what: "remove", path })?;
+    }
+    let manifest = create(named(if is_unfinished && can_resume { last } else { last + 1 })).await?;
+    report(FollowEvent::Base(&manifest));
+    let first = options.keep.map(|keep| now().saturating_sub(millis(keep)));
+    // The backup has still succeeded, and the next one retries the pruning.
+    if let Some(Err(error)) = first.map(|first| prune(files, first)) {
+        report(FollowEvent::Failed(&error));
+    }
+    Ok(manifest)
+}
+
+/// Removes files that are not needed to restore to `first` or later.
+fn prune(files: &Files, first: u64) -> Result<(), BackupError> {
+    let mut bases = bases(files)?;
+    let Some(needed) = bases.iter().rposition(|(_, manifest)| manifest.time <= first) else {
+        return Ok(());
+    };
+    let time = bases[needed].1.time;
+    bases.truncate(needed);
+    for (base, _) in bases {
+        Manifest::remove(&base)?;
+    }
+    let changes = files.inside(CHANGES);
+    let mut numbers = numbers(&changes)?;
+    // Keep the last segment, from which the next run resumes.
+    numbers.pop();
+    let mut before: Option<Segment> = None;
+    for number in numbers {
+        let Ok(segment) = Segment::read(&changes, number) else { continue };
+        if segment.until > time {
+            break;
+        }
+        // The last segment that ends before the full backup may contain later changes.
+        if let Some(before) = before.replace(segment) {
+            before.remove(&changes)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,217 @@
+//! Components, aliases, schedules and settings in a backup.
+//!
+//! Guarantees that each component is stored once under its hash and is verified when read.
+
+use std::collections::BTreeSet;
+
+use aspen_client::{Client, Error, ErrorKind, Timestamp};
+use aspen_core::access::{AccessChange, Permission, Policy};
+use aspen_core::ids::ComponentHash;
+use aspen_core::limits::{ALIASES_MAX, COMPONENTS_MAX};
+use aspen_node::ShardedRaftNode;
+use futures::future::try_join_all;
+use snafu::{OptionExt, ResultExt, ensure};
+
+use super::catalog::{AliasContent, Functions, ScheduleContent, Undo};
+use super::error::*;
+use super::files::Files;
+use super::manifest::{component_file, component_hash};
+
+/// Lists the catalog, with the undo records of its changes later than `after`, and saves the
+/// components that the directory lacks.
+pub async fn copy(
+    client: &Client,
+    files: &Files,
+    after: Timestamp,
+) -> Result<Functions, BackupError> {
+    let mut listed = Functions { policy: client.admin().policy().await?, ..Functions::default() };
+    let schedules = client.functions().schedules().await?;
+    listed.schedules = schedules.iter().map(|(name, it)| ScheduleContent::new(name, it)).collect();
+    for info in client.functions().list().await? {
+        let alias = ignore_not_found(client.functions().history(info.name.as_str()).await)?;
+        listed.names.extend(alias.map(|alias| AliasContent::new(&info.name, &alias)));
+    }
+    listed.retention = client.admin().change_logs().await?.first().map(|(_, log)| log.retention);
+    listed.quotas =
+        client.admin().quotas().await?.into_iter().map(|it| (it.prefix, it.limit)).collect();
+    // Last, so that it covers whatever changed during the listing.
+    let logs = client.router().all().map(|shard| async move {
+        let changes = client.admin().catalog_log(shard, after).await?.into_iter();
+        Ok::<_, Error>(changes.filter_map(move |change| Undo::new(shard, change)))
+    });
+    listed.undo = try_join_all(logs).await?.into_iter().flatten().collect();
+    listed.undo.sort_by_key(|undo| undo.time);
+    for hash in listed.mentioned().cloned().collect::<BTreeSet<_>>() {
+        let name = component_file(&hash);
+        if !files.has(&name) {
+            let component = component_hash(&hash)
+                .ok_or_else(|| Error::new(ErrorKind::Internal, "invalid component hash"))?;
+            let Some(bytes) = ignore_not_found(client.functions().download(component).await)?
+            else {
+                continue;
+            };
+            files.save(&name, &bytes)?;
+        }
+        listed.components.push(hash);
+    }
+    Ok(listed)
+}
+
+fn ignore_not_found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Encrypts the aliases and schedules into the file `name` if the backup is encrypted.
+pub fn encrypt(
+    files: &Files,
+    functions: Functions,
+    name: String,
+) -> Result<Functions, BackupError> {
+    if !files.encrypts() {
+        return Ok(functions);
+    }
+    let text = serde_json::to_vec(&functions).context(ManifestSnafu { path: files.directory() })?;
+    files.save(&name, &text)?;
+    Ok(Functions { encrypted: Some(name), ..Functions::default() })
+}
+
+/// Returns the aliases and schedules, decrypting them if necessary.
+pub fn decrypt(files: &Files, functions: &Functions) -> Result<Functions, BackupError> {
+    let Some(name) = &functions.encrypted else { return Ok(functions.clone()) };
+    let text = files.load(name)?;
+    serde_json::from_slice(&text).context(ManifestSnafu { path: files.directory().join(name) })
+}
+
+/// Reads a component and compares it with its hash.
+pub fn read_component(files: &Files, component: &str) -> Result<Vec<u8>, BackupError> {
+    let name = component_file(component);
+    let bytes = files.load(&name)?;
+    let (is_same, path) =
+        (ComponentHash::of(&bytes).to_string() == component, files.directory().join(name));
+    ensure!(is_same, CorruptSnafu { path, reason: "component hash does not match the file name" });
+    Ok(bytes)
+}
+
+/// Restores the settings and uploads the components, preserving each alias's history.
+pub async fn restore(
+    files: &Files,
+    functions: &Functions,
+    node: &ShardedRaftNode,
+) -> Result<(), BackupError> {
+    let client = node.client().await?;
+    if let Some(retention) = functions.retention {
+        client
+            .admin()
+            .set_retention(retention)
+            .await
+            .context(WriteSnafu { what: "the retention policy" })?;
+    }
+    for (prefix, limit) in &functions.quotas {
+        client
+            .admin()
+            .set_quota(prefix, Some(*limit))
+            .await
+            .context(WriteSnafu { what: "the quotas" })?;
+    }
+    restore_names(&client, files, &functions.names).await?;
+    // Restore the policy after the aliases: it may require signatures, which are not backed up.
+    Ok(restore_policy(&client, &functions.policy).await?)
+}
+
+async fn restore_policy(client: &Client, policy: &Policy) -> Result<(), Error> {
+    for (role, permissions) in policy.roles.clone() {
+        // The first ticket of the new cluster has this role, and must be able to issue the others.
+        let permissions =
+            if role.as_str() == "admin" { vec![Permission::Admin] } else { permissions };
+        client.admin().change_access(AccessChange::SetRole { role, permissions }).await?;
+    }
+    for (names, keys) in policy.key_scopes.clone() {
+        client.admin().change_access(AccessChange::SetKeyScope { names, keys }).await?;
+    }
+    for (prefix, units) in &policy.budgets {
+        client.admin().set_budget(prefix, Some(*units)).await?;
+    }
+    Ok(())
+}
+
+/// Restores each alias's history and canary without adding extra entries.
+///
+/// A component is stored only while an alias references it, and each upload adds a history entry. A
+/// canary that appears in no history is therefore held briefly by a temporary alias. Aliases with
+/// such canaries are restored first; there are fewer of them than components, so the temporary
+/// alias is within the limit.
+async fn restore_names(
+    client: &Client,
+    files: &Files,
+    names: &[AliasContent],
+) -> Result<(), BackupError> {
+    const _: () = assert!(COMPONENTS_MAX <= ALIASES_MAX);
+    let mut spare = String::from("restore");
+    for number in 0..names.len() {
+        if names.iter().all(|name| name.name != spare) {
+            break;
+        }
+        spare = format!("restore-{number}");
+    }
+    let mut stored: BTreeSet<&String> = names.iter().flat_map(|name| &name.history).collect();
+    let mut others = vec![];
+    for name in names {
+        match &name.canary {
+            Some((canary, _)) if stored.insert(canary) => {
+                upload_history(client, files, name).await?;
+                let bytes = read_component(files, canary)?;
+                client.functions().upload(&spare, bytes).await.context(writing(name))?;
+                set_canary(client, files, name).await?;
+                client.functions().remove_alias(&spare).await.context(writing(name))?;
+            }
+            _ => others.push(name),
+        }
+    }
+    for name in &others {
+        upload_history(client, files, name).await?;
+    }
+    for name in &others {
+        set_canary(client, files, name).await?;
+    }
+    Ok(())
+}
+
+async fn upload_history(
+    client: &Client,
+    files: &Files,
+    name: &AliasContent,
+) -> Result<(), BackupError> {
+    for component in &name.history {
+        let bytes = read_component(files, component)?;
+        client.functions().upload(&name.name, bytes).await.context(writing(name))?;
+    }
+    Ok(())
+}
+
+async fn set_canary(
+    client: &Client,
+    files: &Files,
+    name: &AliasContent,
+) -> Result<(), BackupError> {
+    let Some((component, percent)) = &name.canary else { return Ok(()) };
+    let reason = format!("invalid canary hash for alias {}", name.name);
+    let canary =
+        component_hash(component).context(CorruptSnafu { path: files.directory(), reason })?;
+    client.functions().canary(&name.name, Some((canary, *percent))).await.context(writing(name))
+}
+
+fn writing(name: &AliasContent) -> WriteSnafu<String> {
+    WriteSnafu { what: format!("alias {}", name.name) }
+}
+
+/// Fails if any schedule description is invalid.
+pub fn check_schedules(files: &Files, functions: &Functions) -> Result<(), BackupError> {
+    for content in &functions.schedules {
+        let reason = format!("cannot decode schedule {}", content.name);
+        ensure!(content.schedule().is_some(), CorruptSnafu { path: files.directory(), reason });
+    }
+    Ok(())
+}

@@ -1,0 +1,277 @@
+//! The manifest of a backup: what it holds, and the checksum of each file.
+
+use std::collections::BTreeMap;
+
+use aspen_core::ids::{ComponentHash, Timestamp};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use snafu::{OptionExt, ResultExt, ensure};
+
+use super::catalog::Functions;
+use super::error::*;
+use super::files::Files;
+
+/// The backup format version that this binary reads and writes.
+pub const FORMAT: u32 = 1;
+
+/// The name of the manifest.
+const COMPLETE: &str = "manifest.json";
+
+/// The name of the manifest while the backup is in progress.
+const BEGUN: &str = "begun.json";
+
+/// Marks a directory whose files are to be discarded by the next backup.
+const ABANDONED: &str = "begun.abandoned";
+
+/// The strings surrounding the 64-digit hex checksum in a manifest's last member.
+const CHECKSUM: (&str, &str) = (",\n  \"checksum\": \"", "\"\n}\n");
+
+/// The content of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    pub format: u32,
+    /// The version of Aspen that made the backup.
+    pub version: String,
+    /// The cluster, 32 hex digits.
+    pub cluster: String,
+    /// The backup's timestamp: commit time in milliseconds since 1970.
+    pub time: u64,
+    /// The number of shards of the cluster.
+    pub shards: u16,
+    /// The public keys for which the backup is encrypted, in order.
+    pub recipients: Vec<String>,
+    /// The content of each shard, by its number.
+    pub content: BTreeMap<u16, ShardContent>,
+    #[serde(flatten)]
+    pub functions: Functions,
+}
+
+/// The content of a shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardContent {
+    /// The revision of the shard.
+    pub revision: u64,
+    /// The record files, in key order.
+    pub records: Vec<Part>,
+    /// The records hash of the shard, 64 hex digits.
+    pub hash: String,
+    /// The lease file.
+    pub leases: Option<Part>,
+}
+
+/// A file of a backup, with its size and checksum.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Part {
+    pub file: String,
+    /// The number of records or leases.
+    pub entries: u64,
+    /// Uncompressed size in bytes.
+    pub bytes: u64,
+    /// The SHA-256 of these bytes, 64 hex digits.
+    pub sha256: String,
+    /// The size of the file.
+    pub file_bytes: u64,
+}
+
+/// The size of a backup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    pub keys: u64,
+    /// Uncompressed size in bytes.
+    pub bytes: u64,
+}
+
+impl Manifest {
+    /// The subdirectory for temporary files of an unfinished backup.
+    pub const SCRATCH: &str = "begun.scratch";
+
+    /// Creates an empty manifest.
+    pub fn new(files: &Files, cluster: u128, shards: u16, time: Timestamp) -> Manifest {
+        Manifest {
+            format: FORMAT,
+            version: env!("CARGO_PKG_VERSION").into(),
+            cluster: format!("{cluster:032x}"),
+            time: time.get(),
+            shards,
+            recipients: files.recipients(),
+            content: BTreeMap::new(),
+            functions: Functions::default(),
+        }
+    }
+
+    /// Prepares a directory for a backup that starts from the beginning. It must be empty, or hold
+    /// an unfinished backup, which is discarded.
+    pub fn claim(files: &Files) -> Result<(), BackupError> {
+        let path = files.directory();
+        let list = || -> std::io::Result<Vec<_>> { path.read_dir()?.collect() };
+        let found = std::fs::create_dir_all(path).and_then(|()| list());
+        let mut found = found.context(IoSnafu { what: "read", path })?;
+        found.retain(|file| !is_of_disk(file));
+        let has = |starts: &[&str], file: &std::fs::DirEntry| {
+            starts.iter().any(|start| file.file_name().to_string_lossy().starts_with(start))
+        };
+        let is_ours = |file| has(&["begun.", "shard-", "component-", "functions.json"], file);
+        let is_begun = found.iter().any(|file| has(&["begun."], file));
+        ensure!(found.is_empty() || is_begun && found.iter().all(is_ours), NotEmptySnafu { path });
+        // The marker comes first, so that no manifest outlives its files.
+        files.replace(ABANDONED, &[])?;
+        files.remove(BEGUN)?;
+        for file in found.iter().filter(|file| file.file_name() != ABANDONED) {
+            if file.path().is_dir() {
+                std::fs::remove_dir_all(file.path())
+                    .context(IoSnafu { what: "remove", path: file.path() })?
+            } else {
+                files.remove(&file.file_name().to_string_lossy())?
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the manifest of a completed backup, if there is one.
+    pub fn find(files: &Files) -> Result<Option<Manifest>, BackupError> {
+        let manifest: Option<Manifest> = read(files, COMPLETE)?;
+        if let Some(shard) = manifest.as_ref().and_then(|it| it.missing_shards().pop()) {
+            let reason = format!("shard {shard} is missing");
+            return CorruptSnafu { path: files.directory().join(COMPLETE), reason }.fail();
+        }
+        Ok(manifest)
+    }
+
+    /// Reads the manifest of a complete backup.
+    pub fn read(files: &Files) -> Result<Manifest, BackupError> {
+        Self::find(files)?.context(IncompleteSnafu { path: files.directory() })
+    }
+
+    /// Reads the manifest of an unfinished backup in this directory, if there is one.
+    pub fn read_begun(files: &Files) -> Result<Option<Manifest>, BackupError> {
+        read(files, BEGUN)
+    }
+
+    /// Adds the records of a shard whose leases are already in the manifest.
+    pub fn add(&mut self, shard: u16, records: ShardContent) {
+        let content = self.content.entry(shard).or_default();
+        *content = ShardContent { leases: content.leases.take(), ..records };
+    }
+
+    /// Saves the progress so far.
+    pub fn save_begun(&self, files: &Files) -> Result<(), BackupError> {
+        write(files, BEGUN, self)?;
+        files.remove(ABANDONED)
+    }
+
+    /// Marks the backup as complete.
+    pub fn complete(&self, files: &Files) -> Result<(), BackupError> {
+        self.save_begun(files)?;
+        let (begun, path) = (files.directory().join(BEGUN), files.directory().join(COMPLETE));
+        let rename = || {
+            std::fs::rename(begun, &path)?;
+            std::fs::File::open(files.directory())?.sync_all()
+        };
+        rename().context(IoSnafu { what: "write", path: files.directory().join(COMPLETE) })?;
+        files.pass_on(COMPLETE)
+    }
+
+    /// Removes a complete backup.
+    pub fn remove(files: &Files) -> Result<(), BackupError> {
+        let path = files.directory();
+        // Remove the manifest first so that a crash cannot leave a backup that looks complete.
+        let removed = std::fs::remove_file(path.join(COMPLETE));
+        let removed = removed.and_then(|()| std::fs::remove_dir_all(path));
+        removed.context(IoSnafu { what: "remove", path })
+    }
+
+    /// Returns the shards whose records are not copied. A shard without keys has one empty file.
+    pub fn missing_shards(&self) -> Vec<u16> {
+        (0..self.shards)
+            .filter(|shard| self.content.get(shard).is_none_or(|it| it.records.is_empty()))
+            .collect()
+    }
+
+    /// Returns the size of the records.
+    pub fn totals(&self) -> Totals {
+        let parts = self.content.values().flat_map(|shard| &shard.records);
+        parts.fold(Totals::default(), |Totals { keys, bytes }, part| Totals {
+            keys: keys + part.entries,
+            bytes: bytes + part.bytes,
+        })
+    }
+}
+
+impl ShardContent {
+    /// Returns the files of the shard.
+    pub fn parts(&self) -> impl Iterator<Item = &Part> {
+        self.records.iter().chain(&self.leases)
+    }
+}
+
+impl Part {
+    /// Checks that the file exists with the expected size. Needs no key and does not read the
+    /// content.
+    pub fn must_exist(&self, files: &Files) -> Result<(), BackupError> {
+        let path = files.directory().join(&self.file);
+        let size = path.metadata().ok().context(MissingSnafu { path: &path })?.len();
+        let reason = format!("file is {size} bytes; expected {}", self.file_bytes);
+        ensure!(size == self.file_bytes, CorruptSnafu { path, reason });
+        Ok(())
+    }
+}
+
+/// Reads a manifest in the current format, or returns `None` if it does not exist.
+pub fn read<T: DeserializeOwned>(files: &Files, name: &str) -> Result<Option<T>, BackupError> {
+    /// The only field common to all format versions.
+    #[derive(Deserialize)]
+    struct Format {
+        format: u32,
+    }
+    let Some(text) = files.manifest(name)? else { return Ok(None) };
+    let path = files.directory().join(name);
+    let Format { format } = serde_json::from_slice(&text).context(ManifestSnafu { path: &path })?;
+    ensure!(format == FORMAT, FormatSnafu { path, format, expected: FORMAT });
+    let covered = text.len().saturating_sub(64 + CHECKSUM.1.len());
+    let reason = "checksum mismatch";
+    ensure!(
+        text[covered..] == *checksum(&text[..covered]).as_bytes(),
+        CorruptSnafu { path, reason }
+    );
+    serde_json::from_slice(&text).map(Some).context(ManifestSnafu { path })
+}
+
+/// Writes a manifest.
+pub fn write<T: Serialize>(files: &Files, name: &str, manifest: &T) -> Result<(), BackupError> {
+    let text = serde_json::to_string_pretty(manifest);
+    let text = text.context(ManifestSnafu { path: files.directory().join(name) })?;
+    let covered = text.strip_suffix("\n}").unwrap_or(&text).to_string() + CHECKSUM.0;
+    let end = checksum(covered.as_bytes());
+    files.replace(name, (covered + &end).as_bytes())
+}
+
+/// Returns the trailer that follows `covered` in a manifest: its SHA-256 and the closing brace.
+fn checksum(covered: &[u8]) -> String {
+    hex(&Sha256::digest(covered)) + CHECKSUM.1
+}
+
+/// Returns true for the directory that a new file system has at its root.
+pub fn is_of_disk(file: &std::fs::DirEntry) -> bool {
+    file.file_name() == "lost+found"
+}
+
+/// Returns the name of a component's file.
+pub fn component_file(hash: &str) -> String {
+    format!("component-{hash}.wasm")
+}
+
+/// Parses a hash from 64 hex digits.
+pub fn component_hash(text: &str) -> Option<ComponentHash> {
+    Some(ComponentHash::new(unhex(text)?.try_into().ok()?))
+}
+
+/// Returns bytes as hex digits.
+pub fn hex(bytes: &[u8]) -> String {
+    data_encoding::HEXLOWER.encode(bytes)
+}
+
+/// Decodes hex digits into bytes.
+pub fn unhex(text: &str) -> Option<Vec<u8>> {
+    data_encoding::HEXLOWER.decode(text.as_bytes()).ok()
+}

@@ -1,0 +1,350 @@
+//! Reads a backup as of a point in time by merging a full backup with later changes.
+//!
+//! ```text
+//! changes, newest first   b = 3 | a removed | b = 2      the first change read for a key wins
+//! full backup             a = 1 | b = 1 | c = 1          supplies the unchanged keys
+//! ```
+//!
+//! Guarantees that each key is emitted once, batched into parts for its shard's log. Keys changed
+//! since the full backup are held in memory, but their values are not. Out of scope: the new
+//! cluster (`restore.rs`).
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use aspen_client::{Error, ErrorKind};
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::change::Image;
+use aspen_core::entry::RestoredPart;
+use aspen_core::ids::{LeaseId, Owner, Revision, ShardId, Timestamp};
+use aspen_core::key::Key;
+use aspen_core::placement::ShardRouter;
+use aspen_core::state::LeaseImage;
+use aspen_core::view::Record;
+
+use super::changes::{SavedChange, SavedSet};
+use super::error::*;
+use super::hash::RecordsHash;
+use super::manifest::Totals;
+use super::part::{LeaseEntry, PartReader};
+use super::restore_point::RestorePoint;
+
+/// Bytes of keys and values after which a part is proposed.
+const PART_BYTES: usize = 1 << 20;
+
+/// Records after which a part is proposed.
+const PART_RECORDS: usize = 4_096;
+
+/// Leases without their keys after which a part is proposed.
+const PART_LEASES: usize = 32_768;
+
+/// Maximum expected expiry delay in milliseconds. A lease that outlived its deadline by more than
+/// this was extended, as happens when a shard loses its leader.
+const EXPIRY_LAG_MS: u64 = 10_000;
+
+/// The remaining time assumed for a lease of unknown duration, in milliseconds.
+const UNLISTED_MS: u64 = 600_000;
+
+/// The keys that changed since the full backup.
+#[derive(Default)]
+struct ChangedKeys(HashMap<Key, Option<Image>>);
+
+impl ChangedKeys {
+    /// Processes a change older than all previous ones. Returns the key's record at the restore
+    /// time, if it exists and is now known.
+    fn older(&mut self, key: &Key, change: SavedChange) -> Option<Record> {
+        let after = match change {
+            SavedChange::Written(image) => Some(image),
+            SavedChange::Removed | SavedChange::Ended => None,
+        };
+        match self.0.get_mut(key) {
+            // The value comes from an older change; later ones only changed the key's lease.
+            Some(newest) => {
+                let value = after?.value?;
+                Image { value: Some(value), ..newest.take()? }.record()
+            }
+            None => {
+                let waits = after.as_ref().is_some_and(|image| image.value.is_none());
+                self.0.insert(key.clone(), after.clone().filter(|_| waits));
+                after?.record()
+            }
+        }
+    }
+
+    /// Processes a record from the full backup.
+    fn oldest(&mut self, key: &Key, record: Record) -> Option<Record> {
+        match self.0.remove(key) {
+            Some(newest) => Image { value: Some(record.value), ..newest? }.record(),
+            None => Some(record),
+        }
+    }
+}
+
+/// The result of reading.
+#[derive(Debug, Default)]
+pub struct Read {
+    pub totals: Totals,
+    pub hash: RecordsHash,
+}
+
+/// The starting values for a restored cluster's revision and lease counters.
+///
+/// The old cluster kept running after the backup, so clients may hold newer revisions and leases.
+/// These must not be valid in the new cluster, so both counters are bumped, as with etcd's
+/// `--bump-revision`. The new values derive from the clock, so a second restore of the same backup
+/// also skips past the first.
+#[derive(Clone, Copy, Debug)]
+pub struct Floors {
+    pub revision: Revision,
+    pub lease: LeaseId,
+}
+
+impl Floors {
+    /// The minimum bump, in case the clock is wrong. etcd's manual recommends the same value.
+    const JUMP: u64 = 1_000_000_000;
+    /// 2026-01-01, in milliseconds since 1970.
+    const EPOCH_MS: u64 = 1_767_225_600_000;
+    /// More than a shard can use. Revisions stay below 2^53 for 285 years, and lease numbers within
+    /// their 48 bits for 89 years.
+    const REVISIONS_PER_MS: u64 = 1_000;
+    const LEASES_PER_MS: u64 = 100;
+
+    /// Returns the floors for restoring `restore_point` at the current time.
+    pub fn of(restore_point: &RestorePoint) -> Floors {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let ms = (now as u64).max(restore_point.time.get()).saturating_sub(Self::EPOCH_MS);
+        let saved = restore_point.manifest.content.values().map(|shard| shard.revision).max();
+        let revision = saved.unwrap_or(0).saturating_add(Self::JUMP);
+        Floors {
+            revision: Revision::new(revision.max(ms.saturating_mul(Self::REVISIONS_PER_MS))),
+            lease: LeaseId::new(ms.saturating_mul(Self::LEASES_PER_MS).max(Self::JUMP)).number(),
+        }
+    }
+}
+
+/// Receives a part for a shard. Returns false to stop reading.
+pub type PartSink = Box<dyn Fn(ShardId, RestoredPart) -> bool + Send>;
+
+/// Reads the records of all shards, and sends them in parts.
+pub struct Reader {
+    restore_point: RestorePoint,
+    router: ShardRouter,
+    /// The cluster has as many shards as before.
+    is_same: bool,
+    /// The new cluster's starting counters.
+    floors: Floors,
+    leases: BTreeMap<(ShardId, LeaseId), LeaseEntry>,
+    /// Keys whose lease or TTL expired shortly after the restore time, with their expiry times.
+    ends: HashMap<Key, Timestamp>,
+    /// The last lease number assigned on each shard.
+    next_lease: BTreeMap<ShardId, LeaseId>,
+    /// The ids of shared leases on the shards of the new cluster.
+    renumbered: BTreeMap<(ShardId, LeaseId, ShardId), LeaseId>,
+    /// Parts read but not yet sent.
+    parts: BTreeMap<ShardId, (RestoredPart, usize)>,
+    sink: PartSink,
+    read: Read,
+}
+
+impl Reader {
+    /// Creates a reader for a cluster sharded by `router`.
+    pub fn new(
+        restore_point: RestorePoint,
+        router: ShardRouter,
+        floors: Floors,
+        sink: PartSink,
+    ) -> Reader {
+        let is_same = router.shards() == restore_point.manifest.shards;
+        let ends = HashMap::new();
+        let (leases, next_lease, renumbered, parts, read) = Default::default();
+        Reader {
+            restore_point,
+            router,
+            is_same,
+            floors,
+            leases,
+            ends,
+            next_lease,
+            renumbered,
+            parts,
+            sink,
+            read,
+        }
+    }
+
+    /// Reads everything.
+    pub fn read(mut self) -> Result<Read, BackupError> {
+        self.read_leases()?;
+        let mut changed = ChangedKeys::default();
+        let (time, base) =
+            (self.restore_point.time, Timestamp::new(self.restore_point.manifest.time));
+        for segment in std::mem::take(&mut self.restore_point.segments) {
+            for part in segment.changes.iter().rev() {
+                let mut reader = PartReader::open(&self.restore_point.changes, part)?;
+                let mut sets = vec![];
+                while let Some(set) = reader.change_set()? {
+                    sets.push(set);
+                }
+                for set in sets.into_iter().rev() {
+                    if set.time > time {
+                        self.record_lease_ends(set);
+                    } else if set.time > base {
+                        self.change(&mut changed, set)?;
+                    }
+                }
+            }
+        }
+        for (shard, content) in std::mem::take(&mut self.restore_point.manifest.content) {
+            let (shard, mut hash) = (ShardId::new(shard), RecordsHash::default());
+            for part in &content.records {
+                let mut reader = PartReader::open(&self.restore_point.base, part)?;
+                while let Some((key, record)) = reader.record()? {
+                    hash.add(&key, &record);
+                    if let Some(record) = changed.oldest(&key, record) {
+                        self.add(shard, key, record)?;
+                    }
+                }
+            }
+            hash.must_match(&self.restore_point.base, shard.get(), &content)?;
+        }
+        let shards: Vec<ShardId> = self.parts.keys().copied().collect();
+        shards.into_iter().try_for_each(|shard| self.send(shard))?;
+        Ok(self.read)
+    }
+
+    /// Records which keys expire after the restore time, and when.
+    fn record_lease_ends(&mut self, set: SavedSet) {
+        for (key, change) in set.changes.into_iter().rev() {
+            match change {
+                SavedChange::Ended => self.ends.insert(key, set.time),
+                SavedChange::Removed | SavedChange::Written(_) => self.ends.remove(&key),
+            };
+        }
+    }
+
+    fn change(&mut self, changed: &mut ChangedKeys, set: SavedSet) -> Result<(), BackupError> {
+        for (key, change) in set.changes.into_iter().rev() {
+            if let Some(record) = changed.older(&key, change) {
+                self.add(set.shard, key, record)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the leases, and sends those that clients know by their ids.
+    fn read_leases(&mut self) -> Result<(), BackupError> {
+        for (shard, content) in &self.restore_point.manifest.content {
+            let Some(part) = &content.leases else { continue };
+            let mut reader = PartReader::open(&self.restore_point.base, part)?;
+            while let Some(lease) = reader.lease()? {
+                let lease = self.as_of_time(lease, self.restore_point.manifest.time);
+                self.leases.insert((ShardId::new(*shard), lease.lease), lease);
+            }
+        }
+        for segment in self.restore_point.segments.iter().rev() {
+            let Some(part) = &segment.leases else { continue };
+            let mut reader = PartReader::open(&self.restore_point.changes, part)?;
+            while let Some((shard, lease)) = reader.lease_of()? {
+                let lease = self.as_of_time(lease, segment.until);
+                self.leases.insert((shard, lease.lease), lease);
+            }
+        }
+        let shared = self.leases.iter().filter(|(_, lease)| self.is_same && !lease.is_private);
+        for ((shard, _), lease) in shared.map(|(at, lease)| (*at, *lease)).collect::<Vec<_>>() {
+            self.part(shard).0.leases.push(image(&lease));
+            if self.part(shard).0.leases.len() >= PART_LEASES {
+                self.send(shard)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, from: ShardId, key: Key, mut record: Record) -> Result<(), BackupError> {
+        let shard = self.router.shard(key.as_bytes());
+        let mut lease =
+            (record.lease != LeaseId::NONE).then(|| self.lease(from, &key, record.lease));
+        if !self.is_same {
+            (record.create_revision, record.mod_revision) =
+                (self.floors.revision, self.floors.revision);
+            if let Some(lease) = &mut lease {
+                let last = self.next_lease.entry(shard).or_insert(self.floors.lease);
+                let mut new = || {
+                    *last = last.next();
+                    if lease.is_private { *last } else { last.on(shard) }
+                };
+                lease.lease = if lease.is_private {
+                    new()
+                } else {
+                    let old = (from, lease.lease, shard);
+                    *self.renumbered.entry(old).or_insert_with(new)
+                };
+                record.lease = lease.lease;
+            }
+        }
+        self.read.totals.keys += 1;
+        self.read.totals.bytes += self.read.hash.add(&key, &record);
+        let bytes = key.as_bytes().len() + record.value.as_bytes().len();
+        let (part, size) = self.part(shard);
+        if let Some(lease) = lease
+            && part.leases.last().is_none_or(|last| last.lease != lease.lease)
+        {
+            part.leases.push(image(&lease));
+        }
+        part.revision = part.revision.max(record.mod_revision);
+        part.records.push((key, record));
+        *size += bytes;
+        if *size >= PART_BYTES || part.records.len() >= PART_RECORDS {
+            self.send(shard)?;
+        }
+        Ok(())
+    }
+
+    /// Adjusts a lease listed at `listed` to the time it had remaining at the restore time.
+    fn as_of_time(&self, lease: LeaseEntry, listed: u64) -> LeaseEntry {
+        let (due, time) = (listed.saturating_add(lease.left_ms), self.restore_point.time.get());
+        let left_ms = if due.saturating_add(EXPIRY_LAG_MS) < time {
+            lease.ttl_ms
+        } else {
+            due.saturating_sub(time)
+        };
+        LeaseEntry { left_ms, ..lease }
+    }
+
+    /// Returns a lease as of the restore time. An unlisted lease began and ended between two
+    /// listings, so its duration is known only if it expired the key.
+    fn lease(&self, shard: ShardId, key: &Key, lease: LeaseId) -> LeaseEntry {
+        let ended = self.ends.get(key).map(|end| end.since(self.restore_point.time));
+        let left_ms = ended.unwrap_or(UNLISTED_MS).max(1);
+        let ended = LeaseEntry {
+            lease,
+            ttl_ms: left_ms,
+            left_ms,
+            is_private: lease.shard().is_none(),
+            owner: Owner::ADMIN,
+        };
+        self.leases.get(&(shard, lease)).copied().unwrap_or(ended)
+    }
+
+    fn part(&mut self, shard: ShardId) -> &mut (RestoredPart, usize) {
+        self.parts.entry(shard).or_default()
+    }
+
+    fn send(&mut self, shard: ShardId) -> Result<(), BackupError> {
+        let Some((part, _)) = self.parts.remove(&shard) else { return Ok(()) };
+        // The receiver is gone if a part was rejected; that error is reported instead.
+        if (self.sink)(shard, part) {
+            Ok(())
+        } else {
+            Err(Error::new(ErrorKind::Internal, "restore stopped unexpectedly").into())
+        }
+    }
+}
+
+/// Converts a lease for the new cluster. Leases that clients keep alive get their full TTL again,
+/// because clients need time to find the cluster.
+fn image(lease: &LeaseEntry) -> LeaseImage {
+    let LeaseEntry { lease, ttl_ms, left_ms, is_private, owner } = *lease;
+    let left_ms = if is_private { left_ms } else { ttl_ms };
+    let left_ms = if is_injected(Bug::EndLeases) { 0 } else { left_ms };
+    LeaseImage { lease, ttl_ms, due: RestoredPart::DUE.after(left_ms), is_private, owner }
+}

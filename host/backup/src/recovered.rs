@@ -1,0 +1,126 @@
+//! Writes the state that quorum-loss recovery has rebuilt as an ordinary backup.
+
+use aspen_core::ids::Timestamp;
+use aspen_core::key::{Key, KeyRange};
+use aspen_core::state::Resident;
+use aspen_core::view::{HostError, Record, View};
+use aspen_node::Recovered;
+use snafu::ResultExt;
+
+use super::catalog::{AliasContent, Functions, ScheduleContent};
+use super::error::*;
+use super::files::Files;
+use super::functions;
+use super::hash::RecordsHash;
+use super::manifest::{Manifest, ShardContent, Totals, component_file};
+use super::part::{LeaseEntry, PartFiles, PartWriter};
+
+/// Saves a recovered cluster in a directory that [`Manifest::claim`] has prepared. A shard without
+/// a replica is empty. Each restore of the backup reports `differences`.
+pub fn save_recovered(
+    recovered: &mut Recovered,
+    differences: Vec<String>,
+    files: &Files,
+    progress: impl Fn(Totals),
+) -> Result<Manifest, BackupError> {
+    let time = recovered.shards.iter().map(|shard| shard.time).max().unwrap_or_default();
+    let mut manifest = Manifest::new(files, recovered.cluster, recovered.router.shards(), time);
+    let policy = recovered.policy.clone().unwrap_or_default();
+    let mut listed = Functions { policy, differences, ..Functions::default() };
+    for shard in recovered.missing() {
+        let records = PartFiles::new(files, format!("shard-{}", shard.get()), "records");
+        let content = ShardContent::of(records, RecordsHash::default(), 0)?;
+        manifest.content.insert(shard.get(), content);
+    }
+    // Every shard stores the aliases; take them from the most recent state.
+    recovered.shards.sort_by_key(|it| (std::cmp::Reverse(it.time), it.shard));
+    for recovered in &mut recovered.shards {
+        let (shard, revision) = (recovered.shard.get(), recovered.state.header().revision);
+        let content = recovered.state.read(|view, resident| {
+            list(view, resident, files, &mut listed)?;
+            let leases = Some(save_leases(resident, files, shard, time)?);
+            let (records, hash) = save_records(view, files, shard, &progress)?;
+            Ok(ShardContent { leases, ..ShardContent::of(records, hash, revision.get())? })
+        });
+        let content: Result<_, BackupError> =
+            content.context(IoSnafu { what: "read the state in", path: files.directory() })?;
+        manifest.content.insert(shard, content?);
+    }
+    recovered.shards.sort_by_key(|it| it.shard);
+    manifest.functions = functions::encrypt(files, listed, "functions.json".into())?;
+    manifest.complete(files)?;
+    Ok(manifest)
+}
+
+/// Adds a shard's catalog. Aliases and retention come from the first shard.
+fn list(
+    view: &dyn View,
+    resident: &Resident,
+    files: &Files,
+    listed: &mut Functions,
+) -> Result<(), BackupError> {
+    let schedules = resident.schedules.iter().map(|(name, it)| ScheduleContent::new(name, it));
+    listed.schedules.extend(schedules);
+    for quota in resident.quotas.iter() {
+        listed.quotas.entry(quota.prefix.clone()).or_insert(quota.limit);
+    }
+    if listed.retention.is_some() {
+        return Ok(());
+    }
+    listed.retention = Some(resident.change_log.status().retention);
+    for (name, alias) in view.components().aliases().map_err(unreadable(files))? {
+        listed.names.push(AliasContent::new(&name, &alias));
+        for component in alias.components() {
+            let hash = component.to_string();
+            if !listed.components.contains(&hash)
+                && let Some(bytes) =
+                    view.components().component(component).map_err(unreadable(files))?
+            {
+                files.save(&component_file(&hash), &bytes)?;
+                listed.components.push(hash);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn save_leases(
+    resident: &Resident,
+    files: &Files,
+    shard: u16,
+    time: Timestamp,
+) -> Result<super::manifest::Part, BackupError> {
+    let mut file = PartWriter::create(files, format!("shard-{shard}.leases.gz"))?;
+    resident.leases.all().try_for_each(|lease| file.lease(&LeaseEntry::new(lease, time)))?;
+    file.finish()
+}
+
+fn save_records(
+    view: &dyn View,
+    files: &Files,
+    shard: u16,
+    progress: &impl Fn(Totals),
+) -> Result<(PartFiles, RecordsHash), BackupError> {
+    let mut records = PartFiles::new(files, format!("shard-{shard}"), "records");
+    let (mut hash, mut saved) = (RecordsHash::default(), Ok(()));
+    let mut save = |key: &[u8], record: Record| {
+        let key = Key::new(key.to_vec()).map_err(|error| HostError::new("reading a key", error));
+        let key = key.map_err(unreadable(files))?;
+        progress(Totals { keys: 1, bytes: hash.add(&key, &record) });
+        records.file()?.record(&key, &record)
+    };
+    let scanned = view.scan(&KeyRange::all(), false, &mut |key, record| {
+        saved = save(key, record);
+        saved.is_ok()
+    });
+    saved.and(scanned.map_err(unreadable(files)))?;
+    Ok((records, hash))
+}
+
+fn unreadable(files: &Files) -> impl Fn(HostError) -> BackupError {
+    move |error| BackupError::Io {
+        what: "read the state in",
+        path: files.directory().into(),
+        source: std::io::Error::other(aspen_core::error_text::text_of(&error)),
+    }
+}

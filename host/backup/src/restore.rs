@@ -1,0 +1,242 @@
+//! Restores a backup into a new cluster.
+//!
+//! ```text
+//! backup | records and leases -> the first node's log, many parts at a time | read back
+//!        | settings, components | schedules, last part
+//! ```
+//!
+//! Guarantees that the restored data is read back and verified, and that no revision or lease ID
+//! from the old cluster is reused. Records keep their revisions and leases if the shard count is
+//! unchanged; otherwise they get new ones. Out of scope: creating the node, which must not be
+//! serving clients yet (`join.rs`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use aspen_core::access::Policy;
+use aspen_core::entry::RestoredPart;
+use aspen_core::ids::Name;
+use aspen_core::ids::{ShardId, Timestamp};
+use aspen_core::key::{Key, unescape};
+use aspen_core::limits::{NAME_BYTES_MAX, SCHEDULES_MAX};
+use aspen_core::placement::ShardRouter;
+use aspen_core::view::Record;
+use aspen_node::ShardedRaftNode;
+use futures::future::join;
+use futures::stream::{StreamExt, TryStreamExt, unfold};
+use snafu::ensure;
+use tokio::sync::mpsc;
+
+use super::catalog::{Functions, ScheduleContent};
+use super::create::in_background;
+use super::error::*;
+use super::files::Files;
+use super::functions;
+use super::hash::RecordsHash;
+use super::manifest::Totals;
+use super::manifest::component_hash;
+use super::merge::{Floors, Reader};
+use super::part::RECORD_HEAD;
+use super::restore_point::{RestorePoint, find};
+use aspen_protocol::exact_time;
+
+/// Maximum number of parts in flight to the log.
+const PARTS_AT_ONCE: usize = 8;
+
+/// Number of parts to read ahead. The single-threaded simulator reads all parts first.
+const PARTS_AHEAD: usize = if cfg!(madsim) { 1 << 20 } else { PARTS_AT_ONCE };
+
+/// The length of a suffix such as `-256000`: 256 shards have no more schedules than that.
+const SUFFIX_BYTES_MAX: usize = 7;
+
+/// A restore point whose files have been located.
+pub struct Restorable {
+    restore_point: RestorePoint,
+    functions: Functions,
+}
+
+impl Restorable {
+    /// Locates the restore point for `to`, or the latest if `None`. A wrong key fails here, before
+    /// anything is created.
+    pub fn find(files: &Files, to: Option<Timestamp>) -> Result<Restorable, BackupError> {
+        let restore_point = find(files, to)?;
+        let (directory, listed) = &restore_point.functions;
+        let mut functions = functions::decrypt(directory, listed)?;
+        functions.rewind(restore_point.time, router_of(&restore_point)?);
+        functions.drop_unsaved_components();
+        if let [last, earlier @ ..] = &restore_point.segments[..] {
+            let before = match earlier.first() {
+                Some(segment) => functions::decrypt(&restore_point.changes, &segment.functions)?,
+                None => functions::decrypt(&restore_point.base, &restore_point.manifest.functions)?,
+            };
+            if before.policy != functions.policy && restore_point.time.get() < last.until {
+                let [from, to] = [last.after, last.until].map(|it| exact_time(Timestamp::new(it)));
+                let line =
+                    format!("the access policy is restored as of {to}; it changed after {from}");
+                functions.differences.push(line);
+            }
+        }
+        functions::check_schedules(directory, &functions)?;
+        Ok(Restorable { restore_point, functions })
+    }
+
+    /// Returns the restore time.
+    pub fn time(&self) -> Timestamp {
+        self.restore_point.time
+    }
+
+    /// Returns the number of shards of the saved cluster.
+    pub fn shards(&self) -> u16 {
+        self.restore_point.manifest.shards
+    }
+
+    /// Describes how the restored cluster will differ from the original at the restore time.
+    pub fn differences(&self) -> &[String] {
+        &self.functions.differences
+    }
+
+    /// Returns the number of components that the restore compiles.
+    pub fn components(&self) -> usize {
+        self.functions.mentioned().collect::<BTreeSet<_>>().len()
+    }
+
+    /// Returns the access policy that will be restored.
+    pub fn policy(&self) -> &Policy {
+        &self.functions.policy
+    }
+
+    /// Distributes the schedules over the shards of the new cluster. Names are unique only within a
+    /// shard, so a schedule whose name is taken there gets a numeric suffix, and a line in
+    /// [`Self::differences`].
+    ///
+    /// # Errors
+    /// If a shard would have more than [`SCHEDULES_MAX`] schedules.
+    pub fn place_schedules(&mut self, router: ShardRouter) -> Result<(), BackupError> {
+        let shards = self.shards();
+        let Functions { schedules, differences, .. } = &mut self.functions;
+        let mut taken: BTreeSet<String> = schedules.iter().map(|it| it.name.clone()).collect();
+        let mut placed: BTreeMap<ShardId, BTreeSet<String>> = BTreeMap::new();
+        for ScheduleContent { name, key, .. } in schedules {
+            // `find` has checked the key and the name, which is ASCII.
+            let shard = router.shard(&unescape(key).unwrap_or_default());
+            let names = placed.entry(shard).or_default();
+            if names.contains(name) {
+                let stem = &name[..name.len().min(NAME_BYTES_MAX - SUFFIX_BYTES_MAX)];
+                let mut candidates = (2..).map(|number| format!("{stem}-{number}"));
+                let free = candidates.find(|it| taken.insert(it.clone())).unwrap_or_default();
+                differences.push(format!(
+                    "schedule {name} at {key} was renamed to {free}: the name is already in use on \
+                     {shard}"
+                ));
+                *name = free;
+            }
+            names.insert(name.clone());
+        }
+        let count = placed.values().map(BTreeSet::len).max().unwrap_or(0);
+        ensure!(count <= SCHEDULES_MAX, TooManySchedulesSnafu { count, shards });
+        Ok(())
+    }
+
+    /// Reads the records as a restore does, and returns their size and hash.
+    pub fn hash(self) -> Result<(Totals, RecordsHash), BackupError> {
+        let (files, _) = &self.restore_point.functions;
+        let mut components = self.functions.components.iter();
+        components.try_for_each(|hash| functions::read_component(files, hash).map(drop))?;
+        let (router, floors) = (router_of(&self.restore_point)?, Floors::of(&self.restore_point));
+        let read = Reader::new(self.restore_point, router, floors, Box::new(|_, _| true)).read()?;
+        Ok((read.totals, read.hash))
+    }
+
+    /// Loads the backup into a new single-node cluster and returns its records hash. If `is_paused`
+    /// is set, no schedules run. Calls `progress` with the size of each part.
+    pub async fn restore(
+        mut self,
+        node: &ShardedRaftNode,
+        is_paused: bool,
+        progress: impl Fn(Totals),
+    ) -> Result<RecordsHash, BackupError> {
+        self.place_schedules(node.router())?;
+        let Restorable { restore_point, functions } = self;
+        let (sender, receiver) = mpsc::channel(PARTS_AHEAD);
+        let (files, _) = restore_point.functions.clone();
+        let send = move |shard, part| sender.blocking_send((shard, part)).is_ok();
+        let floors = Floors::of(&restore_point);
+        let reader = Reader::new(restore_point, node.router(), floors, Box::new(send));
+        let parts =
+            unfold(receiver, |mut receiver| async { Some((receiver.recv().await?, receiver)) });
+        let progress = &progress;
+        let proposed =
+            parts.map(Ok).try_for_each_concurrent(PARTS_AT_ONCE, |(shard, part)| async move {
+                let size = size_of(&part);
+                propose(node, shard, part).await.map(|()| progress(size))
+            });
+        let (read, proposed) = join(in_background(move || reader.read()), proposed).await;
+        // A rejected part also stops the reader, so report the rejection first.
+        let read = proposed.and(read)?;
+        // Verify before the last part, which allows TTLs to expire and schedules to write.
+        let keys = |shard| node.shard_status(shard).map_or(0, |status| status.keys);
+        let (found, expected) = (node.router().all().map(keys).sum::<u64>(), read.totals.keys);
+        ensure!(found == expected, KeysSnafu { found, expected });
+        let found = RecordsHash::of_cluster(&node.client().await?, None, drop).await?;
+        ensure!(found == read.hash, DiffersSnafu);
+        functions::restore(&files, &functions, node).await?;
+        finish(&functions, node, is_paused, floors).await?;
+        Ok(found)
+    }
+}
+
+/// Returns the router of the saved cluster.
+fn router_of(restore_point: &RestorePoint) -> Result<ShardRouter, BackupError> {
+    let (router, path) =
+        (ShardRouter::new(restore_point.manifest.shards), restore_point.base.directory());
+    router.or_else(|error| CorruptSnafu { path, reason: error.to_string() }.fail())
+}
+
+async fn propose(
+    node: &ShardedRaftNode,
+    shard: ShardId,
+    part: RestoredPart,
+) -> Result<(), BackupError> {
+    node.restore(shard, part).await.map_err(|refused| BackupError::Refused { refused })
+}
+
+fn size_of(part: &RestoredPart) -> Totals {
+    let bytes = |(key, record): &(Key, Record)| {
+        (RECORD_HEAD + key.as_bytes().len() + record.value.as_bytes().len()) as u64
+    };
+    Totals { keys: part.records.len() as u64, bytes: part.records.iter().map(bytes).sum() }
+}
+
+/// Resumes lease expiry and starts the schedules.
+async fn finish(
+    functions: &Functions,
+    node: &ShardedRaftNode,
+    is_paused: bool,
+    floors: Floors,
+) -> Result<(), BackupError> {
+    let mut deployers = vec![];
+    for alias in &functions.names {
+        // The names and the hashes are valid: their components were just uploaded.
+        deployers.extend(alias.deployers.iter().filter_map(|(hash, tenant)| {
+            Some((Name::new(alias.name.as_str()).ok()?, component_hash(hash)?, tenant.clone()))
+        }));
+    }
+    for shard in node.router().all() {
+        let schedules = functions.schedules.iter().filter_map(ScheduleContent::schedule);
+        // A schedule that was paused stays paused: its author may have been revoked.
+        let schedules =
+            schedules.map(|(name, it)| (name, if is_paused { it.with_pause(true) } else { it }));
+        let is_here = |key: &Key| node.router().shard(key.as_bytes()) == shard;
+        let schedules = schedules.filter(|(_, schedule)| is_here(&schedule.call.key)).collect();
+        let Floors { revision, lease: last_lease } = floors;
+        let part = RestoredPart {
+            revision,
+            last_lease,
+            schedules,
+            deployers: deployers.clone(),
+            is_last: true,
+            ..RestoredPart::default()
+        };
+        propose(node, shard, part).await?;
+    }
+    Ok(())
+}

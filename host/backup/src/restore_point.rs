@@ -1,0 +1,224 @@
+//! Locates the files needed for point-in-time recovery.
+//!
+//! ```text
+//! base-1  08:00     base-2  09:00
+//! changes 07:59 .......................... 10:12    gap    10:30 ...
+//! 09:30   base-2 and the segments from 09:00 to 09:30
+//! ```
+//!
+//! Guarantees that a missing segment causes an error, never a restore to a different time.
+
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::ids::Timestamp;
+use snafu::{ResultExt, ensure};
+
+use super::catalog::Functions;
+use super::chain::{CHANGES, Segment, numbered, numbers, readable};
+use super::error::*;
+use super::files::Files;
+use super::manifest::{Manifest, Part, ShardContent, component_file};
+
+/// The name prefix of the full backups within a continuous backup.
+pub const BASE: &str = "base-";
+
+/// The inputs to a restore.
+pub struct RestorePoint {
+    pub time: Timestamp,
+    /// The full backup taken at or before the restore time.
+    pub base: Files,
+    pub manifest: Manifest,
+    /// The changes since then, the newest segment first.
+    pub segments: Vec<Segment>,
+    /// The directory of the segments.
+    pub changes: Files,
+    /// Components, aliases and schedules as of the restore time or later, and their directory.
+    pub functions: (Files, Functions),
+}
+
+/// A full backup's directory and manifest.
+pub type Base = (Files, Manifest);
+
+/// Returns the result of reading each completed base backup's manifest, oldest first. A standalone
+/// full backup is its own only base.
+pub fn all_bases(files: &Files) -> Result<Vec<Result<Base, BackupError>>, BackupError> {
+    // Report the underlying cause if the directory itself is missing.
+    let path = files.directory();
+    ensure!(!path.is_file(), ArchiveSnafu { path });
+    path.read_dir().context(IoSnafu { what: "read", path })?;
+    let base = |files: Files| Some(Manifest::find(&files).transpose()?.map(|found| (files, found)));
+    if let Some(only) = base(files.clone()) {
+        return Ok(vec![only]);
+    }
+    let numbers = numbered(files, BASE, "")?.into_iter();
+    Ok(numbers.map(|number| files.inside(&format!("{BASE}{number}"))).filter_map(base).collect())
+}
+
+/// Returns the full backups with no missing files, oldest first. Fails if there are only incomplete
+/// ones.
+pub fn bases(files: &Files) -> Result<Vec<Base>, BackupError> {
+    let complete = |(files, manifest): Base| {
+        let parts = manifest.content.values().flat_map(ShardContent::parts);
+        must_have(&files, parts, &manifest.functions).map(|()| (files, manifest))
+    };
+    let all = all_bases(files)?.into_iter().map(|base| base.and_then(complete));
+    let (good, bad): (Vec<_>, Vec<_>) = all.partition(Result::is_ok);
+    if good.is_empty() { bad } else { good }.into_iter().collect()
+}
+
+/// Checks that each file listed in a manifest exists and has the expected size, if known.
+fn must_have<'a>(
+    files: &Files,
+    mut parts: impl Iterator<Item = &'a Part>,
+    functions: &Functions,
+) -> Result<(), BackupError> {
+    parts.try_for_each(|part| part.must_exist(files))?;
+    let components = functions.components.iter().map(|hash| component_file(hash));
+    components.chain(functions.encrypted.clone()).try_for_each(|name| files.must_have(&name))
+}
+
+fn must_be_whole(changes: &Files, segment: &Segment) -> Result<(), BackupError> {
+    must_have(changes, segment.changes.iter().chain(&segment.leases), &segment.functions)
+}
+
+/// Returns the inclusive time ranges that can be restored, oldest first. A missing or truncated
+/// file ends a range. File contents are not read.
+pub fn ranges(files: &Files) -> Result<Vec<(Timestamp, Timestamp)>, BackupError> {
+    let changes = files.inside(CHANGES);
+    let mut runs: Vec<Segment> = vec![];
+    let mut last: Option<Segment> = None;
+    for segment in readable(&changes)?.filter(|it| must_be_whole(&changes, it).is_ok()) {
+        match runs.last_mut() {
+            Some(run) if last.is_some_and(|last| last.is_before(&segment)) => {
+                run.until = segment.until;
+            }
+            // Any changes from this interval that were in the previous segment are lost.
+            _ if !segment.is_first => {
+                runs.push(Segment { after: segment.until, ..segment.clone() });
+            }
+            _ => runs.push(segment.clone()),
+        }
+        last = Some(segment);
+    }
+    let mut ranges: Vec<(u64, u64)> = vec![];
+    for (_, Manifest { time, .. }) in bases(files)? {
+        let run = runs.iter().find(|run| run.after <= time && time <= run.until);
+        let until = run.map_or(time, |run| run.until);
+        if ranges.last().is_none_or(|range| range.1 != until) {
+            ranges.push((time, until));
+        }
+    }
+    let time = Timestamp::new;
+    Ok(ranges.into_iter().map(|(first, last)| (time(first), time(last))).collect())
+}
+
+/// Annotates a file error with the ranges that can still be restored.
+pub fn with_ranges(files: &Files, error: BackupError) -> BackupError {
+    match ranges(files) {
+        Ok(ranges) if !ranges.is_empty() => {
+            BackupError::PartiallyRestorable { source: Box::new(error), ranges }
+        }
+        _ => error,
+    }
+}
+
+/// Finds the files for `to`, or for the latest time if `None`. Files that are not needed may be
+/// missing or corrupt.
+pub fn find(files: &Files, to: Option<Timestamp>) -> Result<RestorePoint, BackupError> {
+    let mut bases = bases(files)?;
+    ensure!(!bases.is_empty(), IncompleteSnafu { path: files.directory() });
+    let changes = files.inside(CHANGES);
+    let time = match (to, numbers(&changes)?.last()) {
+        (Some(to), _) => to.get(),
+        (None, last) => {
+            let last = last.map(|number| Segment::read(&changes, *number)).transpose();
+            let last = last.map_err(|error| with_ranges(files, error))?;
+            let times = bases.iter().map(|(_, manifest)| manifest.time);
+            times.chain(last.map(|last| last.until)).max().unwrap_or_default()
+        }
+    };
+    let no_restore_point = || match ranges(files) {
+        Ok(ranges) => BackupError::NoRestorePoint {
+            path: files.directory().into(),
+            time: Timestamp::new(time),
+            ranges,
+        },
+        Err(error) => error,
+    };
+    bases.retain(|(_, manifest)| manifest.time <= time);
+    let Some((base, manifest)) = bases.pop() else { return Err(no_restore_point()) };
+    let segments = if manifest.time == time {
+        vec![]
+    } else {
+        between(&changes, manifest.time, time)?.ok_or_else(no_restore_point)?
+    };
+    for segment in &segments {
+        let reason = "it contains changes from a different cluster";
+        ensure!(
+            segment.cluster == manifest.cluster,
+            CorruptSnafu { path: changes.directory(), reason }
+        );
+        must_be_whole(&changes, segment).map_err(|error| with_ranges(files, error))?;
+    }
+    let functions = match segments.first() {
+        Some(segment) => (changes.clone(), segment.functions.clone()),
+        None => (base.clone(), manifest.functions.clone()),
+    };
+    Ok(RestorePoint { time: Timestamp::new(time), base, manifest, segments, changes, functions })
+}
+
+/// Returns the segments covering all changes after `from` up to `to`, newest first, or `None` if
+/// any are missing.
+fn between(files: &Files, from: u64, to: u64) -> Result<Option<Vec<Segment>>, BackupError> {
+    let mut needed: Vec<Segment> = vec![];
+    for segment in readable(files)?.rev().filter(|segment| segment.after < to) {
+        let is_next = match needed.last() {
+            Some(next) => segment.is_before(next),
+            None => segment.until >= to,
+        };
+        if !is_next && !is_injected(Bug::IgnoreHole) {
+            return Ok(None);
+        }
+        // The segment that ends before the full backup may contain later changes.
+        let is_last = segment.until <= from || segment.is_first && segment.after <= from;
+        needed.push(segment);
+        if is_last {
+            return Ok(Some(needed));
+        }
+    }
+    Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::files::Keys;
+    use super::*;
+
+    /// Creates segments with these start and end times; the third starts a new chain after a gap.
+    fn segments(times: &[(u64, u64)]) -> (tempfile::TempDir, Files) {
+        let directory = tempfile::tempdir().unwrap();
+        let files = Files::new(directory.path(), Keys::default());
+        for (number, (after, until)) in (1..).zip(times) {
+            let first = Segment::first("c".into(), number, *after);
+            let is_first = number == 1 || number == 3;
+            Segment { until: *until, is_first, ..first }.save(&files).unwrap();
+        }
+        (directory, files)
+    }
+
+    #[test]
+    fn restore_starts_at_the_first_segment_with_later_changes() {
+        let (_directory, files) = segments(&[(10, 20), (20, 30), (40, 50), (50, 60)]);
+        let found = |from, to| {
+            let found = between(&files, from, to).unwrap();
+            found.map(|found| found.iter().map(|segment| segment.number).collect::<Vec<_>>())
+        };
+        assert_eq!(found(10, 20), Some(vec![1]));
+        assert_eq!(found(20, 25), Some(vec![2, 1]), "the first may have changes after 20");
+        assert_eq!(found(25, 30), Some(vec![2, 1]));
+        assert_eq!(found(41, 60), Some(vec![4, 3]));
+        assert_eq!(found(40, 45), Some(vec![3]), "a chain begins there");
+        assert_eq!(found(25, 45), None, "a gap");
+        assert_eq!(found(35, 45), None, "in the gap");
+        assert_eq!(found(41, 61), None, "not yet");
+    }
+}

@@ -1,0 +1,100 @@
+//! [`Connection`]: a client of a cluster, or of a store in this process.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use aspen_client::{Client, Error, ErrorKind, Options, Ticket};
+use aspen_core::error_text::text_of;
+use aspen_node::{Embedded, NodeError};
+use tokio_real::runtime::Handle;
+use tokio_real::spawn;
+use tokio_real::sync::{Mutex, watch};
+
+use crate::arguments::{invalid, milliseconds};
+
+/// A client and its embedded store, if any, which closes with it.
+pub struct Connection {
+    client: Client,
+    /// Locked while the store shuts down, so that every caller of `close` waits for that.
+    store: Arc<Mutex<Option<Embedded>>>,
+    is_closed: watch::Sender<bool>,
+    /// The runtime that shuts down a store that was never closed.
+    runtime: Handle,
+}
+
+impl Connection {
+    fn new(client: Client, store: Option<Embedded>) -> Connection {
+        let (store, is_closed) = (Arc::new(Mutex::new(store)), watch::Sender::default());
+        Connection { client, store, is_closed, runtime: Handle::current() }
+    }
+
+    /// Connects with a ticket string. The timeout covers an operation and all its retries.
+    pub async fn connect(ticket: &str, timeout_ms: Option<f64>) -> Result<Connection, Error> {
+        let ticket = ticket.trim().parse::<Ticket>()?;
+        let mut options = Options::default();
+        options.timeout = timeout_ms.map_or(Ok(options.timeout), milliseconds)?;
+        if options.timeout.is_zero() {
+            return Err(invalid("the timeout must be positive"));
+        }
+        options.attempt_timeout = options.attempt_timeout.min(options.timeout);
+        let client = Client::connect_with(&ticket, options).await?;
+        Ok(Connection::new(client, None))
+    }
+
+    /// Opens the store in a directory, creating it with `shards` shards if necessary.
+    pub async fn open(directory: PathBuf, shards: u16) -> Result<Connection, Error> {
+        // Use an absolute path, since the working directory may change. An empty path is rejected.
+        let directory = std::path::absolute(directory);
+        let directory =
+            directory.map_err(|error| invalid(format!("invalid directory: {error}")))?;
+        // Use a separate task, so that the store is closed after opening if the caller cancels.
+        let opened = spawn(async move {
+            let store = aspen_node::open_sharded(directory, shards).await.map_err(open_error)?;
+            Ok(Connection::new(store.client(), Some(store)))
+        });
+        opened.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
+    }
+
+    /// Returns the client.
+    pub fn client(&self) -> Client {
+        self.client.clone()
+    }
+
+    /// Closes the client and any embedded store. In-flight requests fail.
+    pub async fn close(&self) {
+        self.is_closed.send_replace(true);
+        let (client, store) = (self.client(), self.store.clone());
+        // Use a separate task, so that it completes even if the caller is canceled.
+        let closing = spawn(async move {
+            let mut store = store.lock().await;
+            match store.take() {
+                Some(embedded) => embedded.close().await,
+                None => client.close().await,
+            }
+        });
+        // A panic was reported when it happened.
+        let _ = closing.await;
+    }
+
+    /// Completes when [`Connection::close`] has been called.
+    pub(crate) async fn closed(&self) {
+        // Fails only without a sender, and `self` holds one.
+        let _ = self.is_closed.subscribe().wait_for(|is_closed| *is_closed).await;
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        // If the lock is held, `close` is already shutting the store down.
+        if let Some(store) = self.store.try_lock().ok().and_then(|mut store| store.take()) {
+            self.runtime.spawn(store.close());
+        }
+    }
+}
+
+fn open_error(error: NodeError) -> Error {
+    match error {
+        NodeError::Shards { .. } => invalid(text_of(&error)),
+        _ => Error::new(ErrorKind::FailedPrecondition, text_of(&error)),
+    }
+}

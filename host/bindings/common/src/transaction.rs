@@ -1,0 +1,67 @@
+//! Transaction state that a garbage-collected object can share between threads.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use aspen_client::{Client, ClientTransaction, Error, ErrorKind, Transaction};
+
+/// A transaction builder that can be committed once.
+pub struct Builder(Mutex<Option<ClientTransaction>>);
+
+impl Builder {
+    pub fn new(client: &Client) -> Builder {
+        Builder(Mutex::new(Some(client.transaction())))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<ClientTransaction>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds an expectation or a write.
+    pub fn add(
+        &self,
+        step: impl FnOnce(ClientTransaction) -> ClientTransaction,
+    ) -> Result<(), Error> {
+        let mut transaction = self.lock();
+        *transaction = Some(step(transaction.take().ok_or_else(submitted)?));
+        Ok(())
+    }
+
+    pub(crate) fn take(&self) -> Result<ClientTransaction, Error> {
+        self.lock().take().ok_or_else(submitted)
+    }
+
+    /// Commits the transaction and returns its revision.
+    pub async fn commit(&self) -> Result<u64, Error> {
+        Ok(self.take()?.commit().await?.revision.get())
+    }
+}
+
+fn submitted() -> Error {
+    Error::new(ErrorKind::Closed, "the transaction was already submitted; start a new one")
+}
+
+/// The retry state of a callback transaction.
+pub struct Attempts(tokio_real::sync::Mutex<aspen_client::Attempts>);
+
+impl Attempts {
+    pub fn new(client: &Client) -> Attempts {
+        Attempts(client.attempts().into())
+    }
+
+    /// Starts the next attempt.
+    pub async fn begin(&self) -> Result<Transaction, Error> {
+        self.0.lock().await.begin().await
+    }
+
+    /// Commits an attempt, or aborts it if the callback failed. Returns false if its reads were
+    /// invalidated and it must be retried.
+    pub async fn end(&self, transaction: &Transaction, has_failed: bool) -> Result<bool, Error> {
+        let result =
+            if has_failed { Err(transaction.abort("the callback failed")) } else { Ok(()) };
+        match self.0.lock().await.end(transaction, result).await {
+            Ok(reply) => Ok(reply.is_some()),
+            Err(_) if has_failed => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+}

@@ -1,0 +1,468 @@
+/**
+ * The client and its data operations.
+ *
+ * @module
+ */
+import { types } from 'node:util';
+
+import {
+  bytes,
+  checkNoMore,
+  checkOptions,
+  expectationOf,
+  limitOf,
+  rangeOf,
+  readAtOf,
+  startOf,
+  typeError,
+} from './arguments.js';
+import { FunctionError } from './errors.js';
+import { Functions, Leases } from './namespaces.js';
+import { run, unlessAborted } from './native.js';
+import { Consumer, Watch, paginate } from './streams.js';
+import { Transaction, TransactionBuilder } from './transaction.js';
+import { decodeResult } from './values.js';
+
+/** @import { Abortable, ChangeSet, Data, DryRun, Expected, Exports, Item } from './types.js' */
+/** @import { Keys, ReadAt, Record, ScanOptions, ScanPage } from './types.js' */
+/** @import { WatchOptions, Written } from './types.js' */
+
+/**
+ * A client for a cluster or an embedded store.
+ *
+ * Requests are retried until the client's timeout, and a retry never applies a write twice. Reads
+ * are linearizable by default. An unknown option, an option of the wrong type or an extra argument
+ * causes a `TypeError`.
+ */
+export class Client {
+  /** @type {any} */
+  #inner;
+
+  /** Use `connect()` or `open()` instead. @param {unknown} inner */
+  constructor(inner) {
+    this.#inner = inner;
+    /** @readonly */
+    this.functions = new Functions(inner);
+    /** @readonly */
+    this.leases = new Leases(inner);
+  }
+
+  /** Closes the connection or the embedded store. In-flight requests fail. */
+  async close() {
+    await run(undefined, () => this.#inner.close());
+  }
+
+  /** Supports `await using`. */
+  [Symbol.asyncDispose]() {
+    return this.close();
+  }
+
+  /**
+   * Returns a key's record, or `undefined` if the key does not exist.
+   *
+   * @param {Data} key
+   * @param {Abortable & { at?: ReadAt }} [options]
+   * @param {[]} extra
+   * @returns {Promise<Record | undefined>}
+   */
+  async get(key, options = {}, ...extra) {
+    const { at, signal } = checkOptions('get', options, ['at', 'signal'], extra);
+    const record = await run(signal, (abort) => this.#inner.get(bytes(key), readAtOf(at), abort));
+    return record ?? undefined;
+  }
+
+  /**
+   * Reads several keys atomically and returns their records in the same order.
+   *
+   * @param {readonly Data[]} keys
+   * @param {Abortable & { at?: ReadAt }} [options]
+   * @param {[]} extra
+   * @returns {Promise<(Record | undefined)[]>}
+   */
+  async getMany(keys, options = {}, ...extra) {
+    const { at, signal } = checkOptions('getMany', options, ['at', 'signal'], extra);
+    if (!Array.isArray(keys)) typeError(keys, 'an array', 'keys');
+    /** @type {(Record | null)[]} */
+    const records = await run(signal, (abort) =>
+      this.#inner.getMany(keys.map(bytes), readAtOf(at), abort),
+    );
+    return records.map((record) => record ?? undefined);
+  }
+
+  /**
+   * Writes a key. The key expires after `ttlMs` or with `lease`, if either is given.
+   *
+   * @param {Data} key
+   * @param {Data} value
+   * @param {Abortable & { ttlMs?: number, lease?: string }} [options]
+   * @param {[]} extra
+   * @returns {Promise<Written>}
+   */
+  async put(key, value, options = {}, ...extra) {
+    checkOptions('put', options, ['ttlMs', 'lease', 'signal'], extra);
+    const { ttlMs, lease, signal } = options;
+    return run(signal, (abort) => this.#inner.put(bytes(key), bytes(value), ttlMs, lease, abort));
+  }
+
+  /**
+   * Deletes a key. Returns false if it did not exist.
+   *
+   * @param {Data} key
+   * @param {Abortable} [options]
+   * @param {[]} extra
+   * @returns {Promise<boolean>}
+   */
+  async delete(key, options = {}, ...extra) {
+    const { signal } = checkOptions('delete', options, ['signal'], extra);
+    return run(signal, (abort) => this.#inner.delete(bytes(key), abort));
+  }
+
+  /**
+   * Deletes a range in batches, not atomically. Returns the number of keys deleted.
+   *
+   * @param {Keys} keys
+   * @param {Abortable} [options]
+   * @param {[]} extra
+   * @returns {Promise<number>}
+   */
+  async deleteRange(keys, options = {}, ...extra) {
+    const { signal } = checkOptions('deleteRange', options, ['signal'], extra);
+    return run(signal, (abort) => this.#inner.deleteRange(rangeOf(keys), abort));
+  }
+
+  /**
+   * Iterates over a range in key order. `at: 'snapshot'` reads one consistent snapshot.
+   *
+   * @param {Keys} [keys]
+   * @param {ScanOptions & { reverse?: boolean }} [options]
+   * @param {[]} extra
+   * @returns {AsyncGenerator<Item, void, void>}
+   */
+  async *scan(keys = '', options = {}, ...extra) {
+    checkOptions('scan', options, ['limit', 'reverse', 'keysOnly', 'at', 'signal'], extra);
+    const scan = scanOf(keys, options);
+    yield* paginate(options.signal, (abort) => this.#inner.scan(scan, abort));
+  }
+
+  /**
+   * Like {@link Client.scan}, but resumes from a token, which supplies the range and direction.
+   *
+   * @param {string} token
+   * @param {ScanOptions} [options]
+   * @param {[]} extra
+   * @returns {AsyncGenerator<Item, void, void>}
+   */
+  async *resumeScan(token, options = {}, ...extra) {
+    checkOptions('resumeScan', options, ['limit', 'keysOnly', 'at', 'signal'], extra);
+    const scan = resumedScanOf(token, options);
+    yield* paginate(options.signal, (abort) => this.#inner.scan(scan, abort));
+  }
+
+  /**
+   * Returns the first page of a range, with a continuation token that any client can use.
+   *
+   * @param {Keys} [keys]
+   * @param {ScanOptions & { reverse?: boolean }} [options]
+   * @param {[]} extra
+   * @returns {Promise<ScanPage>}
+   */
+  async scanPage(keys = '', options = {}, ...extra) {
+    checkOptions('scanPage', options, ['limit', 'reverse', 'keysOnly', 'at', 'signal'], extra);
+    const scan = scanOf(keys, options);
+    return run(options.signal, (abort) => this.#inner.scanPage(scan, abort));
+  }
+
+  /**
+   * Returns the page that follows a continuation token.
+   *
+   * @param {string} token
+   * @param {ScanOptions} [options]
+   * @param {[]} extra
+   * @returns {Promise<ScanPage>}
+   */
+  async resumeScanPage(token, options = {}, ...extra) {
+    checkOptions('resumeScanPage', options, ['limit', 'keysOnly', 'at', 'signal'], extra);
+    const scan = resumedScanOf(token, options);
+    return run(options.signal, (abort) => this.#inner.scanPage(scan, abort));
+  }
+
+  /**
+   * Iterates over a key's retained changes, oldest first.
+   *
+   * @param {Data} key
+   * @param {Abortable} [options]
+   * @param {[]} extra
+   * @returns {AsyncGenerator<ChangeSet, void, void>}
+   */
+  async *versions(key, options = {}, ...extra) {
+    const { signal } = checkOptions('versions', options, ['signal'], extra);
+    yield* paginate(signal, (abort) => this.#inner.versions(bytes(key), abort));
+  }
+
+  /**
+   * Watches a range for changes.
+   *
+   * @param {Keys} [keys]
+   * @param {WatchOptions} [options]
+   * @param {[]} extra
+   * @returns {Promise<Watch>}
+   */
+  async watch(keys = '', options = {}, ...extra) {
+    checkOptions('watch', options, ['start', 'before', 'signal'], extra);
+    const { start, before = false, signal } = options;
+    const inner = await run(signal, (abort) =>
+      this.#inner.watch(rangeOf(keys), startOf(start), before, abort),
+    );
+    return new Watch(inner, signal);
+  }
+
+  /**
+   * Returns a snapshot of a range, and a watch for every change after that snapshot.
+   *
+   * @param {Keys} [keys]
+   * @param {Abortable} [options]
+   * @param {[]} extra
+   * @returns {Promise<{ items: Item[], watch: Watch }>}
+   */
+  async scanAndWatch(keys = '', options = {}, ...extra) {
+    const { signal } = checkOptions('scanAndWatch', options, ['signal'], extra);
+    const [items, inner] = await run(signal, (abort) =>
+      this.#inner.scanAndWatch(rangeOf(keys), abort),
+    );
+    return { items, watch: new Watch(inner, signal) };
+  }
+
+  /**
+   * Returns a worker for the consumer `name`.
+   *
+   * A new consumer begins at `start`; an existing one resumes from its cursor. If the worker
+   * crashes or its signal aborts, another takes over after `takeoverTimeoutMs` (default 10,000).
+   *
+   * @param {string} name
+   * @param {Keys} [keys]
+   * @param {WatchOptions & { takeoverTimeoutMs?: number }} [options]
+   * @param {[]} extra
+   * @returns {Promise<Consumer>}
+   */
+  async consumer(name, keys = '', options = {}, ...extra) {
+    checkOptions('consumer', options, ['start', 'before', 'takeoverTimeoutMs', 'signal'], extra);
+    const { start, before = false, takeoverTimeoutMs, signal } = options;
+    const settings = { start: startOf(start), before, takeoverMs: takeoverTimeoutMs };
+    const inner = await run(signal, (abort) =>
+      this.#inner.consumer(name, rangeOf(keys), settings, abort),
+    );
+    return new Consumer(inner, signal);
+  }
+
+  /**
+   * Starts building a transaction. To use a callback instead, see {@link Client.transact}.
+   *
+   * Example: `await client.transaction().expect('stock', seen).put('stock', '6').commit()`
+   *
+   * @param {[]} extra
+   */
+  transaction(...extra) {
+    checkNoMore('transaction', extra);
+    return new TransactionBuilder(this.#inner.transaction());
+  }
+
+  /**
+   * Runs `work` in a transaction, retrying on conflicts, and returns its result.
+   *
+   * `work` may run several times, so it should have no side effects outside the transaction. If it
+   * throws, the transaction is aborted.
+   *
+   * @template T
+   * @param {(transaction: Transaction) => Promise<T>} work
+   * @param {Abortable} [options]
+   * @param {[]} extra
+   * @returns {Promise<T>}
+   */
+  async transact(work, options = {}, ...extra) {
+    const { signal } = checkOptions('transact', options, ['signal'], extra);
+    // A generator's body would not run, so an empty transaction would commit.
+    if (typeof work !== 'function' || types.isGeneratorFunction(work))
+      typeError(work, 'an async function', 'work');
+    const attempts = this.#inner.attempts();
+    for (;;) {
+      const inner = await run(signal, (abort) => attempts.begin(abort));
+      const transaction = new Transaction(inner, signal);
+      /** @type {T} */
+      let value;
+      try {
+        value = await unlessAborted(signal, work(transaction));
+      } catch (error) {
+        signal?.throwIfAborted();
+        // Retry if the reads were invalidated, which may have caused the error.
+        if (await run(signal, (abort) => attempts.end(inner, true, abort))) throw error;
+        continue;
+      } finally {
+        transaction.end();
+      }
+      if (await run(signal, (abort) => attempts.end(inner, false, abort))) return value;
+    }
+  }
+
+  /**
+   * Returns a typed component. Generate `F` with `aspen function client-gen --lang typescript`.
+   *
+   * @template {Exports} F
+   * @param {string} name
+   * @param {[]} extra
+   * @returns {Component<F>}
+   */
+  component(name, ...extra) {
+    checkNoMore('component', extra);
+    return new Component(this, name);
+  }
+
+  /**
+   * Calls a function exactly once, on the shard that owns `key`. With `crossShard`, the function
+   * can access keys on any shard. Throws {@link FunctionError} if the function returns an error.
+   *
+   * @param {string} component
+   * @param {string} name
+   * @param {readonly unknown[]} args
+   * @param {Abortable & { key: Data, crossShard?: boolean }} options
+   * @param {[]} extra
+   * @returns {Promise<any>}
+   */
+  async call(component, name, args, options, ...extra) {
+    checkOptions('call', options, ['key', 'crossShard', 'signal'], extra);
+    const { key, crossShard, signal } = options;
+    return this.#call({ component, name, args, key }, crossShard ? 'cross-shard' : 'call', signal);
+  }
+
+  /**
+   * Calls a function if every expectation holds, and throws `Conflict` otherwise. `expect` is a
+   * `Map` or an array of pairs; its keys must be on the call's shard.
+   *
+   * @param {string} component
+   * @param {string} name
+   * @param {readonly unknown[]} args
+   * @param {Abortable & { key: Data, expect: [Data, Expected][] | Map<Data, Expected> }} options
+   * @param {[]} extra
+   * @returns {Promise<any>}
+   */
+  async callIf(component, name, args, options, ...extra) {
+    checkOptions('callIf', options, ['key', 'expect', 'signal'], extra);
+    const { key, expect, signal } = options;
+    // `Array.from` would treat a plain object as empty, and the call would be unconditional.
+    if (!Array.isArray(expect) && !types.isMap(expect))
+      typeError(expect, 'an array or Map', 'expect');
+    const expected = Array.from(expect, (pair) =>
+      Array.isArray(pair) ? expectationOf(pair[0], pair[1]) : typeError(pair, 'a pair', 'expect'),
+    );
+    return this.#call({ component, name, args, key }, 'call', signal, undefined, expected);
+  }
+
+  /**
+   * Runs a read-only function on the shard that owns `key`.
+   *
+   * @param {string} component
+   * @param {string} name
+   * @param {readonly unknown[]} args
+   * @param {Abortable & { key: Data, at?: ReadAt }} options
+   * @param {[]} extra
+   * @returns {Promise<any>}
+   */
+  async query(component, name, args, options, ...extra) {
+    const { key, at, signal } = checkOptions('query', options, ['key', 'at', 'signal'], extra);
+    return this.#call({ component, name, args, key }, 'query', signal, at);
+  }
+
+  /**
+   * Returns the result and effects that {@link Client.call} would have, without applying them.
+   *
+   * @param {string} component
+   * @param {string} name
+   * @param {readonly unknown[]} args
+   * @param {Abortable & { key: Data }} options
+   * @param {[]} extra
+   * @returns {Promise<DryRun>}
+   */
+  async dryRun(component, name, args, options, ...extra) {
+    const { key, signal } = checkOptions('dryRun', options, ['key', 'signal'], extra);
+    return this.#call({ component, name, args, key }, 'dry-run', signal);
+  }
+
+  /**
+   * @param {{ component: string, name: string, args: readonly unknown[], key: Data }} call
+   * @param {string} kind
+   * @param {AbortSignal | null | undefined} signal
+   * @param {ReadAt} [at]
+   * @param {object[]} [expected]
+   */
+  #call(call, kind, signal, at, expected = []) {
+    return this.functions.invoke(call, signal, async (target, { name, result }) => {
+      const { isError, value, effects } = await run(signal, (abort) =>
+        this.#inner.call(target, kind, readAtOf(at), expected, abort),
+      );
+      const type = result?.Result ? result.Result[isError ? 1 : 0] : result;
+      const returned = value && decodeResult(value, type);
+      if (isError) throw new FunctionError(`${call.component} ${name} returned an error`, returned);
+      return effects ? { value: returned, ...effects } : returned;
+    });
+  }
+}
+
+/**
+ * A component whose calls are checked by the TypeScript compiler.
+ *
+ * @template {Exports} F
+ */
+export class Component {
+  #client;
+  #name;
+
+  /**
+   * Use {@link Client.component}.
+   *
+   * @param {Client} client
+   * @param {string} name
+   */
+  constructor(client, name) {
+    this.#client = client;
+    this.#name = name;
+  }
+
+  /**
+   * Calls a function; see {@link Client.call}.
+   *
+   * @template {keyof F & string} N
+   * @param {N} name
+   * @param {Parameters<F[N]>} args
+   * @param {Abortable & { key: Data, crossShard?: boolean }} options
+   * @param {[]} extra
+   * @returns {Promise<ReturnType<F[N]>>}
+   */
+  call(name, args, options, ...extra) {
+    return this.#client.call(this.#name, name, args, options, ...extra);
+  }
+
+  /**
+   * Runs a read-only function; see {@link Client.query}.
+   *
+   * @template {keyof F & string} N
+   * @param {N} name
+   * @param {Parameters<F[N]>} args
+   * @param {Abortable & { key: Data, at?: ReadAt }} options
+   * @param {[]} extra
+   * @returns {Promise<ReturnType<F[N]>>}
+   */
+  query(name, args, options, ...extra) {
+    return this.#client.query(this.#name, name, args, options, ...extra);
+  }
+}
+
+/** @param {Keys} keys @param {ScanOptions & { reverse?: boolean }} options */
+function scanOf(keys, { limit, reverse = false, keysOnly = false, at }) {
+  return { range: rangeOf(keys), limit: limitOf(limit), reverse, keysOnly, at: readAtOf(at) };
+}
+
+/** @param {unknown} token @param {ScanOptions} options */
+function resumedScanOf(token, options) {
+  // The last page has no token. Accepting its `undefined` would scan the whole store.
+  if (typeof token !== 'string') typeError(token, 'string', 'token');
+  return { ...scanOf('', options), token };
+}

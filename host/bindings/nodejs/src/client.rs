@@ -1,0 +1,397 @@
+//! The native client: connections, keys, streams, leases and functions.
+
+use std::sync::Arc;
+
+use aspen_bindings::{
+    CallKind, CallResult, Connection, Stream, expiry, first_run, lease, milliseconds, precondition,
+};
+use aspen_client::{Error, ErrorKind};
+use aspen_core::val::encode_vals;
+use napi::bindgen_prelude::{Buffer, Env};
+use napi_derive::napi;
+use tokio_real::runtime::Handle;
+
+use crate::arguments::{At, ConsumerArguments, Expected, Range, ScanArguments, Target, Timing};
+use crate::records::{
+    JsDryRun, JsItem, JsRecord, JsScanPage, JsSchedule, Written, dry_run, items, record, schedule,
+};
+use crate::run::{Abort, Reply, run};
+use crate::streams::{Feed, Scan, Versions};
+use crate::transaction::{Attempts, Builder};
+
+/// A client for a cluster or an embedded store.
+#[napi]
+pub struct Client(Arc<Connection>);
+
+/// Connects with a ticket string.
+#[napi]
+pub fn connect<'env>(
+    env: &'env Env,
+    ticket: String,
+    timeout_ms: Option<f64>,
+    abort: Option<&Abort>,
+) -> Reply<'env, Client> {
+    run(
+        env,
+        abort,
+        async move { Ok(Client(Arc::new(Connection::connect(&ticket, timeout_ms).await?))) },
+    )
+}
+
+/// Opens the store in a directory, or creates one with the given shard count.
+#[napi]
+pub fn open<'env>(
+    env: &'env Env,
+    directory: String,
+    shards: u16,
+    abort: Option<&Abort>,
+) -> Reply<'env, Client> {
+    run(env, abort, async move {
+        Ok(Client(Arc::new(Connection::open(directory.into(), shards).await?)))
+    })
+}
+
+/// Counts the background tasks of this library. The tests use it to detect leaked operations.
+#[napi]
+pub fn running_tasks(env: &Env) -> Reply<'_, i64> {
+    run(env, None, async { Ok(Handle::current().metrics().num_alive_tasks() as i64) })
+}
+
+/// The functions of a component.
+#[napi(object)]
+pub struct Functions {
+    /// The signatures in WIT syntax.
+    pub texts: Vec<String>,
+    /// Parameter names, parameter types and result types, as JSON.
+    pub signatures: String,
+}
+
+/// The result of a function.
+#[napi(object)]
+pub struct ReturnValue {
+    pub is_error: bool,
+    pub value: Option<Buffer>,
+    /// The function's effects, for a dry run.
+    pub effects: Option<JsDryRun>,
+}
+
+#[napi]
+impl Client {
+    #[napi]
+    pub fn close<'env>(&self, env: &'env Env) -> Reply<'env, ()> {
+        let connection = self.0.clone();
+        run(env, None, async move {
+            connection.close().await;
+            Ok(())
+        })
+    }
+
+    #[napi]
+    pub fn get<'env>(
+        &self,
+        env: &'env Env,
+        key: Buffer,
+        at: At,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, Option<JsRecord>> {
+        let (client, key) = (self.0.client(), key.to_vec());
+        run(
+            env,
+            abort,
+            async move { Ok(client.get_at(key, at.convert()?).await?.as_ref().map(record)) },
+        )
+    }
+
+    #[napi]
+    pub fn get_many<'env>(
+        &self,
+        env: &'env Env,
+        keys: Vec<Buffer>,
+        at: At,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, Vec<Option<JsRecord>>> {
+        let keys: Vec<_> = keys.iter().map(|key| key.to_vec()).collect();
+        let client = self.0.client();
+        run(env, abort, async move {
+            let found = client.get_many(keys, at.convert()?).await?.records;
+            Ok(found.iter().map(|it| it.as_ref().map(record)).collect())
+        })
+    }
+
+    #[napi]
+    pub fn put<'env>(
+        &self,
+        env: &'env Env,
+        key: Buffer,
+        value: Buffer,
+        ttl_ms: Option<f64>,
+        lease_id: Option<String>,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, Written> {
+        let (client, key, value) = (self.0.client(), key.to_vec(), value.to_vec());
+        run(env, abort, async move {
+            let expiry = expiry(ttl_ms, lease_id.as_deref())?;
+            let written = client.put_expiring(key, value, expiry).await?;
+            let (version, revision) = (written.version.get(), written.revision.get());
+            Ok(Written { version: version as i64, revision: revision as i64 })
+        })
+    }
+
+    #[napi]
+    pub fn delete<'env>(
+        &self,
+        env: &'env Env,
+        key: Buffer,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, bool> {
+        let (client, key) = (self.0.client(), key.to_vec());
+        run(env, abort, async move { Ok(client.delete(key).await?.version.get() > 0) })
+    }
+
+    #[napi]
+    pub fn delete_range<'env>(
+        &self,
+        env: &'env Env,
+        range: Range,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, i64> {
+        let (client, range) = (self.0.client(), range.convert());
+        run(env, abort, async move { Ok(client.delete_range(range, |_| {}).await? as i64) })
+    }
+
+    #[napi]
+    pub fn scan<'env>(
+        &self,
+        env: &'env Env,
+        scan: ScanArguments,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, Scan> {
+        let (connection, scan) = (self.0.clone(), scan.convert());
+        run(env, abort, async move { Ok(Scan(Arc::new(scan?.stream(connection).await?))) })
+    }
+
+    #[napi]
+    pub fn scan_page<'env>(
+        &self,
+        env: &'env Env,
+        scan: ScanArguments,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, JsScanPage> {
+        let (client, scan) = (self.0.client(), scan.convert());
+        run(env, abort, async move {
+            let page = scan?.page(&client).await?;
+            Ok(JsScanPage {
+                items: items(&page.items),
+                revision: page.revision.map(|revision| revision.get() as i64),
+                next: page.next.map(|token| token.to_string()),
+            })
+        })
+    }
+
+    #[napi]
+    pub fn versions<'env>(
+        &self,
+        env: &'env Env,
+        key: Buffer,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, Versions> {
+        let (connection, key) = (self.0.clone(), key.to_vec());
+        run(env, abort, async move { Ok(Versions(Arc::new(Stream::versions(connection, &key)?))) })
+    }
+
+    #[napi]
+    pub fn watch<'env>(
+        &self,
+        env: &'env Env,
+        range: Range,
+        start: Option<String>,
+        before: bool,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, Feed> {
+        let (connection, range) = (self.0.clone(), range.convert());
+        run(env, abort, async move {
+            Ok(Feed(Arc::new(Stream::watch(connection, range, start, before).await?)))
+        })
+    }
+
+    #[napi]
+    pub fn scan_and_watch<'env>(
+        &self,
+        env: &'env Env,
+        range: Range,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, (Vec<JsItem>, Feed)> {
+        let (connection, range) = (self.0.clone(), range.convert());
+        run(env, abort, async move {
+            let (found, watch) = Stream::scan_and_watch(connection, range).await?;
+            Ok((items(&found), Feed(Arc::new(watch))))
+        })
+    }
+
+    #[napi]
+    pub fn consumer<'env>(
+        &self,
+        env: &'env Env,
+        name: String,
+        range: Range,
+        options: ConsumerArguments,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, Feed> {
+        let (connection, range) = (self.0.clone(), range.convert());
+        let ConsumerArguments { start, before, takeover_ms } = options;
+        run(env, abort, async move {
+            let consumer =
+                Stream::consumer(connection, &name, range, start.as_deref(), before, takeover_ms)?;
+            Ok(Feed(Arc::new(consumer)))
+        })
+    }
+
+    #[napi]
+    pub fn transaction(&self) -> Builder {
+        Builder(Arc::new(aspen_bindings::Builder::new(&self.0.client())))
+    }
+
+    #[napi]
+    pub fn attempts(&self) -> Attempts {
+        Attempts(Arc::new(aspen_bindings::Attempts::new(&self.0.client())))
+    }
+
+    #[napi]
+    pub fn upload<'env>(
+        &self,
+        env: &'env Env,
+        name: String,
+        component: Buffer,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, String> {
+        let (client, component) = (self.0.client(), component.to_vec());
+        run(env, abort, async move {
+            Ok(client.functions().upload(&name, component).await?.to_string())
+        })
+    }
+
+    #[napi]
+    pub fn grant_lease<'env>(
+        &self,
+        env: &'env Env,
+        key: Buffer,
+        ttl_ms: f64,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, String> {
+        let (client, key) = (self.0.client(), key.to_vec());
+        run(env, abort, async move {
+            Ok(client.leases().grant(key, milliseconds(ttl_ms)?).await?.id.to_string())
+        })
+    }
+
+    #[napi]
+    pub fn keep_alive<'env>(
+        &self,
+        env: &'env Env,
+        name: String,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, ()> {
+        let client = self.0.client();
+        run(env, abort, async move {
+            client.leases().keep_alive(lease(&name)?).await?;
+            Ok(())
+        })
+    }
+
+    #[napi]
+    pub fn revoke_lease<'env>(
+        &self,
+        env: &'env Env,
+        name: String,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, i64> {
+        let client = self.0.client();
+        run(env, abort, async move { Ok(client.leases().revoke(lease(&name)?).await? as i64) })
+    }
+
+    /// Gets the functions of a component.
+    #[napi]
+    pub fn describe<'env>(
+        &self,
+        env: &'env Env,
+        component: String,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, Functions> {
+        let client = self.0.client();
+        run(env, abort, async move {
+            let functions = client.functions().describe(&component).await?.functions;
+            let texts = functions.iter().map(ToString::to_string).collect();
+            let signatures = serde_json::to_string(&functions);
+            let signatures =
+                signatures.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
+            Ok(Functions { texts, signatures })
+        })
+    }
+
+    #[napi]
+    pub fn call<'env>(
+        &self,
+        env: &'env Env,
+        target: Target,
+        kind: String,
+        at: At,
+        expected: Vec<Expected>,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, ReturnValue> {
+        let (client, call) = (self.0.client(), target.convert());
+        let reads: Result<_, _> =
+            expected.iter().map(|it| precondition(it.key.to_vec(), it.expectation())).collect();
+        run(env, abort, async move {
+            let kind = CallKind::parse(&kind, at.convert()?, reads?)?;
+            let CallResult { value, effects } = call?.run(&client, kind).await?;
+            let is_error = value.is_err();
+            let (Ok(value) | Err(value)) = value;
+            let value = value.map(|value| encode_vals(&[value])).transpose();
+            // Every other kind promises that the call was not applied.
+            let value =
+                value.map_err(|it| Error::new(ErrorKind::OutcomeUnknown, it.to_string()))?;
+            let value = value.map(|value| value.to_vec().into());
+            Ok(ReturnValue { is_error, value, effects: effects.as_ref().map(dry_run) })
+        })
+    }
+
+    #[napi]
+    pub fn schedule<'env>(
+        &self,
+        env: &'env Env,
+        target: Target,
+        name: String,
+        timing: Timing,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, i64> {
+        let (client, call) = (self.0.client(), target.convert());
+        run(env, abort, async move {
+            let first = first_run(timing.first_ms, timing.is_absolute)?;
+            Ok(call?.schedule(&client, &name, first, timing.every_ms).await? as i64)
+        })
+    }
+
+    #[napi]
+    pub fn unschedule<'env>(
+        &self,
+        env: &'env Env,
+        name: String,
+        key: Buffer,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, bool> {
+        let (client, key) = (self.0.client(), key.to_vec());
+        run(env, abort, async move { client.functions().unschedule(&name, key).await })
+    }
+
+    #[napi]
+    pub fn schedules<'env>(
+        &self,
+        env: &'env Env,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, Vec<JsSchedule>> {
+        let client = self.0.client();
+        run(env, abort, async move {
+            Ok(client.functions().schedules().await?.iter().map(schedule).collect())
+        })
+    }
+}

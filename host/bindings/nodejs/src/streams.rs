@@ -1,0 +1,114 @@
+//! Scans, key histories, watches and consumers, which yield one page or change set at a time.
+
+use std::sync::Arc;
+
+use aspen_bindings::Stream;
+use napi::bindgen_prelude::Env;
+use napi_derive::napi;
+
+use crate::records::{JsChangeSet, JsItem, change_set, items};
+use crate::run::{Abort, Reply, run};
+use crate::transaction::Builder;
+
+/// An open scan.
+#[napi]
+pub struct Scan(pub(crate) Arc<Stream<aspen_client::Scan>>);
+
+#[napi]
+impl Scan {
+    /// Resolves to the next items, or null at the end.
+    #[napi]
+    pub fn next_page<'env>(
+        &self,
+        env: &'env Env,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, Option<Vec<JsItem>>> {
+        let scan = self.0.clone();
+        run(env, abort, async move { Ok(scan.next_page().await?.map(|page| items(&page))) })
+    }
+
+    /// Closes the scan and releases its view.
+    #[napi]
+    pub fn close(&self) {
+        self.0.close();
+    }
+}
+
+/// A key's history.
+#[napi]
+pub struct Versions(pub(crate) Arc<Stream<aspen_client::Versions>>);
+
+#[napi]
+impl Versions {
+    /// Resolves to the next change sets, or null at the end.
+    #[napi]
+    pub fn next_page<'env>(
+        &self,
+        env: &'env Env,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, Option<Vec<JsChangeSet>>> {
+        let versions = self.0.clone();
+        run(env, abort, async move {
+            let page = versions.next_page().await?;
+            Ok(page.map(|page| page.iter().map(|set| change_set(set, None)).collect()))
+        })
+    }
+
+    #[napi]
+    pub fn close(&self) {
+        self.0.close();
+    }
+}
+
+/// A watch or a consumer.
+#[napi]
+pub struct Feed(pub(crate) Arc<Stream<aspen_bindings::Feed>>);
+
+#[napi]
+impl Feed {
+    /// Resolves to the next change set, or null once the feed is closed.
+    #[napi]
+    pub fn recv<'env>(&self, env: &'env Env, received: i64) -> Reply<'env, Option<JsChangeSet>> {
+        let feed = self.0.clone();
+        run(env, None, async move {
+            let next = feed.recv(received.cast_unsigned()).await?;
+            Ok(next.map(|(set, token)| change_set(&set, token)))
+        })
+    }
+
+    #[napi]
+    pub fn commit<'env>(
+        &self,
+        env: &'env Env,
+        effects: Option<&Builder>,
+        received: i64,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, i64> {
+        let (feed, effects) = (self.0.clone(), effects.map(|effects| effects.0.clone()));
+        run(env, abort, async move {
+            Ok(feed.commit(effects.as_deref(), received.cast_unsigned()).await? as i64)
+        })
+    }
+
+    #[napi]
+    pub fn release<'env>(&self, env: &'env Env) -> Reply<'env, ()> {
+        let feed = self.0.clone();
+        run(env, None, async move {
+            feed.release().await;
+            Ok(())
+        })
+    }
+
+    /// Closes the feed and cancels any pending wait.
+    #[napi]
+    pub fn close(&self) {
+        self.0.close();
+    }
+}
+
+/// A terminated worker thread finalizes its objects but does not cancel their pending waits.
+impl Drop for Feed {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}

@@ -1,0 +1,66 @@
+// Tests the embedded store. The `bank` component must be in ASPEN_COMPONENTS.
+import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { after, beforeEach, test } from 'node:test';
+
+import { Closed, InvalidArgument, FailedPrecondition, open } from 'aspen';
+
+const directories = mkdtempSync(join(tmpdir(), 'aspen-'));
+after(() => rmSync(directories, { recursive: true }));
+
+let directory = '';
+let count = 0;
+beforeEach(() => {
+  directory = join(directories, String((count += 1)));
+});
+
+test('data survives reopening', async () => {
+  const first = await open(directory, { shards: 3 });
+  await first.put('a', '1');
+  await first.functions.upload(
+    'bank',
+    readFileSync(join(process.env.ASPEN_COMPONENTS ?? '', 'bank')),
+  );
+  await first.call('bank', 'open', ['ada', 100n], { key: 'account/ada' });
+  await first.close();
+  await assert.rejects(first.get('a'), Closed);
+  const again = await open(directory);
+  assert.equal((await again.get('a'))?.version, 1);
+  assert.equal(await again.query('bank', 'balance', ['ada'], { key: 'account/ada' }), 100n);
+  await again.close();
+});
+
+test('an open error includes the cause', async () => {
+  for (const shards of [0, 1.5, 257]) await assert.rejects(open(directory, { shards }), RangeError);
+  await assert.rejects(open(''), InvalidArgument);
+  assert(!existsSync(directory));
+  const client = await open(directory);
+  await assert.rejects(
+    open(directory),
+    (error) => error instanceof FailedPrecondition && /is in use/.test(error.message),
+  );
+  await client.close();
+  writeFileSync(join(directory, 'node.json'), '{');
+  await assert.rejects(open(directory), /is corrupt/);
+});
+
+test('an unclean exit loses no data', async () => {
+  const begin = `
+    import { open } from 'aspen';
+    const client = await open(process.argv[1]);
+    await client.put('a', '1');`;
+  for (const [end, signal] of [
+    ['process.kill(process.pid, 9); await new Promise(() => {})', 'SIGKILL'],
+    ['', null],
+  ]) {
+    const args = ['--input-type=module', '-e', begin + end, directory];
+    const run = spawnSync(process.execPath, args, { timeout: 60_000, encoding: 'utf8' });
+    assert.deepEqual([run.signal, run.stderr], [signal, '']);
+  }
+  const client = await open(directory);
+  assert.equal((await client.get('a'))?.version, 2);
+  await client.close();
+});

@@ -1,0 +1,32 @@
+/**
+ * Connects to a cluster.
+ *
+ * @param {string | URL} [ticket] A ticket string, a ticket file, or a node's data directory.
+ * @param {Abortable & { timeoutMs?: number }} [options] `timeoutMs` limits each operation,
+ *   including retries; the default is 30,000.
+ * @param {[]} extra
+ * @returns {Promise<Client>}
+ */
+export function connect(ticket?: string | URL, options?: Abortable & {
+    timeoutMs?: number;
+}): Promise<Client>;
+/**
+ * Opens an embedded store, creating it if necessary. Only one client can have it open at a time.
+ *
+ * @param {string | URL} directory
+ * @param {Abortable & { shards?: number }} [options] `shards` (1 to 256, default 1) sets the shard
+ *   count of a new store; shards apply writes and run functions in parallel.
+ * @param {[]} extra
+ * @returns {Promise<Client>}
+ */
+export function open(directory: string | URL, options?: Abortable & {
+    shards?: number;
+}): Promise<Client>;
+export * from "./errors.js";
+export * from "./types.js";
+import type { Abortable } from './types.js';
+import { Client } from './client.js';
+export { Client, Component } from "./client.js";
+export { Functions, Leases } from "./namespaces.js";
+export { Consumer, Watch } from "./streams.js";
+export { Transaction, TransactionBuilder } from "./transaction.js";

@@ -1,0 +1,136 @@
+"""Aspen, a distributed key-value store that you program with WebAssembly functions.
+
+>>> import aspen
+>>> with aspen.connect(".aspen") as client:
+...     client.put("greeting", "hello")
+...     client.get("greeting").value
+b'hello'
+
+``aspen.open("data")`` returns the same client for an embedded store.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+
+from . import _arguments, _aspen, errors
+from ._arguments import ReadAt, StrPath
+from ._async import (
+    AsyncClient,
+    AsyncComponent,
+    AsyncConsumer,
+    AsyncFunctions,
+    AsyncLeases,
+    AsyncTransaction,
+    AsyncTransactionBuilder,
+    AsyncWatch,
+)
+from ._client import (
+    Client,
+    Component,
+    Consumer,
+    Functions,
+    Leases,
+    Transaction,
+    TransactionBuilder,
+    Watch,
+)
+from .types import (
+    Change,
+    ChangeSet,
+    DryRun,
+    Duration,
+    Err,
+    Item,
+    KeyRange,
+    Ok,
+    Record,
+    Revision,
+    ScanPage,
+    Schedule,
+    Some,
+    Stale,
+    TypedDict,
+    Written,
+)
+
+__all__ = [
+    "AsyncClient",
+    "AsyncComponent",
+    "AsyncConsumer",
+    "AsyncFunctions",
+    "AsyncLeases",
+    "AsyncTransaction",
+    "AsyncTransactionBuilder",
+    "AsyncWatch",
+    "Change",
+    "ChangeSet",
+    "Client",
+    "Component",
+    "Consumer",
+    "DryRun",
+    "Duration",
+    "Err",
+    "Functions",
+    "Item",
+    "KeyRange",
+    "Leases",
+    "Ok",
+    "ReadAt",
+    "Record",
+    "Revision",
+    "ScanPage",
+    "Schedule",
+    "Some",
+    "Stale",
+    "Transaction",
+    "TransactionBuilder",
+    "TypedDict",
+    "Watch",
+    "Written",
+    "connect",
+    "connect_async",
+    "errors",
+    "open",
+    "open_async",
+]
+
+# Stop in-flight operations while the interpreter is still available.
+atexit.register(_aspen.shutdown)
+
+
+def connect(ticket: StrPath = ".aspen", *, timeout: Duration | None = None) -> Client:
+    """Connects to a cluster.
+
+    ``ticket`` is a ticket string, a ticket file, or the data directory of ``aspen dev`` or a node.
+    ``timeout`` limits each operation, including retries; the default is 30 seconds.
+    """
+    timeout_ms = _arguments.optional_milliseconds("timeout", timeout)
+    return Client(_aspen.connect(_arguments.ticket(ticket), timeout_ms, None), None)
+
+
+async def connect_async(
+    ticket: StrPath = ".aspen", *, timeout: Duration | None = None
+) -> AsyncClient:
+    """Like :func:`connect`, but returns an asyncio client."""
+    loop = _aspen.EventLoop(asyncio.get_running_loop())
+    timeout_ms = _arguments.optional_milliseconds("timeout", timeout)
+    return AsyncClient(await _aspen.connect(_arguments.ticket(ticket), timeout_ms, loop), loop)
+
+
+def open(directory: StrPath, *, shards: int = 1) -> Client:
+    """Opens an embedded store, creating it if necessary.
+
+    Only one client can have ``directory`` open at a time. ``shards`` (1 to 256) sets the shard
+    count of a new store; shards apply writes and run functions in parallel.
+    """
+    return Client(_aspen.open(directory, _arguments.integer("shards", shards), None), None)
+
+
+async def open_async(directory: StrPath, *, shards: int = 1) -> AsyncClient:
+    """Like :func:`open`, but returns an asyncio client."""
+    loop = _aspen.EventLoop(asyncio.get_running_loop())
+    return AsyncClient(
+        await _aspen.open(directory, _arguments.integer("shards", shards), loop), loop
+    )

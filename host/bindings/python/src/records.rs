@@ -1,0 +1,94 @@
+//! Converts records, changes and schedules to `aspen.types` objects.
+
+use std::num::NonZero;
+
+use aspen_client::{
+    Change, ChangeSet, DryRun, Image, Item, Key, LeaseId, Record, Version, WriteOp,
+};
+use aspen_core::ids::Name;
+use aspen_core::state::Schedule;
+use pyo3::prelude::*;
+use pyo3::types::{PyBytes, PyList};
+
+/// Instantiates a class from `aspen.types`.
+pub fn instance<'py, A>(py: Python<'py>, class: &str, fields: A) -> PyResult<Bound<'py, PyAny>>
+where
+    A: pyo3::call::PyCallArgs<'py>,
+{
+    py.import("aspen.types")?.getattr(class)?.call1(fields)
+}
+
+fn lease_name(lease: LeaseId) -> Option<String> {
+    (lease != LeaseId::NONE).then(|| lease.to_string())
+}
+
+/// Creates a `Record`.
+pub fn record<'py>(py: Python<'py>, record: &Record) -> PyResult<Bound<'py, PyAny>> {
+    image(py, &Image::from(record))
+}
+
+fn image<'py>(py: Python<'py>, image: &Image) -> PyResult<Bound<'py, PyAny>> {
+    let value = image.value.as_ref().map(|value| PyBytes::new(py, value.as_bytes()));
+    let (version, created) = (image.version.get(), image.create_revision.get());
+    instance(
+        py,
+        "Record",
+        (value, version, created, image.mod_revision.get(), lease_name(image.lease)),
+    )
+}
+
+/// Creates a list of `Item`.
+pub fn items(py: Python<'_>, items: &[Item]) -> PyResult<Py<PyAny>> {
+    let item = |item: &Item| {
+        instance(py, "Item", (PyBytes::new(py, item.key.as_bytes()), record(py, &item.record)?))
+    };
+    let items = items.iter().map(item).collect::<PyResult<Vec<_>>>()?;
+    Ok(PyList::new(py, items)?.into_any().unbind())
+}
+
+/// Creates a `ChangeSet`.
+pub fn change_set(py: Python<'_>, set: &ChangeSet) -> PyResult<Py<PyAny>> {
+    let side = |side: &Option<Image>| side.as_ref().map(|it| image(py, it)).transpose();
+    let change = |change: &Change| {
+        let key = PyBytes::new(py, change.key.as_bytes());
+        instance(py, "Change", (key, side(&change.before)?, side(&change.after)?))
+    };
+    let changes = set.changes.iter().map(change).collect::<PyResult<Vec<_>>>()?;
+    let (shard, revision) = (set.shard.get(), set.revision.get());
+    let object =
+        instance(py, "ChangeSet", (shard, revision, set.time.get(), PyList::new(py, changes)?))?;
+    Ok(object.unbind())
+}
+
+/// Creates a `DryRun` with the function's return value.
+pub fn dry_run<'py>(
+    py: Python<'py>,
+    value: Bound<'py, PyAny>,
+    effects: &DryRun,
+) -> PyResult<Bound<'py, PyAny>> {
+    let read = |(key, version): &(Key, Version)| {
+        (PyBytes::new(py, key.as_bytes()), NonZero::new(version.get()))
+    };
+    let write = |write: &WriteOp| {
+        let value = match write {
+            WriteOp::Set { value, .. } => Some(PyBytes::new(py, value.as_bytes())),
+            WriteOp::Delete { .. } | WriteOp::Expire { .. } => None,
+        };
+        (PyBytes::new(py, write.key().as_bytes()), value)
+    };
+    let reads = PyList::new(py, effects.reads.iter().map(read))?;
+    let writes = PyList::new(py, effects.writes.iter().map(write))?;
+    instance(py, "DryRun", (value, reads, writes, &effects.log))
+}
+
+/// Creates a `Schedule`.
+pub fn schedule<'py>(
+    py: Python<'py>,
+    (name, schedule): &(Name, Schedule),
+) -> PyResult<Bound<'py, PyAny>> {
+    let Schedule { call, every_ms, runs, .. } = schedule;
+    let due_ms = (!schedule.is_paused()).then(|| schedule.due.get());
+    let (name, component, key) =
+        (name.to_string(), call.component.to_string(), call.key.as_bytes());
+    instance(py, "Schedule", (name, component, &*call.function, key, due_ms, *every_ms, *runs))
+}

@@ -1,0 +1,120 @@
+//! Callback transactions, whose retry loop runs in Python, and builder transactions.
+
+use std::sync::Arc;
+
+use aspen_bindings::expectation;
+use aspen_client::{ClientTransaction, Revision};
+use pyo3::IntoPyObjectExt;
+use pyo3::prelude::*;
+
+use crate::arguments::{Data, Expected, Expiry, Range, to_range};
+use crate::run::{Loop, ProcessLocal, Reply, defer, exception, plain, run};
+
+/// A transaction's retry state.
+#[pyclass(frozen, module = "aspen._aspen")]
+pub struct Attempts(pub ProcessLocal<Arc<aspen_bindings::Attempts>>);
+
+#[pymethods]
+impl Attempts {
+    fn begin(&self, py: Python<'_>, event_loop: Loop<'_, '_>) -> Reply {
+        let attempts = self.0.get(py)?.clone();
+        run(py, event_loop, async move {
+            Ok(plain(Transaction(ProcessLocal::new(attempts.begin().await?))))
+        })
+    }
+
+    fn end(
+        &self,
+        py: Python<'_>,
+        transaction: &Bound<'_, Transaction>,
+        has_failed: bool,
+        event_loop: Loop<'_, '_>,
+    ) -> Reply {
+        let attempts = self.0.get(py)?.clone();
+        let transaction = transaction.get().0.get(py)?.clone();
+        run(py, event_loop, async move { Ok(plain(attempts.end(&transaction, has_failed).await?)) })
+    }
+}
+
+/// One attempt.
+#[pyclass(frozen, module = "aspen._aspen")]
+pub struct Transaction(ProcessLocal<aspen_client::Transaction>);
+
+#[pymethods]
+impl Transaction {
+    fn get(&self, py: Python<'_>, key: Data, event_loop: Loop<'_, '_>) -> Reply {
+        let transaction = self.0.get(py)?.clone();
+        run(py, event_loop, async move {
+            let value = transaction.get(key.0).await?;
+            Ok(defer(move |py| value.as_ref().map(|value| value.as_bytes()).into_py_any(py)))
+        })
+    }
+
+    fn scan(
+        &self,
+        py: Python<'_>,
+        range: Range,
+        limit: Option<usize>,
+        event_loop: Loop<'_, '_>,
+    ) -> Reply {
+        let transaction = self.0.get(py)?.clone();
+        run(py, event_loop, async move {
+            let found = transaction.scan(to_range(range), limit).await?;
+            Ok(defer(move |py| {
+                let pairs = found.iter().map(|(key, value)| (key.as_bytes(), value.as_bytes()));
+                pairs.collect::<Vec<_>>().into_py_any(py)
+            }))
+        })
+    }
+
+    fn put(&self, py: Python<'_>, key: Data, value: Data) -> PyResult<()> {
+        self.0.get(py)?.put(key.0, value.0);
+        Ok(())
+    }
+
+    fn delete(&self, py: Python<'_>, key: Data) -> PyResult<()> {
+        self.0.get(py)?.delete(key.0);
+        Ok(())
+    }
+}
+
+/// A transaction builder.
+#[pyclass(frozen, module = "aspen._aspen")]
+pub struct Builder(pub ProcessLocal<Arc<aspen_bindings::Builder>>);
+
+impl Builder {
+    fn add(
+        &self,
+        py: Python<'_>,
+        step: impl FnOnce(ClientTransaction) -> ClientTransaction,
+    ) -> PyResult<()> {
+        self.0.get(py)?.add(step).map_err(|error| exception(py, error))
+    }
+}
+
+#[pymethods]
+impl Builder {
+    fn expect(&self, py: Python<'_>, expected: Expected) -> PyResult<()> {
+        let (key, version, mod_revision) = expected;
+        self.add(py, |txn| txn.expect(key.0, expectation(version, mod_revision)))
+    }
+
+    fn expect_unchanged(&self, py: Python<'_>, range: Range, since: u64) -> PyResult<()> {
+        self.add(py, |txn| txn.expect_unchanged(to_range(range), Revision::new(since)))
+    }
+
+    fn put(&self, py: Python<'_>, key: Data, value: Data, expiry: Expiry) -> PyResult<()> {
+        let expiry = aspen_bindings::expiry(expiry.0, expiry.1.as_deref());
+        let expiry = expiry.map_err(|error| exception(py, error))?;
+        self.add(py, |txn| txn.put_expiring(key.0, value.0, expiry))
+    }
+
+    fn delete(&self, py: Python<'_>, key: Data) -> PyResult<()> {
+        self.add(py, |txn| txn.delete(key.0))
+    }
+
+    fn commit(&self, py: Python<'_>, event_loop: Loop<'_, '_>) -> Reply {
+        let builder = self.0.get(py)?.clone();
+        run(py, event_loop, async move { Ok(plain(builder.commit().await?)) })
+    }
+}

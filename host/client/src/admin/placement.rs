@@ -1,0 +1,134 @@
+//! Changes to cluster membership and replica placement.
+//!
+//! Guarantees that an acknowledged change was applied atomically to the placement map. Replicas
+//! then move in the background; [`Admin::wait_for_placement`] waits for them. Requests are
+//! idempotent.
+
+use std::time::Duration;
+
+use aspen_core::ids::{Caller, NodeId, ShardId};
+use aspen_core::placement::PlacementChange;
+use aspen_net::{PeerAddr, PeerId, Secret};
+use aspen_protocol::{ClusterInfo, JoinProof, PROTOCOL_VERSION, request};
+use tokio::time::sleep;
+
+use crate::error::Error;
+use crate::handles::Admin;
+
+/// Interval at which a waiting client polls the placement map.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+impl Admin<'_> {
+    /// Adds the node at `address` and returns its id. Under-replicated shards get a replica on it.
+    pub async fn add_node(self, address: &PeerAddr) -> Result<NodeId, Error> {
+        Ok(self.send_join(address, None).await?.0)
+    }
+
+    /// Like [`Self::add_node`], but called by the joining node, which proves that it holds
+    /// `secret`. The `operator` key is an administrator while the node is a member. Also returns
+    /// the keys that are administrators until the cluster has an access list.
+    pub async fn join_node(
+        self,
+        address: &PeerAddr,
+        secret: &Secret,
+        operator: PeerId,
+    ) -> Result<(NodeId, Vec<PeerId>), Error> {
+        let operator = Caller::new(*operator.as_bytes());
+        let message = JoinProof::message(self.client.cluster_id(), &address.to_string(), operator);
+        let signature = secret.sign(message.as_bytes()).to_vec().into();
+        self.send_join(address, Some(JoinProof { operator, signature })).await
+    }
+
+    async fn send_join(
+        self,
+        address: &PeerAddr,
+        proof: Option<JoinProof>,
+    ) -> Result<(NodeId, Vec<PeerId>), Error> {
+        let join = request::Join { address: address.to_string(), version: PROTOCOL_VERSION, proof };
+        let (epoch, node, clients) =
+            self.client.send(ShardId::SYSTEM, join).await.map_err(Error::in_reconfiguration)?;
+        self.client.link().observe_epoch(epoch);
+        Ok((node, clients.iter().map(|key| PeerId::from_bytes(*key.as_bytes())).collect()))
+    }
+
+    /// Moves a node's replicas to other nodes where possible, then removes it. Rejected for a
+    /// healthy node while another is down, or if no node can take its replicas.
+    ///
+    /// # Errors
+    /// `NotFound` if the node does not exist; `FailedPrecondition` if the change is not safe.
+    pub async fn remove_node(self, node: NodeId) -> Result<(), Error> {
+        self.place(PlacementChange::RemoveNode { node, force: false }).await.map(|_| ())
+    }
+
+    /// Like [`Self::remove_node`], even if it reduces fault tolerance. Each shard must keep a
+    /// quorum.
+    ///
+    /// # Errors
+    /// `NotFound` if the node does not exist; `FailedPrecondition` if the change is not safe.
+    pub async fn force_remove_node(self, node: NodeId) -> Result<(), Error> {
+        self.place(PlacementChange::RemoveNode { node, force: true }).await.map(|_| ())
+    }
+
+    /// Moves a replica of a shard to the node `to`; from the fullest node, if `from` is `None`.
+    ///
+    /// # Errors
+    /// `NotFound` if the node does not exist; `FailedPrecondition` if the change is not safe.
+    pub async fn move_replica(
+        self,
+        shard: ShardId,
+        from: Option<NodeId>,
+        to: NodeId,
+    ) -> Result<(), Error> {
+        self.place(PlacementChange::Move { shard, from, to }).await.map(|_| ())
+    }
+
+    /// Balances replica counts across nodes. Skips shards with a move in progress; call again once
+    /// it completes.
+    pub async fn rebalance(self) -> Result<(), Error> {
+        self.place(PlacementChange::Rebalance).await.map(|_| ())
+    }
+
+    /// Returns a shard's leader as known to its replicas, or `None` if there currently is none.
+    pub async fn leader(self, shard: ShardId) -> Result<Option<NodeId>, Error> {
+        let at = usize::from(shard.get());
+        let info = self.cluster().await?;
+        let known = |info: &ClusterInfo| info.leaders.get(at).copied().flatten();
+        if let Some(leader) = known(&info) {
+            return Ok(Some(leader));
+        }
+        // The node that answered has no replica of the shard.
+        let replicas = info.placement.replicas(shard).map(|it| it.now.clone()).unwrap_or_default();
+        for address in replicas.iter().filter_map(|id| info.placement.address(*id)?.parse().ok()) {
+            let requests = self.client.link().send_to_node(&address, request::Cluster).await;
+            if let Ok(info) = requests
+                && let Some(leader) = known(&info)
+            {
+                return Ok(Some(leader));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn place(self, change: PlacementChange) -> Result<Option<NodeId>, Error> {
+        let placed = self.client.send(ShardId::SYSTEM, change).await;
+        let (epoch, node) = placed.map_err(Error::in_reconfiguration)?;
+        self.client.link().observe_epoch(epoch);
+        Ok(node)
+    }
+
+    /// Polls the nodes in turn until the placement map includes this client's changes and satisfies
+    /// `is_settled`. Has no timeout, because copy time grows with the size of the state.
+    pub async fn wait_for_placement(
+        self,
+        is_settled: impl Fn(&ClusterInfo) -> bool,
+    ) -> Result<ClusterInfo, Error> {
+        loop {
+            let info = self.cluster().await?;
+            if info.epoch >= self.client.link().known_epoch().max(1) && is_settled(&info) {
+                return Ok(info);
+            }
+            self.client.link().rotate();
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}

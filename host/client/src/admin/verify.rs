@@ -1,0 +1,248 @@
+//! Verification: comparing the whole state of all replicas of a shard, as of one log entry.
+//!
+//! Guarantees that all hashes are taken at the same entry, and that every replica in the placement
+//! map is reported with a hash or an error. The shard remains available while each replica reads
+//! its state once. Out of scope: repair, and corruption of the log, which has its own checksums.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use aspen_core::ids::{LogIndex, NodeId, ShardId};
+use aspen_core::state::{StateHash, Verification};
+use aspen_net::{Backoff, PeerAddr};
+use aspen_protocol::request;
+use futures::future::join_all;
+use snafu::Snafu;
+use tokio::time::{Instant, sleep};
+
+use crate::error::Error;
+use crate::handles::Admin;
+
+/// Initial polling interval; doubles up to [`PAUSE_MAX`].
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+/// See [`PAUSE_MIN`].
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// The hashes of all replicas of a shard, as of one entry.
+#[derive(Debug)]
+pub struct ShardVerification {
+    pub shard: ShardId,
+    /// The entry at which the states were hashed.
+    pub index: LogIndex,
+    /// One per replica, by node.
+    pub replicas: Vec<ReplicaVerification>,
+}
+
+/// The hash of one replica.
+#[derive(Debug)]
+pub struct ReplicaVerification {
+    /// The node that has the replica.
+    pub node: NodeId,
+    /// Its address, `hex@host:port`.
+    pub address: String,
+    /// The hash of its whole state.
+    pub found: Result<StateHash, VerificationError>,
+}
+
+/// Why a replica has no hash.
+#[derive(Debug, Snafu)]
+pub enum VerificationError {
+    /// The node did not respond.
+    #[snafu(display("node is unreachable: {last}"))]
+    NotReached {
+        /// The failure of the last attempt.
+        last: String,
+    },
+    /// The replica applied no entries within the client's timeout.
+    #[snafu(display("replica is lagging; its last applied entry is {}", applied.get()))]
+    Lags {
+        /// The last entry that it has applied.
+        applied: LogIndex,
+    },
+    /// The replica read no keys within the timeout, because its node is verifying others.
+    #[snafu(display("replica made no progress in {waited:?}"))]
+    Stalled {
+        /// The longest time that the client waits.
+        waited: Duration,
+    },
+    /// The replica restarted, skipped the entry via a snapshot, or has since started two other
+    /// verifications.
+    #[snafu(display("replica restarted or installed a snapshot; run the verification again"))]
+    Gone,
+    /// The replica failed or found a corrupt row.
+    #[snafu(display("replica failed: {reason}"))]
+    ReplicaFailed {
+        /// The node's error message.
+        reason: String,
+    },
+}
+
+/// The progress of all replicas of a shard together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VerifyProgress {
+    pub shard: ShardId,
+    /// Keys read.
+    pub keys: u64,
+    /// Total number of keys, where known.
+    pub of: u64,
+}
+
+impl ShardVerification {
+    /// Returns the hash that a majority of the replicas has; replicas without a hash count too.
+    pub fn majority(&self) -> Option<&StateHash> {
+        let hashes = || self.replicas.iter().filter_map(|replica| replica.found.as_ref().ok());
+        let count = |hash: &StateHash| hashes().filter(|other| *other == hash).count();
+        hashes().find(|hash| count(hash) > self.replicas.len() / 2)
+    }
+
+    /// Returns the nodes whose hash differs from the majority's. If there is no majority and the
+    /// hashes disagree, returns all nodes with a hash.
+    pub fn differing(&self) -> Vec<NodeId> {
+        let hashes = || {
+            let hash =
+                |replica: &ReplicaVerification| Some((replica.node, *replica.found.as_ref().ok()?));
+            self.replicas.iter().filter_map(hash)
+        };
+        let majority = self.majority();
+        let is_split = hashes().zip(hashes().skip(1)).any(|((_, one), (_, next))| one != next);
+        let differs = |hash: &StateHash| is_split && majority != Some(hash);
+        hashes().filter(|(_, hash)| differs(hash)).map(|(node, _)| node).collect()
+    }
+
+    /// Returns true if every replica has a hash, and all hashes are equal.
+    pub fn is_equal(&self) -> bool {
+        let has_hash = |replica: &ReplicaVerification| replica.found.is_ok();
+        self.replicas.iter().all(has_hash) && self.differing().is_empty()
+    }
+}
+
+impl Admin<'_> {
+    /// Compares the replicas of every shard, one shard after the other.
+    pub async fn verify(self) -> Result<Vec<ShardVerification>, Error> {
+        let mut all = vec![];
+        for shard in self.client.router().all() {
+            all.push(self.verify_shard(shard, |_| {}).await?);
+        }
+        Ok(all)
+    }
+
+    /// Compares one shard's replicas and reports progress. Waits as long as they need, but gives up
+    /// on a replica that makes no progress within the client's timeout.
+    pub async fn verify_shard(
+        self,
+        shard: ShardId,
+        report: impl Fn(VerifyProgress),
+    ) -> Result<ShardVerification, Error> {
+        let index = self.client.send(shard, request::Verify { shard }).await?;
+        let placement = self.wait_for_placement(|_| true).await?.placement;
+        let nodes = placement.replicas(shard).ok_or_else(Error::protocol)?.now.iter();
+        let nodes = nodes.filter_map(|node| Some((*node, placement.address(*node)?)));
+        let progress = Mutex::new(BTreeMap::new());
+        let reported = |node: NodeId, keys: u64, of: u64| {
+            let mut progress = progress.lock().expect("lock is not poisoned");
+            progress.insert(node, (keys, of));
+            let sum = progress.values().fold((0, 0), |sum, (keys, of)| (sum.0 + keys, sum.1 + of));
+            report(VerifyProgress { shard, keys: sum.0, of: sum.1 });
+        };
+        let requests = nodes.map(async |(node, address)| {
+            let found = match address.parse() {
+                Ok(at) => {
+                    self.verified(shard, index, &at, |keys, of| reported(node, keys, of)).await
+                }
+                Err(_) => NotReachedSnafu { last: "invalid node address" }.fail(),
+            };
+            ReplicaVerification { node, address: address.to_string(), found }
+        });
+        Ok(ShardVerification { shard, index, replicas: join_all(requests).await })
+    }
+
+    /// Polls a replica until it has the hash. Retries once if the node does not respond.
+    async fn verified(
+        self,
+        shard: ShardId,
+        index: LogIndex,
+        address: &PeerAddr,
+        report: impl Fn(u64, u64),
+    ) -> Result<StateHash, VerificationError> {
+        let (request, limit) = (request::Verified { shard, index }, self.client.link().timeout());
+        let (mut before, mut since) = (None, Instant::now());
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+        let mut is_silent = false;
+        loop {
+            let found = match self.client.link().send_to_node(address, request.clone()).await {
+                Ok(found) => Some(found),
+
+                Err(error) if is_silent => return Err(not_reached(error)),
+                Err(_) => None,
+            };
+            is_silent = found.is_none();
+            match found {
+                Some(Verification::Done(hash)) => {
+                    report(hash.keys, hash.keys);
+                    return Ok(hash);
+                }
+                Some(Verification::Unknown) => return GoneSnafu.fail(),
+                Some(Verification::Failed { reason }) => {
+                    return ReplicaFailedSnafu { reason }.fail();
+                }
+                Some(Verification::Running { keys, of }) => report(keys, of),
+                Some(Verification::Behind { .. }) | None => {}
+            }
+            if found.is_some() && found != before {
+                (before, since) = (found, Instant::now());
+            }
+            if since.elapsed() >= limit {
+                return match before {
+                    Some(Verification::Behind { applied }) => LagsSnafu { applied }.fail(),
+                    _ => StalledSnafu { waited: limit }.fail(),
+                };
+            }
+            sleep(backoff.pause()).await;
+        }
+    }
+}
+
+fn not_reached(error: Error) -> VerificationError {
+    VerificationError::NotReached { last: error.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `found` holds the first hash byte of each replica, or `None` if unreachable. The other
+    /// arguments are the expected results.
+    fn check(found: &[Option<u8>], majority: Option<u8>, differing: &[u64], is_equal: bool) {
+        let replica = |(at, first): (usize, &Option<u8>)| ReplicaVerification {
+            node: NodeId::new(at as u64 + 1),
+            address: String::new(),
+            found: match first {
+                Some(first) => Ok(StateHash { hash: [*first; 32], keys: 1, bytes: 1 }),
+                None => NotReachedSnafu { last: "down" }.fail(),
+            },
+        };
+        let replicas = found.iter().enumerate().map(replica).collect();
+        let verified =
+            ShardVerification { shard: ShardId::new(0), index: LogIndex::new(1), replicas };
+        assert_eq!(verified.majority().map(|hash| hash.hash[0]), majority, "{found:?}");
+        let ids: Vec<u64> = verified.differing().iter().map(|node| node.get()).collect();
+        assert_eq!(ids, differing, "{found:?}");
+        assert_eq!(verified.is_equal(), is_equal, "{found:?}");
+    }
+
+    #[test]
+    fn verify_reports_the_minority_or_all_replicas_if_there_is_no_majority() {
+        check(&[Some(1)], Some(1), &[], true);
+        check(&[Some(1), Some(1), Some(1)], Some(1), &[], true);
+        check(&[Some(1), Some(2), Some(1)], Some(1), &[2], false);
+        check(&[Some(1), Some(1), None], Some(1), &[], false);
+        // One hash out of three proves nothing; two different hashes do.
+        check(&[Some(1), None, None], None, &[], false);
+        check(&[Some(1), None, Some(2)], None, &[1, 3], false);
+        check(&[Some(1), Some(2)], None, &[1, 2], false);
+        check(&[Some(1), Some(2), Some(3)], None, &[1, 2, 3], false);
+        check(&[Some(2), Some(1), Some(1), Some(1), Some(3)], Some(1), &[1, 5], false);
+        check(&[None, None, None], None, &[], false);
+    }
+}

@@ -1,0 +1,54 @@
+//! Watermarks, which show when a watch has delivered all changes up to a timestamp.
+//!
+//! Guarantees that once a watch reaches the watermark's revisions, no change at or before its
+//! timestamp is outstanding. A watermark costs one log entry per shard, unless the shard already
+//! has later entries.
+
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::ids::{Revision, ShardId, Timestamp};
+use aspen_core::key::KeyRange;
+use aspen_protocol::request;
+use futures::future::try_join_all;
+
+use crate::client::Client;
+use crate::error::Error;
+
+/// A watermark: a timestamp and the corresponding shard revisions for a range.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Watermark {
+    /// Commit time.
+    pub time: Timestamp,
+    /// For each shard, the revision above which all changes are later than `time`.
+    revisions: Vec<(ShardId, Revision)>,
+}
+
+impl Client {
+    /// Returns a watermark that covers everything committed to a range before this call.
+    pub async fn watermark(&self, range: impl Into<KeyRange>) -> Result<Watermark, Error> {
+        let range = range.into();
+        let shards = self.shards_of(&range);
+        let time = async |shard| self.send(shard, request::Time { shard }).await;
+        let times = try_join_all(shards.iter().copied().map(time)).await?;
+        let time = times.into_iter().max().unwrap_or_default();
+        let pass = async |shard| {
+            let passed = request::Watermark { shard, range: range.clone(), time };
+            let revision = self.send(shard, passed).await?;
+            Ok::<_, Error>((shard, revision))
+        };
+        let revisions = try_join_all(shards.into_iter().map(pass)).await?;
+        Ok(Watermark { time, revisions })
+    }
+}
+
+impl Watermark {
+    /// Returns the total number of commits on the range's shards.
+    pub fn commits(&self) -> u64 {
+        self.revisions.iter().map(|(_, revision)| revision.get()).sum()
+    }
+
+    /// Returns true if `reported` has reached the watermark on this shard.
+    pub(super) fn is_reached(&self, shard: ShardId, reported: Revision) -> bool {
+        is_injected(Bug::MarkOvertakes)
+            || self.revisions.iter().all(|(of, revision)| *of != shard || *revision <= reported)
+    }
+}

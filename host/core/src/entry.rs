@@ -1,0 +1,11 @@
+//! Log entries: the commands that they contain, their outcomes, and batches of entries.
+//!
+//! Golden vectors in `host/protocol/tests/codec` pin their encoding.
+
+mod command;
+mod batch;
+mod outcome;
+
+pub use batch::{decode_batch, encode_batch, entry_count};
+pub use command::{Command, Entry, RestoredPart, Upload, UploadPart};
+pub use outcome::{DryRun, Outcome, OutcomeKind, QueryReply};

@@ -1,0 +1,255 @@
+//! [`Command`]: the effect of an entry of a shard's log. [`Entry`]: the entry itself.
+//!
+//! Serialized types: their field order and variant numbers are pinned by the golden vectors in
+//! `tests/codec`; new variants go to the end.
+
+use std::fmt;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::access::Tenant;
+use crate::bug::{Bug, is_injected};
+use crate::entry::outcome::Outcome;
+use crate::function::Call;
+use crate::ids::{
+    Caller, ComponentHash, LeaseId, Name, Owner, ProfileId, RequestId, Revision, Timestamp, TxnId,
+};
+use crate::key::{Key, Pattern};
+use crate::state::{LeaseImage, NewSchedule, QuotaLimit, Retention, Schedule, ScheduledRun};
+use crate::transaction::Transact;
+use crate::two_phase::{Decide, Decision, Finish, Prepare};
+use crate::view::Record;
+
+/// An entry in a shard's log: a command and all other inputs to its outcome.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// The clock of the leader that proposed the entry. Entry time is the highest stamp so far, or
+    /// a later time that a command follows: see [`Command::follows`].
+    pub stamp: Timestamp,
+    /// A random number for guests, drawn by the leader that proposed the entry.
+    pub seed: u64,
+    /// The client that sent the request.
+    pub caller: Caller,
+    /// The client's principal; `None` for an administrator or a node.
+    pub tenant: Option<Tenant>,
+    /// Deduplicates retries. `None` only for inherently idempotent commands.
+    pub request: Option<RequestId>,
+    pub command: Command,
+}
+
+/// The effect of an entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Command {
+    /// Opens a session. A retry opens a second one, which eventually expires.
+    OpenSession,
+    /// Validates reads and applies writes atomically.
+    Transact(Transact),
+    /// Runs a function and applies its writes.
+    Call(Call),
+    /// Stores a component and points an alias to it.
+    Upload(Upload),
+    /// Stores a part of a component that is too large for one entry.
+    UploadPart(UploadPart),
+    /// Assembles the parts and points an alias to the component. Before this is proposed, the
+    /// leader and replicas read, validate and compile their stored parts. Applying it concatenates
+    /// the parts, verifies the hash, stores the component, updates the alias and removes the parts.
+    FinishUpload {
+        name: Name,
+        /// The hash of the complete component.
+        component: ComponentHash,
+    },
+    /// Points an alias to a stored component.
+    Point {
+        /// The alias, old or new.
+        name: Name,
+        component: ComponentHash,
+        /// The alias from which an administrator copies the component's default key scope. A
+        /// tenant's own permissions apply instead.
+        source: Option<Name>,
+    },
+    /// Sends a share of an alias's calls to another stored component.
+    Canary {
+        /// An existing alias.
+        name: Name,
+        /// The component and its percentage of key tags; `None` removes the canary.
+        canary: Option<(ComponentHash, u8)>,
+        /// As in [`Command::Point`].
+        source: Option<Name>,
+    },
+    /// Removes an alias and any components that no other alias references.
+    RemoveName { name: Name },
+    /// Schedules a one-time or recurring call.
+    Schedule(NewSchedule),
+    /// Cancels a schedule.
+    Unschedule {
+        /// The name on this shard.
+        name: Name,
+    },
+    /// Validates and locks this shard's part of a cross-shard transaction. Proposed by nodes.
+    Prepare(Prepare),
+    /// Decides a cross-shard transaction that this shard coordinates. Proposed by nodes.
+    Decide(Decide),
+    /// Applies a decision on this shard. Proposed by nodes.
+    Finish(Finish),
+    /// Records the final outcome of a cross-shard request that had no effect, so that no other
+    /// attempt can commit. Proposed by nodes on the coordinator's shard.
+    Conclude(Box<Outcome>),
+    /// Forgets decisions that every shard has applied. Proposed by nodes.
+    Forget(Vec<TxnId>),
+    /// Advances entry time, which triggers expiration and lets a new quota count more keys.
+    /// Proposed by the leader.
+    Tick,
+    /// Changes the shard's function profile. Proposed by the leader once every replica has reported
+    /// support for it.
+    SwitchProfile(ProfileId),
+    /// Makes each replica hash its state as of this entry; only entry time changes. Proposed by the
+    /// leader at a client's request.
+    Verify,
+    /// Records the end of an outage and gives clients time to renew leases before any expire.
+    /// Proposed by the leader before any other command.
+    Resume {
+        /// The outage in milliseconds, capped at the time since the last entry.
+        gap_ms: u64,
+    },
+    /// Changes the bounds of the shard's change log.
+    Retain(Retention),
+    /// Only advances entry time. Proposed by the leader.
+    Noop,
+    /// Loads part of a backup into a shard that is not yet serving clients.
+    Restore(Box<RestoredPart>),
+    /// Bounds the data under a prefix.
+    SetQuota {
+        /// The key prefix to limit.
+        prefix: Pattern,
+        /// The total limit across all shards; `None` removes the quota.
+        limit: Option<QuotaLimit>,
+    },
+    /// Resumes paused schedules.
+    Unpause,
+    /// Runs or pauses a schedule that is due. Proposed by the leader.
+    RunSchedule(ScheduledRun),
+    /// Removes a tenant's sessions, schedules and unfinished uploads.
+    Release {
+        owner: Owner,
+        /// Also expires its leases and TTLs, which deletes their keys.
+        leases: bool,
+    },
+}
+
+impl Command {
+    /// True if clients may submit the command.
+    pub fn is_for_clients(&self) -> bool {
+        match self {
+            Command::OpenSession | Command::Transact(_) | Command::Unpause => true,
+            Command::Call(_) | Command::Upload(_) | Command::SetQuota { .. } => true,
+            Command::UploadPart(_) | Command::FinishUpload { .. } => true,
+            Command::Point { .. } | Command::RemoveName { .. } | Command::Canary { .. } => true,
+            Command::Schedule(_) | Command::Unschedule { .. } | Command::Retain(_) => true,
+            Command::Tick | Command::SwitchProfile(_) | Command::Prepare(_) => false,
+            Command::Decide(_) | Command::Finish(_) | Command::Noop => false,
+            Command::Forget(_) | Command::Conclude(_) => false,
+            Command::Verify | Command::Resume { .. } | Command::Restore(_) => false,
+            Command::Release { .. } => true,
+            Command::RunSchedule(_) => false,
+        }
+    }
+
+    /// True if the command assigns a component to an alias.
+    pub fn deploys(&self) -> bool {
+        use Command::{Canary, FinishUpload, Point, Upload};
+        matches!(self, Upload(_) | FinishUpload { .. } | Point { .. } | Canary { .. })
+    }
+
+    /// For a step of a cross-shard transaction, returns the time that another shard has already
+    /// reached. Entry time advances to it.
+    pub fn follows(&self) -> Option<Timestamp> {
+        match self {
+            Command::Decide(_) if is_injected(Bug::IgnoreVotes) => None,
+            Command::Finish(_) if is_injected(Bug::SlowFinish) => None,
+            Command::Decide(Decide { decision: Decision::Commit { time, .. }, .. }) => Some(*time),
+            Command::Finish(finish) => finish.time,
+            _ => None,
+        }
+    }
+}
+
+/// Formats a short label for the command type.
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Command::OpenSession => "open a session",
+            Command::Transact(_) => "a transaction",
+            Command::Call(_) => "a call",
+            Command::Upload(_) => "an upload",
+            Command::Tick => "advance the clock",
+            Command::UploadPart(_) => "upload a part",
+            Command::FinishUpload { .. } => "complete a multipart upload",
+            Command::Prepare(_) => "prepare a cross-shard transaction",
+            Command::Decide(_) => "decide a cross-shard transaction",
+            Command::Finish(_) => "finish a cross-shard transaction",
+            Command::Noop => "a no-op",
+            Command::Conclude(_) => "conclude a cross-shard transaction that had no effect",
+            Command::Forget(_) => "discard finished cross-shard transactions",
+            Command::Point { .. } => "set an alias",
+            Command::RemoveName { .. } => "remove an alias",
+            Command::Canary { .. } => "set or remove a canary",
+            Command::Schedule(_) => "schedule a call",
+            Command::Unschedule { .. } => "remove a schedule",
+            Command::SwitchProfile(_) => "switch the execution profile",
+            Command::Verify => "hash the state",
+            Command::Resume { .. } => "resume after an outage",
+            Command::Retain(_) => "set the change log retention",
+            Command::SetQuota { .. } => "set or remove a quota",
+            Command::Unpause => "resume paused schedules",
+            Command::RunSchedule(_) => "run a schedule",
+            Command::Release { .. } => "release a principal's resources",
+            Command::Restore(_) => "restore part of a backup",
+        })
+    }
+}
+
+/// An upload: the component and its alias.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Upload {
+    /// The name of the alias.
+    pub name: Name,
+    pub bytes: Bytes,
+}
+
+/// One part of an upload. Out-of-order parts are ignored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UploadPart {
+    /// The hash of the complete component.
+    pub component: ComponentHash,
+    /// The total size in bytes.
+    pub total: u64,
+    /// The byte offset of this part.
+    pub offset: u64,
+    /// Up to [`crate::limits::UPLOAD_PART_BYTES_MAX`] bytes.
+    pub bytes: Bytes,
+}
+
+/// Part of a shard's data from a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredPart {
+    /// The shard's revision; no record has a higher one.
+    pub revision: Revision,
+    /// New leases of the shard get higher numbers than this.
+    pub last_lease: LeaseId,
+    /// Includes every lease that the records use. Each is due at [`Self::DUE`] plus its remaining
+    /// TTL.
+    pub leases: Vec<LeaseImage>,
+    pub records: Vec<(Key, Record)>,
+    /// Set only in the last part.
+    pub schedules: Vec<(Name, Schedule)>,
+    /// The alias components that tenants deployed. Set only in the last part.
+    pub deployers: Vec<(Name, ComponentHash, Tenant)>,
+    /// True for the final part, which restarts the lease timers.
+    pub is_last: bool,
+}
+
+impl RestoredPart {
+    /// An unreachable base time that keeps restored leases from expiring before the last part.
+    pub const DUE: Timestamp = Timestamp::new(1 << 62);
+}

@@ -1,0 +1,218 @@
+//! [`Outcome`]: the result of applying a command. An outcome is replicated data and part of the
+//! digest, never an `Error`.
+//!
+//! Outcomes exclude library-generated text (backtraces, compiler messages), which varies between
+//! versions and would make replicas diverge. Serialized like `command.rs`.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::function::{CallEnd, GuestFault};
+use crate::ids::{ComponentHash, Fuel, ProfileId, Revision, SessionId, Timestamp, TxnId, Version};
+use crate::key::Key;
+use crate::refusal::Refusal;
+use crate::transaction::{ConflictError, OperationResult, WriteOp};
+use crate::two_phase::{Decision, Vote};
+
+/// The result of one entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
+    /// The command was rejected; nothing was written.
+    Refused(Refusal),
+    /// A session is open.
+    SessionOpened { session: SessionId },
+    /// The transaction committed.
+    Committed {
+        /// The shard's revision after the commit. A transaction that changed nothing leaves the
+        /// revision as it was.
+        revision: Revision,
+        /// Entry time of the commit.
+        time: Timestamp,
+        /// True if all reads were valid and `then` ran; false if `otherwise` ran.
+        succeeded: bool,
+        /// One per operation, in order.
+        results: Vec<OperationResult>,
+    },
+    /// A read failed validation; nothing was written.
+    Conflict {
+        /// The revision of the shard at which the conflicts were found.
+        revision: Revision,
+        /// Every read that failed, in the order of the read set. A range names each key in it that
+        /// changed. At most [`crate::limits::CONFLICTS_MAX`] in all.
+        conflicts: Vec<ConflictError>,
+    },
+    /// The function returned; its writes are committed.
+    Returned {
+        /// The shard's revision after the call.
+        revision: Revision,
+        /// The results (none or one), as [`crate::val::decode_vals`] reads them.
+        values: Bytes,
+        /// Fuel used.
+        fuel: Fuel,
+        /// The number of keys written.
+        writes: u32,
+    },
+    /// The function returned an error; it wrote nothing.
+    Aborted {
+        /// The error's payload (none or one value), as [`crate::val::decode_vals`] reads it.
+        error: Bytes,
+        /// Fuel used.
+        fuel: Fuel,
+    },
+    /// The function failed; it wrote nothing.
+    Faulted {
+        /// The kind of failure.
+        fault: GuestFault,
+        /// Fuel charged: the call's entire allowance.
+        fuel: Fuel,
+    },
+    /// The component is stored, and its alias points to it.
+    Uploaded { component: ComponentHash },
+    /// The part was stored, or ignored as out of order.
+    PartStored {
+        /// The bytes stored so far: the offset of the next part.
+        bytes: u64,
+    },
+    /// The alias points to the component.
+    Pointed,
+    /// The alias was removed or did not exist.
+    NameRemoved {
+        /// True if the alias existed.
+        existed: bool,
+        /// The number of components removed with the alias.
+        components: u32,
+    },
+    /// The call was scheduled.
+    Scheduled {
+        /// The entry time at which the first call is due.
+        due: Timestamp,
+    },
+    /// The schedule was removed or did not exist.
+    Unscheduled {
+        /// True if the schedule existed.
+        existed: bool,
+    },
+    /// The shard locked and voted on its part of a cross-shard transaction.
+    Prepared(Vote),
+    /// The decision on a cross-shard transaction.
+    Decided(Decision),
+    /// The decision was applied by this entry or an earlier one.
+    Finished,
+    /// Due leases expired; the entry had no other effect.
+    Ticked,
+    /// The shard's functions now run with this profile.
+    ProfileSwitched { profile: ProfileId },
+    /// The change log's retention was updated.
+    Retained,
+    /// The backup part was restored.
+    Restored,
+    /// The quota was set or removed.
+    QuotaSet,
+    /// The owner's resources were released.
+    Released,
+}
+
+impl Outcome {
+    /// Builds the outcome of a finished call that wrote `writes` keys at `revision`.
+    pub fn of_call(end: CallEnd, revision: Revision, fuel: Fuel, writes: u32) -> Outcome {
+        match end {
+            CallEnd::Returned(values) => Outcome::Returned { revision, values, fuel, writes },
+            CallEnd::Aborted(error) => Outcome::Aborted { error, fuel },
+            CallEnd::Faulted(fault) => Outcome::Faulted { fault, fuel },
+            CallEnd::Refused(refusal) => Outcome::Refused(refusal),
+        }
+    }
+
+    /// True if encoded bytes are a refusal. Does not decode the rest.
+    pub fn is_refusal(bytes: &[u8]) -> bool {
+        // The format version, then the index of `Refused`; a golden vector pins both.
+        bytes.get(1) == Some(&0)
+    }
+
+    /// True if an encoded outcome is a commit or a function's own result, which the host adds no
+    /// keys to. Does not decode the rest.
+    pub fn is_result(encoded: &[u8]) -> bool {
+        // The variants `Committed`, `Returned` and `Aborted`; golden vectors pin them.
+        matches!(encoded.get(1), Some(2 | 4 | 5))
+    }
+
+    /// Returns the kind of an encoded outcome without decoding the rest.
+    pub fn kind_of(encoded: &[u8]) -> OutcomeKind {
+        // The version of the encoding, then the number of the variant.
+        match encoded.get(1) {
+            Some(0) => OutcomeKind::Refused,
+            Some(3) => OutcomeKind::Conflict,
+            _ => OutcomeKind::Done,
+        }
+    }
+
+    /// Returns the fuel charged, if a function ran.
+    pub fn fuel(&self) -> Option<Fuel> {
+        match self {
+            Self::Returned { fuel, .. }
+            | Self::Aborted { fuel, .. }
+            | Self::Faulted { fuel, .. } => Some(*fuel),
+            _ => None,
+        }
+    }
+}
+
+/// An outcome category for metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OutcomeKind {
+    Done,
+    Conflict,
+    Refused,
+}
+
+/// The result of a call that changed nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryReply {
+    /// The outcome that the call would have as an entry. Its revision is that of the state if the
+    /// call wrote nothing, else the revision that its writes would have.
+    pub outcome: Outcome,
+    /// The call's other activity; set only for dry runs and faulted queries.
+    pub dry_run: Option<DryRun>,
+}
+
+/// Everything that a function did.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DryRun {
+    /// The keys that the function read and their versions, ordered by key; at most
+    /// [`crate::limits::QUERY_READS_MAX`].
+    pub reads: Vec<(Key, Version)>,
+    /// The number of reads of keys beyond that limit.
+    pub more_reads: u64,
+    /// The writes that the call would have made, one per key, in key order.
+    pub writes: Vec<WriteOp>,
+    /// The log output.
+    pub log: Vec<String>,
+}
+
+impl QueryReply {
+    /// Returns the cross-shard transaction locking a key that the function read or would write.
+    pub fn locked_by(&self) -> Option<TxnId> {
+        match self.outcome {
+            Outcome::Refused(Refusal::Locked { by }) => Some(by),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::encode;
+
+    #[test]
+    fn kind_of_an_outcome_is_known_by_its_first_bytes() {
+        let check = |outcome: Outcome, kind| assert_eq!(Outcome::kind_of(&encode(&outcome)), kind);
+        check(Outcome::Refused(Refusal::TooManyLeases), OutcomeKind::Refused);
+        check(
+            Outcome::Conflict { revision: Revision::new(1), conflicts: vec![] },
+            OutcomeKind::Conflict,
+        );
+        check(Outcome::SessionOpened { session: SessionId::new(1) }, OutcomeKind::Done);
+        check(Outcome::Ticked, OutcomeKind::Done);
+    }
+}

@@ -1,0 +1,191 @@
+//! [`CallLog`]: call logs, faults and per-function metrics.
+//!
+//! Guarantees that each call is recorded once, under its log index. Indexes are the same on every
+//! replica, so a reader can resume at another one. The call log is not replicated: it is in memory,
+//! bounded, and reset on restart. A cross-shard call is recorded at its decision entry, which
+//! describes what it did. Out of scope: queries, which bypass the log.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use serde::{Deserialize, Serialize};
+
+use crate::function::called::{CallEndKind, CallReport};
+use crate::function::statistics::FunctionStatistics;
+use crate::ids::{Caller, ComponentHash, ComponentRef, LogIndex, RequestId, ShardId, Timestamp};
+use crate::limits::{CALL_LOG_BYTES_MAX, FUNCTIONS_COUNTED_MAX};
+
+/// A record of a call that logged something or faulted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallNote {
+    /// The shard that ran or decided the call.
+    pub shard: ShardId,
+    /// The call's entry in that shard's log.
+    pub index: LogIndex,
+    /// Entry time.
+    pub time: Timestamp,
+    /// The client that sent the request.
+    pub caller: Caller,
+    /// The component as the caller named it.
+    pub named: ComponentRef,
+    /// The component that ran.
+    pub component: ComponentHash,
+    pub function: String,
+    pub ended: CallEndKind,
+    /// The log lines.
+    pub lines: Vec<String>,
+}
+
+impl CallNote {
+    /// Returns the approximate size in memory.
+    fn size(&self) -> usize {
+        let lines = self.lines.iter().map(|line| line.len() + size_of::<String>());
+        size_of::<Self>() + self.function.len() + lines.sum::<usize>()
+    }
+
+    /// True if the call used this alias or ran this component.
+    pub fn is_of(&self, component: &ComponentRef) -> bool {
+        match component {
+            ComponentRef::Hash(hash) => self.component == *hash,
+            by_name => self.named.name() == by_name.name(),
+        }
+    }
+}
+
+/// Logs and metrics for the calls that a replica has applied since it opened. Log lines and faults
+/// are kept in a ring buffer of [`CALL_LOG_BYTES_MAX`] per shard, and counts and histograms per
+/// function. Times come from the node's clock. A reader can resume at a new leader without gaps or
+/// duplicates, provided that process has been running long enough.
+#[derive(Debug, Default)]
+pub struct CallLog {
+    /// Paired with the request id, which scheduled calls do not have.
+    notes: VecDeque<(Option<RequestId>, CallNote)>,
+    bytes: usize,
+    bytes_by_caller: BTreeMap<Caller, usize>,
+    functions: BTreeMap<(ComponentHash, String), FunctionStatistics>,
+}
+
+impl CallLog {
+    /// Records a call. The request, timestamp and index come from its entry.
+    pub fn note(
+        &mut self,
+        request: Option<RequestId>,
+        note: CallNote,
+        called: &CallReport,
+        micros: u64,
+    ) {
+        let key = (called.component, note.function.clone());
+        if self.functions.len() < FUNCTIONS_COUNTED_MAX || self.functions.contains_key(&key) {
+            let new = || FunctionStatistics::new(called.component, note.function.clone());
+            self.functions.entry(key).or_insert_with(new).count(called, micros);
+        }
+        if note.lines.is_empty() && !matches!(note.ended, CallEndKind::Faulted(_)) {
+            return;
+        }
+        self.bytes += note.size();
+        *self.bytes_by_caller.entry(note.caller).or_default() += note.size();
+        self.notes.push_back((request, note));
+        while self.bytes > CALL_LOG_BYTES_MAX && self.evict().is_some() {}
+    }
+
+    /// Evicts the oldest record of the caller with the most bytes, so a flood affects only its
+    /// source.
+    fn evict(&mut self) -> Option<()> {
+        let (&caller, held) = self.bytes_by_caller.iter_mut().max_by_key(|(_, held)| **held)?;
+        let oldest = self.notes.iter().position(|(_, note)| note.caller == caller)?;
+        let size = self.notes.remove(oldest)?.1.size();
+        (self.bytes, *held) = (self.bytes - size, *held - size);
+        self.bytes_by_caller.retain(|_, held| *held > 0);
+        Some(())
+    }
+
+    /// Returns the records after `index`, oldest first. `of` filters by alias or component.
+    pub fn after(&self, index: LogIndex, of: Option<&ComponentRef>) -> Vec<CallNote> {
+        let begin = self.notes.partition_point(|(_, note)| note.index <= index);
+        let all = self.notes.range(begin..).map(|(_, note)| note);
+        all.filter(|note| of.is_none_or(|of| note.is_of(of))).cloned().collect()
+    }
+
+    /// Returns the call record for a request.
+    pub fn of_request(&self, wanted: &RequestId) -> Option<CallNote> {
+        let is_wanted = |request: &RequestId| {
+            (request.session, request.sequence) == (wanted.session, wanted.sequence)
+        };
+        let mut latest = self.notes.iter().rev();
+        latest
+            .find(|(request, _)| request.as_ref().is_some_and(is_wanted))
+            .map(|(_, note)| note.clone())
+    }
+
+    /// Returns per-function metrics, sorted by component and function.
+    pub fn statistics(&self) -> Vec<FunctionStatistics> {
+        self.functions.values().cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::function::fault::GuestFault;
+    use crate::ids::{Fuel, SessionId};
+
+    fn call(notes: &mut CallLog, index: u64, function: &str, ended: CallEndKind, lines: &[&str]) {
+        let component = ComponentHash::of(b"one");
+        let log: Vec<String> = lines.iter().map(|line| line.to_string()).collect();
+        let called = CallReport { component, ended, fuel: Fuel::new(10), log, scheduled: None };
+        let note = CallNote {
+            shard: ShardId::new(0),
+            index: LogIndex::new(index),
+            time: Timestamp::new(index),
+            caller: Caller::LOCAL,
+            named: "bank".parse().unwrap(),
+            component,
+            function: function.into(),
+            ended: called.ended.clone(),
+            lines: called.log.clone(),
+        };
+        let session = SessionId::new(1);
+        let request = RequestId { session, sequence: index, acknowledged: 0 };
+        notes.note(Some(request), note, &called, 3);
+    }
+
+    #[test]
+    fn call_log_is_bounded_and_skips_calls_without_output() {
+        let mut notes = CallLog::default();
+        call(&mut notes, 1, "f", CallEndKind::Returned, &[]);
+        call(&mut notes, 2, "f", CallEndKind::Faulted(GuestFault::OutOfFuel), &[]);
+        call(&mut notes, 3, "g", CallEndKind::Aborted, &["hello"]);
+        let indexes = |notes: &CallLog, after, of: Option<&str>| {
+            let of = of.map(|of| of.parse().unwrap());
+            let found = notes.after(LogIndex::new(after), of.as_ref());
+            found.iter().map(|note| note.index.get()).collect::<Vec<_>>()
+        };
+        assert_eq!(indexes(&notes, 0, None), [2, 3]);
+        assert_eq!(indexes(&notes, 2, Some("bank")), [3]);
+        assert_eq!(indexes(&notes, 3, None), []);
+        assert_eq!(indexes(&notes, 0, Some("other")), []);
+        let of_request = |sequence| {
+            let request = RequestId { session: SessionId::new(1), sequence, acknowledged: 9 };
+            notes.of_request(&request).map(|note| note.index.get())
+        };
+        assert_eq!([1, 2, 4].map(of_request), [None, Some(2), None]);
+        let line = "x".repeat(1_000);
+        (4..2_000).for_each(|index| call(&mut notes, index, "f", CallEndKind::Returned, &[&line]));
+        assert!(notes.bytes <= CALL_LOG_BYTES_MAX && notes.notes.len() > 100);
+        assert_eq!(notes.notes.back().unwrap().1.index.get(), 1_999);
+        let [f, g] = &notes.statistics()[..] else { panic!() };
+        assert_eq!(
+            (f.calls(), f.returned, &f.faulted[..]),
+            (1_998, 1_997, &[(GuestFault::OutOfFuel, 1)][..])
+        );
+        assert_eq!((g.calls(), g.aborted, g.fuel.mean(), g.micros.mean()), (1, 1, 10, 3));
+        assert_eq!(
+            (f.fuel.total(), f.micros.total()),
+            (1_997, 1_998),
+            "a fault has no fuel of its own"
+        );
+        (0..2 * FUNCTIONS_COUNTED_MAX).for_each(|n| {
+            call(&mut notes, 2_000, &n.to_string(), CallEndKind::Returned, &[]);
+        });
+        assert_eq!(notes.statistics().len(), FUNCTIONS_COUNTED_MAX);
+    }
+}

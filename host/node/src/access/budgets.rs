@@ -1,0 +1,136 @@
+//! Budgets: limits on the work per second that a node performs for a client or a key prefix.
+//!
+//! Client budgets are stored in the access list, and prefix budgets in the system group. A request
+//! is charged in full to every prefix in which it specifies a key or range. Guarantees that an
+//! unauthorized request is never charged to a prefix. Out of scope: the keys that a function
+//! accesses. A call is charged based on its function's key scope and its routing key.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use aspen_core::entry::Command;
+use aspen_core::function::Call;
+use aspen_core::key::{Key, KeyRange, Pattern};
+use aspen_core::transaction::{Operation, Read};
+use aspen_protocol::request::SetBudget;
+use aspen_protocol::{BudgetUsage, ErrorReply, Request};
+
+use crate::access::control::AccessControl;
+use crate::access::usage::Meter;
+use crate::limits::BUDGETS_MAX;
+use crate::replication::system;
+
+/// The system group key that stores the prefix budgets.
+pub const BUDGETS_KEY: &str = "budgets";
+
+/// Returns the meters of the prefixes that a request is charged to.
+pub fn of_request(access: &AccessControl, request: &Request) -> Vec<Arc<Meter>> {
+    access.budgets.meters(|prefix| touches_prefix(request, prefix))
+}
+
+/// Returns the meters of the prefixes that a call is charged to.
+pub fn of_call(access: &AccessControl, call: &Call) -> Vec<Arc<Meter>> {
+    access.budgets.meters(|prefix| is_charged_to(call, prefix))
+}
+
+/// Deducts `units` from either all of the meters or none.
+pub async fn admit(meters: &[Arc<Meter>], units: u64) -> Result<(), ErrorReply> {
+    for (taken, meter) in meters.iter().enumerate() {
+        let refund = |_: &ErrorReply| meters[..taken].iter().for_each(|it| it.refund(units));
+        meter.admit(units).await.inspect_err(refund)?;
+    }
+    Ok(())
+}
+
+/// Sets or removes the budget of a prefix.
+pub async fn set(
+    access: &AccessControl,
+    SetBudget { prefix, units }: SetBudget,
+) -> Result<Vec<BudgetUsage>, ErrorReply> {
+    let change = |budgets: &mut BTreeMap<Pattern, NonZeroU32>| {
+        let before = match units {
+            Some(units) => budgets.insert(prefix.to_prefix(), units),
+            None => budgets.remove(&prefix.to_prefix()),
+        };
+        let reason =
+            format!("{} prefixes would have a budget; the limit is {BUDGETS_MAX}", budgets.len());
+        if budgets.len() > BUDGETS_MAX {
+            Err(ErrorReply::Invalid { reason })
+        } else {
+            Ok(before != units)
+        }
+    };
+    // A stale copy could make the change look like a no-op.
+    system::caught_up(&access.node).await?;
+    let changed = system::update(&access.node, BUDGETS_KEY, change).await?;
+    access.budgets.set(changed.epoch, changed.value);
+    Ok(access.budgets.usage())
+}
+
+/// Loads the budgets from the system group's state.
+pub fn reload(access: &AccessControl) {
+    if let Ok(Some(stored)) = system::stored(&access.node, BUDGETS_KEY) {
+        access.budgets.set(stored.epoch, stored.value);
+    }
+}
+
+/// Returns true if a call is charged to a prefix. The caller can choose any key without needing
+/// permission for it, so the key scope, if any, takes precedence.
+fn is_charged_to(call: &Call, prefix: &Pattern) -> bool {
+    let has_key = call.key.as_bytes().starts_with(prefix.begin());
+    call.scope.keys.as_ref().map_or(has_key, |scope| {
+        scope.iter().any(|keys| prefix.includes(keys) || has_key && keys.includes(prefix))
+    })
+}
+
+/// Returns true if a request specifies a key or range within the prefix.
+fn touches_prefix(request: &Request, prefix: &Pattern) -> bool {
+    let has = |key: &Key| key.as_bytes().starts_with(prefix.begin());
+    let covers = |range: &KeyRange| {
+        range.start.starts_with(prefix.begin()) && prefix.includes(&Pattern::around(range))
+    };
+    let reads = |read: &Read| match read {
+        Read::Key { key, .. } => has(key),
+        Read::Range { range, .. } => covers(range),
+    };
+    let touches = |operation: &Operation| match operation {
+        Operation::Get(key) => has(key),
+        Operation::Write(write) => has(write.key()),
+        _ => false,
+    };
+    match request {
+        Request::Get { keys, .. } => keys.iter().any(has),
+        Request::Scan(scan) => covers(&scan.range),
+        Request::Changes(changes) => covers(&changes.range),
+        Request::OpenView { range, .. } | Request::OpenHistorical { range, .. } => covers(range),
+        Request::Write { command: Command::Transact(transact), .. }
+        | Request::CrossShard { transact, .. } => {
+            transact.reads.iter().any(reads) || transact.operations().any(touches)
+        }
+        Request::Write { command: Command::Call(call), .. }
+        | Request::CrossShardCall { call, .. } => is_charged_to(call, prefix),
+        Request::Query(query) | Request::QueryHistorical { query, .. } => {
+            is_charged_to(&query.call, prefix)
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use aspen_core::ids::ShardId;
+    use aspen_core::transaction::Transact;
+
+    use super::*;
+
+    #[test]
+    fn transaction_that_only_gets_a_key_of_a_prefix_names_the_prefix() {
+        let then = vec![Operation::Get(Key::try_from("shop/1").unwrap())];
+        let command = Command::Transact(Transact { then, ..Transact::default() });
+        let request = Request::Write { shard: ShardId::new(0), request: None, command };
+        let found =
+            ["shop/*", "bank/*"].map(|prefix| touches_prefix(&request, &prefix.parse().unwrap()));
+        assert_eq!(found, [true, false]);
+    }
+}

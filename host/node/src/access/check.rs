@@ -1,0 +1,125 @@
+//! Determines the permissions that apply to a client request.
+//!
+//! Guarantees that data access is never authorized by a list that may be older than
+//! [`ACCESS_AGE_MAX`], so a revocation takes effect within that time even on a partitioned node. In
+//! a cluster without a list, a node serves clients once it has contacted the system group
+//! (`list_cache.rs`). Requests about the node itself need no quorum, so that operators can diagnose
+//! failures.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::entry::Command;
+use aspen_core::function::{Call, CallScope};
+use aspen_core::ids::{CallerPrincipal, ShardId, Timestamp};
+use aspen_net::PeerId;
+use aspen_protocol::{ErrorReply, Request};
+use tokio::time::{Instant, timeout};
+
+use crate::access::control::AccessControl;
+use crate::access::list_cache::{reload_list, write_marker};
+use crate::access::usage::KnownClient;
+use crate::limits::{ACCESS_AGE_MAX, ACCESS_TRY_WAIT};
+use crate::replication::LocalNode;
+
+/// Returns the client with this key, if it currently has permissions.
+pub fn allowed(access: &AccessControl, from: PeerId) -> Result<Arc<KnownClient>, ErrorReply> {
+    let client = access.grants.find(from).ok_or(ErrorReply::NoPermission)?;
+    check_not_expired(&access.node, &client)?;
+    Ok(client)
+}
+
+/// Fails if a client's permissions have expired.
+pub fn check_not_expired(node: &LocalNode, client: &KnownClient) -> Result<(), ErrorReply> {
+    let now = Timestamp::new(node.clock().now_ms());
+    if client.grant.is_over(now) { Err(ErrorReply::NoPermission) } else { Ok(()) }
+}
+
+/// Returns true for a request about the node itself.
+pub fn is_about_node(request: &Request) -> bool {
+    use Request::{Budgets, Cluster, Disk, Metrics, Status, Usage};
+    matches!(request, Cluster | Status | Disk | Usage | Budgets | Metrics)
+}
+
+/// Refreshes the local copy of the access list if necessary. Fails if it may still be stale.
+pub async fn ensure_current(access: &AccessControl) -> Result<(), ErrorReply> {
+    if access.grants.are_known() || is_injected(Bug::OldPermissions) {
+        return Ok(());
+    }
+    // Boxed so that this rare path does not enlarge every request's future.
+    Box::pin(renew(access)).await
+}
+
+/// Refreshes the local copy if that can be done quickly. Operators need a node's status to diagnose
+/// failures even when there is no quorum.
+pub async fn try_refresh(access: &AccessControl) {
+    let _ = timeout(ACCESS_TRY_WAIT, ensure_current(access)).await;
+}
+
+async fn renew(access: &AccessControl) -> Result<(), ErrorReply> {
+    let unknown = || {
+        let reason = "cannot verify permissions because this node cannot reach a quorum; check \
+             `aspen status`";
+        ErrorReply::Unavailable { reason: reason.into() }
+    };
+    let (grants, begun) = (&access.grants, Instant::now());
+    let mut failed = grants.renewing.lock().await;
+    if grants.are_known() {
+        return Ok(());
+    }
+    // Requests queued behind a failed attempt do not each wait for another timeout.
+    if failed.is_some_and(|failed| failed >= begun) {
+        return Err(unknown());
+    }
+    let as_of = match access.node.replica(ShardId::SYSTEM) {
+        Some(system) => system.up_to_date_at(ACCESS_AGE_MAX / 2).await.ok(),
+        None => None,
+    };
+    let Some(as_of) = as_of else {
+        *failed = Some(Instant::now());
+        return Err(unknown());
+    };
+    if !reload_list(access) {
+        let reason =
+            "cannot read the access list from disk; check the node's log and restart the node";
+        return Err(ErrorReply::Unavailable { reason: reason.into() });
+    }
+    grants.mark_current(as_of);
+    if grants.epoch() == 0 {
+        // Without the file, the node just queries the system group again on its next start.
+        let _ = write_marker(&access.node).inspect_err(|error| tracing::warn!("{error}"));
+    }
+    Ok(())
+}
+
+/// Sets the scope of the call in a request, if the request has one.
+///
+/// Guarantees that the scope is derived from this node's access list and settings, regardless of
+/// what the client sent. A schedule's scope is recomputed for each run.
+pub fn stamp(access: &AccessControl, principal: Option<&CallerPrincipal>, request: &mut Request) {
+    let single_tag = access.checks_tags.load(Ordering::Relaxed)
+        && !matches!(request, Request::CrossShardCall { .. });
+    let call: &mut Call = match request {
+        Request::Write { command: Command::Call(call), .. }
+        | Request::CrossShardCall { call, .. } => call,
+        Request::Write { command: Command::Schedule(schedule), .. } => &mut schedule.call,
+        Request::Query(query) | Request::QueryHistorical { query, .. } => &mut query.call,
+        _ => return,
+    };
+    call.scope = CallScope { single_tag, ..scope_of(access, principal, call) };
+}
+
+/// Returns a call's scope under the current access list, preserving its tag rule.
+pub fn scope_of(
+    access: &AccessControl,
+    principal: Option<&CallerPrincipal>,
+    call: &Call,
+) -> CallScope {
+    let keys = access.grants.read(|list| list.key_scope(call.component.name()?));
+    CallScope {
+        keys,
+        principal: principal.cloned().map(Box::new),
+        single_tag: call.scope.single_tag,
+    }
+}

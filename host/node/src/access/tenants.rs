@@ -1,0 +1,102 @@
+//! The sender of a request, and the quotas and resources of each tenant.
+
+use std::collections::BTreeMap;
+
+use aspen_core::access::{Grant, Ledger, Permission, Tenant};
+use aspen_core::entry::Command;
+use aspen_core::ids::{Caller, Owner, RequestId, ShardId};
+use aspen_core::state::{Quota, Resident};
+use aspen_core::view::View;
+use aspen_net::Origin;
+use aspen_protocol::{ErrorReply, Holdings};
+use tokio::sync::MutexGuard;
+
+use crate::access::usage::KnownClient;
+use crate::cross_shard::Requester;
+use crate::peer::Viewer;
+use crate::replica::failed;
+use crate::replication::{LocalNode, synced_leader};
+
+/// Returns the resources held by each owner.
+pub async fn holdings(
+    node: &LocalNode,
+    shard: ShardId,
+) -> Result<Vec<(Owner, Holdings)>, ErrorReply> {
+    let replica = synced_leader(node, shard).await?;
+    let views = replica.views.held();
+    let inspect = move |view: &dyn View, resident: &Resident, _| {
+        let mut all: BTreeMap<Owner, Holdings> = BTreeMap::new();
+        let mut add = |ledger: &Ledger, field: fn(&mut Holdings) -> &mut u64| {
+            ledger
+                .iter()
+                .for_each(|(owner, held)| *field(all.entry(owner).or_default()) = held as u64);
+        };
+        let (sessions, session_bytes) = resident.sessions.held();
+        add(sessions, |it| &mut it.sessions);
+        add(session_bytes, |it| &mut it.session_bytes);
+        add(resident.leases.held(), |it| &mut it.leases);
+        add(&resident.uploads.held(), |it| &mut it.uploads);
+        add(resident.locks.prepares(), |it| &mut it.prepares);
+        add(&views, |it| &mut it.views);
+        for (_, schedule) in resident.schedules.iter() {
+            all.entry(schedule.owner()).or_default().schedules += 1;
+        }
+        for (_, alias) in view.components().aliases()? {
+            all.entry(alias.now().owner()).or_default().names += 1;
+        }
+        Ok(all.into_iter().collect())
+    };
+    replica.reader.inspect(inspect).await.map_err(failed)
+}
+
+/// The client that sent a request.
+#[derive(Clone, Copy)]
+pub struct Sender<'a> {
+    pub origin: Origin,
+    pub grant: &'a Grant,
+    /// `None` for a node or its operator.
+    pub client: Option<&'a KnownClient>,
+}
+
+impl<'a> Sender<'a> {
+    pub fn caller(&self) -> Caller {
+        Caller::new(*self.origin.id.as_bytes())
+    }
+
+    pub fn owner(&self) -> Owner {
+        self.client.map_or(Owner::ADMIN, |client| client.owner)
+    }
+
+    /// Returns the tenant to record in the entry for `command`.
+    pub fn tenant(&self, command: &Command) -> Option<Tenant> {
+        let owner = Some(self.owner()).filter(|owner| !owner.is_admin())?;
+        Some(if command.deploys() { self.grant.deployer(owner) } else { owner.into() })
+    }
+
+    pub fn requester(&self, request: RequestId) -> Requester {
+        Requester { caller: self.caller(), owner: self.owner(), request }
+    }
+
+    /// Returns the client's key if it is not an administrator and therefore needs an invitation.
+    pub fn invited(&self) -> Option<Caller> {
+        (!self.grant.is_admin()).then(|| self.caller())
+    }
+
+    pub fn viewer(&self) -> Viewer {
+        Viewer { owner: self.owner(), backs_up: self.grant.allows(&Permission::Backup) }
+    }
+
+    /// Waits until a tenant has no other upload compiling on this node.
+    pub async fn lock_uploads(&self) -> Option<MutexGuard<'a, ()>> {
+        let tenant = self.client.filter(|client| !client.owner.is_admin())?;
+        Some(tenant.account.uploading.lock().await)
+    }
+}
+
+/// Returns the quotas of a shard.
+pub async fn quotas(node: &LocalNode, shard: ShardId) -> Result<Vec<Quota>, ErrorReply> {
+    let replica = synced_leader(node, shard).await?;
+    let all =
+        replica.reader.inspect(|_, resident, _| Ok(resident.quotas.iter().cloned().collect()));
+    all.await.map_err(failed)
+}

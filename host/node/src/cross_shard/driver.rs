@@ -1,0 +1,135 @@
+//! Drives one attempt at a cross-shard transaction to completion, even if the client disconnects.
+//!
+//! Guarantees that nothing else aborts an attempt while the node driving it is the leader. The
+//! state machine remains safe even if that happens.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aspen_core::cross_shard::{Action, Coordinator, CoordinatorReply, Event};
+use aspen_core::entry::Command;
+use aspen_core::ids::{Caller, Owner, RequestId, ShardId, Timestamp, TxnId};
+use aspen_core::two_phase::Decision;
+use bytes::Bytes;
+use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::sync::oneshot;
+
+use crate::cross_shard::attempts::AttemptGuard;
+use crate::limits::{FINISH_WAIT, PREPARE_WAIT};
+use crate::peer::{LeaderReply, LeaderRequest};
+use crate::replica::ReplicaError;
+use crate::replication::{LocalNode, local_replica, send_to_leader};
+
+/// The client of a transaction, and its request.
+#[derive(Clone, Copy)]
+pub struct Requester {
+    pub caller: Caller,
+    pub owner: Owner,
+    pub request: RequestId,
+}
+
+/// An attempt that this node drives.
+pub struct Attempt {
+    pub node: Arc<LocalNode>,
+    pub guard: AttemptGuard,
+    pub requester: Requester,
+}
+
+impl Attempt {
+    /// Executes the coordinator's actions until none remain, and sends its reply.
+    pub async fn drive(
+        self,
+        mut coordinator: Coordinator,
+        reply: oneshot::Sender<CoordinatorReply>,
+    ) {
+        let mut reply = Some(reply);
+        let mut in_flight = FuturesUnordered::new();
+        let mut actions = coordinator.begin();
+        loop {
+            for action in actions {
+                match action {
+                    Action::Reply(answer) => {
+                        // The receiver may have been dropped.
+                        let _ = reply.take().map(|reply| reply.send(answer));
+                    }
+                    Action::Forget => self.guard.mark_done(),
+                    other => in_flight.push(self.act(other)),
+                }
+            }
+            let Some(event) = in_flight.next().await else { return };
+            actions = event.map(|event| coordinator.step(event)).unwrap_or_default();
+        }
+    }
+
+    /// Executes one action and returns the resulting event, or `None` if it was abandoned.
+    async fn act(&self, action: Action) -> Option<Event> {
+        let node = &self.node;
+        match action {
+            Action::Prepare(shard, prepare) => {
+                let is_home = shard == prepare.txn.coordinator;
+                let command = Command::Prepare(prepare);
+                let vote = if is_home {
+                    self.propose(shard, command).await.ok()
+                } else {
+                    propose_on(node, shard, command, PREPARE_WAIT).await
+                };
+                Some(match vote {
+                    Some((vote, time)) => Event::Voted(shard, vote, time),
+                    None => Event::Silent(shard),
+                })
+            }
+            Action::Decide(decide) => {
+                let (shard, txn) = (decide.txn.coordinator, decide.txn);
+                let decided = match self.propose(shard, Command::Decide(decide)).await {
+                    Ok((outcome, _)) => Some((outcome, decision(node, shard, txn).await?)),
+                    Err(_) => None,
+                };
+                Some(Event::Decided(decided))
+            }
+            Action::Finish(shard, finish) => {
+                let command = Command::Finish(finish);
+                let done = propose_on(node, shard, command, FINISH_WAIT).await;
+                done.map(|_| Event::Finished(shard))
+            }
+            Action::Forget | Action::Reply(_) => None,
+        }
+    }
+
+    /// Proposes on the coordinator's shard on behalf of the client. Returns the outcome and the
+    /// shard's entry time at that point.
+    async fn propose(
+        &self,
+        shard: ShardId,
+        command: Command,
+    ) -> Result<(Bytes, Timestamp), ReplicaError> {
+        let replica = local_replica(&self.node, shard);
+        let replica = replica.map_err(|refused| ReplicaError::Stopped(refused.to_string()))?;
+        let Requester { caller, request, .. } = self.requester;
+        let outcome =
+            replica.propose(replica.encoded_entry(caller, Some(request), command)).await?;
+        Ok((outcome, replica.reader.entry_time()))
+    }
+}
+
+/// Returns the decision that the coordinator's shard has recorded for an attempt, or `None` if no
+/// local replica can provide it.
+async fn decision(node: &LocalNode, shard: ShardId, txn: TxnId) -> Option<Option<Decision>> {
+    let replica = local_replica(node, shard).ok()?;
+    let inspect =
+        replica.reader.inspect(move |_, resident, _| Ok(resident.locks.decision(&txn).cloned()));
+    inspect.await.ok()
+}
+
+/// Proposes a step through a shard's local or remote leader, retrying until it is applied or times
+/// out. The return value matches [`Attempt::propose`].
+pub async fn propose_on(
+    node: &LocalNode,
+    shard: ShardId,
+    command: Command,
+    limit: Duration,
+) -> Option<(Bytes, Timestamp)> {
+    match send_to_leader(node, shard, LeaderRequest::Propose(command), limit).await? {
+        LeaderReply::Outcome(outcome, time) => Some((outcome, time)),
+        _ => None,
+    }
+}

@@ -1,0 +1,190 @@
+//! Queries and dry runs, which run functions on current or historical state and bypass the log.
+//!
+//! Guarantees a point-in-time view with the requested freshness, in which cross-shard transactions
+//! are atomic. A query waits if one is in flight on the keys it reads. Followers can serve stale
+//! queries. Queries run on dedicated threads, so a slow one delays neither apply nor async tasks.
+//! Out of scope: ranges and keys on other shards.
+
+use std::sync::Arc;
+
+use aspen_core::apply::Context;
+use aspen_core::entry::{Outcome, QueryReply};
+use aspen_core::function::Call;
+use aspen_core::ids::{Caller, Fuel, Owner, ProfileId, ShardId, Timestamp};
+use aspen_core::key::KeyRange;
+use aspen_core::state::{Header, Resident};
+use aspen_core::two_phase::Locks;
+use aspen_core::view::{HostError, View};
+use aspen_functions::WasmFunctions;
+use aspen_net::PeerId;
+use aspen_protocol::request::QueryHistorical;
+use aspen_protocol::{Consistency, ErrorReply, Query};
+use aspen_store::PinnedView;
+use tokio::time::Instant;
+
+use crate::access::Sender;
+use crate::cross_shard::wait_for;
+use crate::functions::runner::{FunctionRunner, run_in_background};
+use crate::limits::LOCKED_WAIT;
+use crate::reads::{historical, reserve_view};
+use crate::replica::{Replica, failed};
+use crate::replication::{LocalNode, local_leader, local_replica};
+
+/// Handles a query.
+pub async fn query(
+    runner: &FunctionRunner,
+    from: PeerId,
+    query: Query,
+) -> Result<QueryReply, ErrorReply> {
+    let Query { shard, call, consistency, dry_run } = query;
+    if !call.reads.is_empty() {
+        return Err(ErrorReply::Invalid { reason: "a query cannot have preconditions".into() });
+    }
+    answer(run_query(runner, from, shard, call, consistency).await?, dry_run)
+}
+
+/// Handles a query on historical state. The alias resolves to its current component.
+pub async fn query_historical(
+    runner: &FunctionRunner,
+    sender: &Sender<'_>,
+    QueryHistorical { query, at }: QueryHistorical,
+) -> Result<QueryReply, ErrorReply> {
+    let node = &runner.node;
+    let _slot = reserve_view(node, query.shard, sender.viewer())?;
+    let Query { shard, call, dry_run, .. } = query;
+    if !call.reads.is_empty() {
+        return Err(ErrorReply::Invalid { reason: "a query cannot have preconditions".into() });
+    }
+    let replica = local_leader(node, shard)?;
+    let view = historical(node, &replica, KeyRange::all(), at).await?;
+    let run = QueryRun::new(node, sender.origin.id, shard, view.header().clock, call);
+    answer(run.on_view(runner, &replica, view, Locks::default()).await?, dry_run)
+}
+
+/// Runs a call on a state with the requested freshness.
+async fn run_query(
+    runner: &FunctionRunner,
+    from: PeerId,
+    shard: ShardId,
+    call: Call,
+    consistency: Consistency,
+) -> Result<QueryReply, ErrorReply> {
+    let node = &runner.node;
+    let replica = local_replica(node, shard)?;
+    replica.ready(consistency).await?;
+    let run = QueryRun::new(node, from, shard, replica.now(), call);
+    let until = Instant::now() + LOCKED_WAIT;
+    loop {
+        let queried = match run.without_locks(runner, &replica).await? {
+            Some(queried) => Some(queried),
+            None => run.with_locks(runner, &replica).await?,
+        };
+        let Some(queried) = queried else { continue };
+        match queried.locked_by() {
+            Some(by) => wait_for(node, &replica, by, until).await?,
+            None => return Ok(queried),
+        }
+    }
+}
+
+/// The inputs shared by all attempts. The timestamp and profile come from each view.
+#[derive(Clone)]
+struct QueryRun {
+    functions: Arc<WasmFunctions>,
+    context: Context,
+    call: Call,
+}
+
+impl QueryRun {
+    fn new(node: &LocalNode, from: PeerId, shard: ShardId, time: Timestamp, call: Call) -> Self {
+        let (router, seed) = (node.router(), rand::random());
+        let (caller, profile) = (Caller::new(*from.as_bytes()), ProfileId::FIRST);
+        let context = Context { shard, router, time, seed, caller, owner: Owner::ADMIN, profile };
+        QueryRun { functions: node.functions().clone(), context, call }
+    }
+
+    /// Runs the function on the latest state, or returns `None` if it has cross-shard locks.
+    async fn without_locks(
+        &self,
+        runner: &FunctionRunner,
+        replica: &Replica,
+    ) -> Result<Option<QueryReply>, ErrorReply> {
+        let (reader, here, none) = (replica.reader.clone(), self.clone(), Locks::default());
+        let work = move || {
+            let queried = reader.read(|view, header| match header.prepared {
+                0 => here.on(view, &none, header).map(Some),
+                _ => Ok(None),
+            });
+            let fuel = queried.as_ref().ok().and_then(|queried| queried.as_ref()?.outcome.fuel());
+            (queried, fuel)
+        };
+        self.run(runner, replica.id, work).await
+    }
+
+    /// Runs the function on a pinned view. Locks are kept in memory outside the view, so both are
+    /// captured together between batches. A function that reads a locked key waits and reruns, so
+    /// it never misses a write acknowledged on another shard. Returns `None` if they could not be
+    /// captured.
+    async fn with_locks(
+        &self,
+        runner: &FunctionRunner,
+        replica: &Replica,
+    ) -> Result<Option<QueryReply>, ErrorReply> {
+        let (sender, locks) = std::sync::mpsc::channel();
+        let inspect = move |resident: &Resident| {
+            // It is received below.
+            let _ = sender.send(resident.locks.clone());
+            None::<()>
+        };
+        let Ok((view, gate)) = replica.reader.pin(inspect).await.map_err(failed)? else {
+            return Ok(None);
+        };
+        drop(gate);
+        let locks = locks.try_recv().unwrap_or_default();
+        self.on_view(runner, replica, view, locks).await.map(Some)
+    }
+
+    /// Runs the function on a view of `replica`.
+    async fn on_view(
+        &self,
+        runner: &FunctionRunner,
+        replica: &Replica,
+        view: PinnedView,
+        locks: Locks,
+    ) -> Result<QueryReply, ErrorReply> {
+        let here = self.clone();
+        let work = move || {
+            let queried = view.read(|view, header| here.on(view, &locks, header));
+            let fuel = queried.as_ref().ok().and_then(|queried| queried.outcome.fuel());
+            (queried, fuel)
+        };
+        self.run(runner, replica.id, work).await
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        runner: &FunctionRunner,
+        shard: ShardId,
+        work: impl FnOnce() -> (Result<T, HostError>, Option<Fuel>) + Send + 'static,
+    ) -> Result<T, ErrorReply> {
+        let caller = self.context.caller;
+        let ran = run_in_background(runner, caller, shard, &self.call, work).await?;
+        ran.map_err(failed)
+    }
+
+    fn on(&self, view: &dyn View, locks: &Locks, header: Header) -> Result<QueryReply, HostError> {
+        let time = header.clock.max(self.context.time);
+        let context = Context { time, profile: header.profile, ..self.context };
+        aspen_core::apply::query(view, locks, &header, &*self.functions, &context, &self.call)
+    }
+}
+
+fn answer(mut queried: QueryReply, dry_run: bool) -> Result<QueryReply, ErrorReply> {
+    // The log lines help diagnose a fault.
+    let is_reported = dry_run || matches!(queried.outcome, Outcome::Faulted { .. });
+    let did = queried.dry_run.take_if(|_| !is_reported);
+    if let Some(write) = did.as_ref().and_then(|did| did.writes.first()) {
+        return Err(ErrorReply::QueryWrites { key: write.key().clone() });
+    }
+    Ok(queried)
+}

@@ -1,0 +1,246 @@
+//! Reruns a cross-shard call, fetching more records each time, until it has all that it reads.
+//!
+//! Guarantees that the read set covers everything the function saw, and that the call's timestamp
+//! is no earlier than any of those records. Out of scope: read validation (`cross_shard_call.rs`).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use aspen_core::apply::{Resolved, call_in_scope, resolve};
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::cross_shard::{Need, ReadAhead};
+use aspen_core::function::{Call, CallInput, CallResult};
+use aspen_core::ids::{Caller, ComponentHash, Revision, ShardId, Timestamp};
+use aspen_core::key::{Key, KeyRange};
+use aspen_core::limits::TXN_SHARDS_MAX;
+use aspen_core::placement::ShardRouter;
+use aspen_core::refusal::Refusal;
+use aspen_core::state::Header;
+use aspen_core::transaction::Read;
+use aspen_core::view::{HostError, Page, Record};
+use aspen_protocol::request::Get;
+use aspen_protocol::{Consistency, ErrorReply, Response, ScanRequest, TypedRequest, Validated};
+use bytes::Bytes;
+use futures::future::try_join_all;
+use tokio::time::Instant;
+
+use crate::functions::runner::{FunctionRunner, run_in_background};
+use crate::limits::PREPARE_WAIT;
+use crate::peer::{LeaderReply, LeaderRequest};
+use crate::replica::{Replica, failed};
+use crate::replication::{LocalNode, send_to_leader};
+
+/// The reason a call failed without producing a function outcome.
+pub enum CallFailure {
+    /// The state machine would refuse the call.
+    Refusal(Refusal),
+    /// The node cannot execute the call.
+    Refused(ErrorReply),
+}
+
+impl From<Refusal> for CallFailure {
+    fn from(refusal: Refusal) -> Self {
+        CallFailure::Refusal(refusal)
+    }
+}
+
+impl From<ErrorReply> for CallFailure {
+    fn from(refused: ErrorReply) -> Self {
+        CallFailure::Refused(refused)
+    }
+}
+
+/// A run that had every record it needed.
+pub struct CompleteRun {
+    pub component: ComponentHash,
+    pub result: CallResult,
+    pub took: Duration,
+    /// Everything that the function read.
+    pub reads: Vec<Read>,
+}
+
+/// Reruns the function until no records are missing.
+pub async fn run(
+    runner: &FunctionRunner,
+    replica: &Replica,
+    caller: Caller,
+    call: &Call,
+) -> Result<CompleteRun, CallFailure> {
+    let node = &runner.node;
+    let (resolved, code, header) = resolved(replica, call).await?;
+    let component = resolved.component;
+    let mut known = ReadAhead::new(component, code);
+    let seed = rand::random();
+    // The commit must not be earlier than the call's time.
+    let mut clock = CallClock { time: replica.fix_now(), covered: BTreeMap::new() };
+    // Each round adds a read, and `ReadAhead` refuses more reads than a transaction may have.
+    loop {
+        let (functions, own, time) = (node.functions().clone(), call.clone(), clock.time);
+        let resolved = resolved.clone();
+        let work = move || {
+            let input = CallInput {
+                component,
+                function: &own.function,
+                args: &own.args,
+                // Treat every key as local.
+                shard: ShardId::new(0),
+                router: ShardRouter::new(1).expect("one shard is allowed"),
+                revision: is_injected(Bug::GuessedRevision).then(|| header.revision.next()),
+                time,
+                seed,
+                caller,
+                principal: own.scope.principal.as_deref(),
+                profile: header.profile,
+            };
+            let begun = Instant::now();
+            let result = call_in_scope(&*functions, &known, &input, &own, resolved.deployer(&own));
+            let fuel = result.as_ref().ok().map(|result| result.fuel);
+            ((result, begun.elapsed(), known), fuel)
+        };
+        let (result, took, back) =
+            run_in_background(runner, caller, replica.id, call, work).await?;
+        known = back;
+        match known.need() {
+            None => {
+                let (result, reads) = (result.map_err(failed)?, known.reads());
+                return Ok(CompleteRun { component, result, took, reads });
+            }
+            Some(Need::Keys(keys)) => read_keys(node, &mut known, &mut clock, keys).await?,
+            Some(Need::Page { rest, reverse }) => {
+                read_range(node, &mut known, &mut clock, &rest, reverse).await?;
+            }
+        }
+    }
+}
+
+/// The time of a cross-shard call.
+///
+/// The time advances only for records that it may not cover yet. If every read advanced it, a
+/// function that derives keys or ranges from the time would need new records on every run.
+struct CallClock {
+    time: Timestamp,
+    /// For each shard, a revision up to which no record is later than `time`.
+    covered: BTreeMap<ShardId, Revision>,
+}
+
+impl CallClock {
+    /// Accounts for `records`, which were read from `shard` at `revision` and entry time `time`.
+    fn observe<'a>(
+        &mut self,
+        (shard, revision, time): (ShardId, Revision, Timestamp),
+        mut records: impl Iterator<Item = &'a Record>,
+    ) {
+        let covered = self.covered.entry(shard).or_default();
+        if records.any(|record| record.mod_revision > *covered) && !is_injected(Bug::EarlyCallTime)
+        {
+            (*covered, self.time) = (revision, self.time.max(time));
+        }
+    }
+}
+
+/// Resolves the call's component and returns it with its code and the state header. Waits for
+/// earlier uploads first: a new leader may not have applied them yet, and a call rejected for an
+/// unknown component is not retried.
+async fn resolved(
+    replica: &Replica,
+    call: &Call,
+) -> Result<(Resolved, Bytes, Header), CallFailure> {
+    replica.ready(Consistency::Linearizable).await.map_err(ErrorReply::from)?;
+    let found = replica.reader.read(|view, header| {
+        let Some(resolved) = resolve(view, &call.component, &call.key)? else { return Ok(None) };
+        let code = view.components().component(&resolved.component)?;
+        Ok::<_, HostError>(code.map(|code| (resolved, code, header)))
+    });
+    Ok(found.map_err(failed)?.ok_or(Refusal::ComponentUnknown)?)
+}
+
+/// Reads keys with one request to the leader of each shard.
+async fn read_keys(
+    node: &LocalNode,
+    known: &mut ReadAhead,
+    clock: &mut CallClock,
+    keys: Vec<Key>,
+) -> Result<(), CallFailure> {
+    let mut by_shard: BTreeMap<ShardId, Vec<Key>> = BTreeMap::new();
+    for key in keys {
+        by_shard.entry(node.router().shard(key.as_bytes())).or_default().push(key);
+    }
+    check_shards(by_shard.len())?;
+    let gets = by_shard.iter().map(|(&shard, keys)| {
+        let (keys, consistency) = (keys.clone(), Consistency::Linearizable);
+        read_from_leader(node, shard, Get { shard, keys, reads: vec![], consistency })
+    });
+    let answers = try_join_all(gets).await?;
+    for ((shard, keys), ((revision, records), time)) in by_shard.into_iter().zip(answers) {
+        if records.len() != keys.len() {
+            return Err(no_response(shard).into());
+        }
+        clock.observe((shard, revision, time), records.iter().flatten());
+        for (key, record) in keys.into_iter().zip(records) {
+            known.knows_key(key, record)?;
+        }
+    }
+    Ok(())
+}
+
+/// Reads the next page of a range from each shard that may have keys in it.
+async fn read_range(
+    node: &LocalNode,
+    known: &mut ReadAhead,
+    clock: &mut CallClock,
+    range: &KeyRange,
+    reverse: bool,
+) -> Result<(), CallFailure> {
+    let shards: Vec<ShardId> = match node.router().range_shard(range) {
+        Some(shard) => vec![shard],
+        None => node.router().all().collect(),
+    };
+    check_shards(shards.len())?;
+    let scans = shards.iter().map(|shard| read_page(node, *shard, range, reverse));
+    let mut pages = vec![];
+    for (shard, (page, time)) in shards.iter().zip(try_join_all(scans).await?) {
+        clock.observe((*shard, page.revision, time), page.items.iter().map(|item| &item.record));
+        pages.push((*shard, page));
+    }
+    Ok(known.knows_pages(range, reverse, pages)?)
+}
+
+fn check_shards(shards: usize) -> Result<(), Refusal> {
+    if shards > TXN_SHARDS_MAX {
+        return Err(Refusal::TooManyShards { shards: shards as u64 });
+    }
+    Ok(())
+}
+
+async fn read_page(
+    node: &LocalNode,
+    shard: ShardId,
+    range: &KeyRange,
+    reverse: bool,
+) -> Result<(Page, Timestamp), CallFailure> {
+    let (range, consistency, limit) = (range.clone(), Consistency::Linearizable, u32::MAX);
+    let (keys_only, reads, bytes, view) = (false, vec![], u32::MAX, None);
+    let scan =
+        ScanRequest { shard, range, reverse, keys_only, limit, bytes, reads, consistency, view };
+    read_from_leader(node, shard, scan).await
+}
+
+/// Performs an unconditional read on the shard's leader. Also returns the shard's entry time.
+async fn read_from_leader<T, R: TypedRequest<Reply = Validated<T>>>(
+    node: &LocalNode,
+    shard: ShardId,
+    read: R,
+) -> Result<(T, Timestamp), CallFailure> {
+    let reply = send_to_leader(node, shard, LeaderRequest::Read(read.into()), PREPARE_WAIT).await;
+    let Some(LeaderReply::Read(response, time)) = reply else {
+        return Err(no_response(shard).into());
+    };
+    if let Response::Error(error) = response {
+        return Err(error.into());
+    }
+    Ok((R::reply(response).and_then(Result::ok).ok_or_else(|| no_response(shard))?, time))
+}
+
+fn no_response(shard: ShardId) -> ErrorReply {
+    ErrorReply::Unavailable { reason: format!("{shard} is not responding") }
+}

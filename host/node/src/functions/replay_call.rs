@@ -1,0 +1,89 @@
+//! Replays a past call against a different component, without side effects.
+//!
+//! Guarantees that both components get the same initial state, caller, timestamp and random seed,
+//! so any difference in results is due to the components. Out of scope: calls whose arguments are
+//! not in the change log.
+
+use aspen_core::apply::Context;
+use aspen_core::change::{Cause, ChangeSet};
+use aspen_core::function::{Call, CallScope};
+use aspen_core::ids::{ComponentRef, Owner, Revision};
+use aspen_core::key::KeyRange;
+use aspen_core::two_phase::Locks;
+use aspen_core::view::At;
+use aspen_net::PeerId;
+use aspen_protocol::request::ReplayCall;
+use aspen_protocol::{ErrorReply, ReplayedCall};
+use aspen_store::Runtime;
+use openraft::async_runtime::AsyncRuntime;
+
+use crate::access::Sender;
+use crate::functions::runner::{FunctionRunner, run_in_background};
+use crate::reads::{historical, reserve_view};
+use crate::replica::{Replica, failed};
+use crate::replication::local_leader;
+
+/// Replays the call that produced a revision, with both its original component and another one.
+pub async fn replay_call(
+    runner: &FunctionRunner,
+    sender: &Sender<'_>,
+    ReplayCall { shard, revision, component }: ReplayCall,
+) -> Result<Box<ReplayedCall>, ErrorReply> {
+    let node = &runner.node;
+    let _slot = reserve_view(node, shard, sender.viewer())?;
+    let replica = local_leader(node, shard)?;
+    let before = Revision::new(revision.get().saturating_sub(1));
+    // Waits until the leader has the revision, and fails if it is no longer retained.
+    let view = historical(node, &replica, KeyRange::all(), At::Revision(before)).await?;
+    let ChangeSet { time, cause, .. } = change_set(&replica, before).await?;
+    let Cause::CallWithArguments { caller, component: old, function, key, args } = cause else {
+        let reason = format!("revision {revision} is not a call with recorded arguments");
+        return Err(ErrorReply::Invalid { reason });
+    };
+    let profile = view.header().profile;
+    let (router, seed) = (node.router(), revision.get());
+    let context = Context { shard, router, time, seed, caller, owner: Owner::ADMIN, profile };
+    // The change log records only the caller's key, so use its current roles.
+    let client = runner.access.grants.find(PeerId::from_bytes(*caller.as_bytes()));
+    let principal = client.and_then(|client| client.principal.get().cloned());
+    let call = |component| {
+        let (key, function, args) = (key.clone(), function.clone(), args.clone());
+        let scope = CallScope { principal: principal.clone().map(Box::new), ..Default::default() };
+        Call { key, component: ComponentRef::Hash(component), function, args, reads: vec![], scope }
+    };
+    let (was, now, functions) = (call(old), call(component), node.functions().clone());
+    // Charge the time to the requesting client, not the original caller.
+    let (admitted, asker) = (now.clone(), sender.caller());
+    let work = move || {
+        let run = |call: &Call| {
+            view.read(|view, header| {
+                let none = Locks::default();
+                aspen_core::apply::query(view, &none, &header, &*functions, &context, call)
+            })
+        };
+        let ran = run(&was).and_then(|was| Ok((was, run(&now)?)));
+        let fuel = ran.as_ref().ok().and_then(|(_, now)| now.outcome.fuel());
+        (ran, fuel)
+    };
+    let (was, now) =
+        run_in_background(runner, asker, shard, &admitted, work).await?.map_err(failed)?;
+    Ok(Box::new(ReplayedCall { was, now }))
+}
+
+/// Returns the change set after a revision.
+async fn change_set(replica: &Replica, after: Revision) -> Result<ChangeSet, ErrorReply> {
+    let reader = replica.reader.clone();
+    let read = Runtime::spawn_blocking(move || {
+        let mut next = None;
+        let read = reader.changes(after, &mut |set| {
+            next = Some(set.clone());
+            false
+        });
+        read.map(|_| next)
+    });
+    let read = read
+        .await
+        .map_err(|_| ErrorReply::Failed { reason: "panic while reading the change log".into() })?;
+    let missing = || ErrorReply::Invalid { reason: format!("no revision exists after {after}") };
+    read.map_err(failed)?.ok_or_else(missing)
+}

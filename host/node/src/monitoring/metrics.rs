@@ -1,0 +1,163 @@
+//! Node metrics.
+//!
+//! Guarantees an immediate response based on local state.
+
+use std::collections::BTreeMap;
+use std::sync::Weak;
+
+use aspen_core::codec::decode;
+use aspen_core::entry::{Outcome, OutcomeKind};
+use aspen_core::function::FunctionStatistics;
+use aspen_core::ids::{ComponentHash, Name, ShardId};
+use aspen_protocol::{
+    ClientUsage, ErrorReply, NodeActivity, NodeMetrics, Request, RequestKind, Response,
+};
+use tokio::time::{Instant, sleep};
+
+use crate::access::Grants;
+use crate::limits::{CLIENTS_MEASURED_MAX, RATE_EVERY};
+use crate::monitoring::recorder::RequestRecorder;
+use crate::monitoring::status::disk_use;
+use crate::reads::WatchLag;
+use crate::replication::LocalNode;
+
+/// Returns this node's metrics.
+pub fn metrics(
+    node: &LocalNode,
+    recorder: &RequestRecorder,
+    grants: &Grants,
+    watch_lag: &WatchLag,
+) -> NodeMetrics {
+    NodeMetrics {
+        node: node.id(),
+        version: env!("CARGO_PKG_VERSION").into(),
+        up_ms: u64::try_from(recorder.up().as_millis()).unwrap_or(u64::MAX),
+        clock_ahead_ms: node.clock().off_ms().unwrap_or(0),
+        disk: disk_use(node),
+        replicas: node.replicas().map(|replica| replica.status()).collect(),
+        requests: recorder.all(),
+        log_commits: node.opener().log.commits(),
+        functions: functions(node),
+        components: components(node),
+        clients: clients(grants),
+        activity: NodeActivity {
+            hot_keys: recorder.hot_keys(),
+            watch_lag: watch_lag.histogram().clone(),
+            ..activity(node)
+        },
+    }
+}
+
+/// Returns metrics for background work.
+fn activity(node: &LocalNode) -> NodeActivity {
+    let (mut activity, mut peer_lag) = (NodeActivity::default(), BTreeMap::new());
+    for replica in node.replicas() {
+        let (flushes, snapshots) = replica.reader.flush_and_snapshot_times();
+        activity.flushes.add(&flushes);
+        activity.snapshots.add(&snapshots);
+        for (member, lag) in replica.member_lag() {
+            *peer_lag.entry(member).or_default() += lag;
+        }
+    }
+    peer_lag.remove(&node.id());
+    NodeActivity { peer_lag: peer_lag.into_iter().collect(), ..activity }
+}
+
+/// Counts the conflicting keys in a response.
+pub fn record_conflicts(recorder: &RequestRecorder, result: &Result<Response, ErrorReply>) {
+    if let Ok(Response::Outcome(outcome)) = result
+        && Outcome::kind_of(outcome) == OutcomeKind::Conflict
+        && let Ok(Outcome::Conflict { conflicts, .. }) = decode(outcome)
+    {
+        conflicts.into_iter().for_each(|conflict| recorder.record_conflict(conflict.key));
+    }
+}
+
+/// Returns per-function metrics, aggregated over all local replicas.
+fn functions(node: &LocalNode) -> Vec<FunctionStatistics> {
+    let mut all: BTreeMap<(ComponentHash, String), FunctionStatistics> = BTreeMap::new();
+    for one in node.replicas().flat_map(|replica| replica.reader.statistics()) {
+        match all.get_mut(&(one.component, one.function.clone())) {
+            Some(sum) => sum.add(&one),
+            None => drop(all.insert((one.component, one.function.clone()), one)),
+        }
+    }
+    all.into_values().collect()
+}
+
+/// Returns the alias targets from an arbitrary local replica. They normally match on all shards.
+fn components(node: &LocalNode) -> Vec<(Name, ComponentHash)> {
+    let Some(replica) = node.replicas().find(|replica| replica.id != ShardId::SYSTEM) else {
+        return vec![];
+    };
+    let aliases = replica.reader.read(|view, _| view.components().aliases());
+    // Without aliases, the metrics are labeled with hashes.
+    let aliases = aliases.unwrap_or_default().into_iter();
+    aliases.map(|(name, alias)| (name, alias.now().component)).collect()
+}
+
+/// Returns the principals with the highest usage.
+fn clients(grants: &Grants) -> Vec<(Name, ClientUsage)> {
+    let mut all = grants.named_usage();
+    all.retain(|(_, usage)| usage.requests + usage.denied + usage.over_budget > 0);
+    all.sort_by_key(|(_, usage)| std::cmp::Reverse(usage.units));
+    all.truncate(CLIENTS_MEASURED_MAX);
+    all
+}
+
+/// Returns the kind of a request.
+pub fn kind_of(request: &Request) -> RequestKind {
+    use aspen_core::entry::Command;
+    match request {
+        Request::Get { .. } => RequestKind::Get,
+        Request::Scan(_) => RequestKind::Scan,
+        Request::Write { command: Command::Call(_), .. } | Request::CrossShardCall { .. } => {
+            RequestKind::Call
+        }
+        Request::Write { command: Command::Transact(_), .. } | Request::CrossShard { .. } => {
+            RequestKind::Write
+        }
+        Request::Query(_) | Request::QueryHistorical { .. } => RequestKind::Query,
+        Request::Changes(_) => RequestKind::Watch,
+        _ => RequestKind::Other,
+    }
+}
+
+/// Returns a request's outcome kind, or `None` if the node did not execute it.
+pub fn end_of(result: &Result<Response, ErrorReply>) -> Option<OutcomeKind> {
+    match result {
+        Err(_) | Ok(Response::Error(_)) => None,
+        Ok(Response::Outcome(outcome)) => Some(Outcome::kind_of(outcome)),
+        Ok(_) => Some(OutcomeKind::Done),
+    }
+}
+
+/// Samples each replica's applied index and closes its expired views, every [`RATE_EVERY`] until
+/// the node is dropped.
+///
+/// Guarantees that the timer never waits for a shard, because a view can block apply.
+pub async fn sample_rates(node: Weak<LocalNode>) {
+    loop {
+        sleep(RATE_EVERY).await;
+        let Some(node) = node.upgrade() else { return };
+        for replica in node.replicas() {
+            replica.views.expire();
+            replica.rate.record(Instant::now(), replica.reader.applied_entries());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use aspen_core::ids::ShardId;
+    use aspen_protocol::Consistency;
+
+    use super::*;
+
+    #[test]
+    fn get_is_counted_as_its_own_kind() {
+        let (keys, reads, consistency) = (vec![], vec![], Consistency::Linearizable);
+        let kind = kind_of(&Request::Get { shard: ShardId::new(0), keys, reads, consistency });
+        assert_eq!(kind, RequestKind::Get);
+    }
+}

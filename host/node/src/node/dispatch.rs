@@ -1,0 +1,106 @@
+//! Routes each client request to its feature's handler.
+//!
+//! Guarantees at compile time that every request has a handler and that the handler returns the
+//! request's reply type. Out of scope: permissions, budgets and auditing (`serve.rs`).
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+
+use aspen_protocol::{ErrorReply, Incoming, NodeMetrics, Response};
+
+use crate::access::{AccessControl, Sender, audit, budgets};
+use crate::cross_shard::{Attempts, transact};
+use crate::functions::{FunctionRunner, call_cross_shard, query_historical};
+use crate::monitoring::{RequestRecorder, Waits};
+use crate::reads::WatchLag;
+use crate::replication::{LocalNode, start_verification, synced_leader, verification};
+use crate::{access, functions, monitoring, placement, reads, writes};
+
+/// The state of every feature. A handler receives only the parts that it uses.
+pub struct Features {
+    pub node: Arc<LocalNode>,
+    pub access: Arc<AccessControl>,
+    pub runner: Arc<FunctionRunner>,
+    pub attempts: Arc<Attempts>,
+    pub watch_lag: WatchLag,
+    pub recorder: RequestRecorder,
+    /// The newest protocol version that this node supports.
+    pub protocol: AtomicU32,
+}
+
+impl Features {
+    /// Collects the metrics of all features.
+    pub fn metrics(&self) -> NodeMetrics {
+        monitoring::metrics(&self.node, &self.recorder, &self.access.grants, &self.watch_lag)
+    }
+}
+
+/// Executes a request. Large, rarely used futures are boxed to keep this one small.
+pub async fn dispatch(
+    features: &Features,
+    sender: &Sender<'_>,
+    request: Incoming,
+    waits: &mut Waits,
+) -> Result<Response, ErrorReply> {
+    use Incoming::*;
+    let Features { node, access, runner, attempts, watch_lag, .. } = features;
+    let from = sender.origin.id;
+    Ok(match request {
+        Write(it, reply) => reply(writes::write(runner, sender, it, waits).await?),
+        CrossShard(it, reply) => {
+            let requester = sender.requester(it.request);
+            reply(Box::pin(transact(node, attempts, requester, it.shard, &it.transact)).await?)
+        }
+        Get(it, reply) => reply(reads::get(node, it).await?),
+        Scan(it, reply) => reply(reads::scan(node, it).await?),
+        OpenView(it, reply) => reply(Box::pin(reads::open_view(node, it, sender.viewer())).await?),
+        OpenHistorical(it, reply) => {
+            reply(Box::pin(reads::open_historical(node, it, sender.viewer())).await?)
+        }
+        CloseView(it, reply) => {
+            reads::close_view(node, attempts, it.view);
+            reply(())
+        }
+        Watermark(it, reply) => reply(reads::watermark(node, it).await?),
+        Time(it, reply) => reply(synced_leader(node, it.shard).await?.now()),
+        Changes(it, reply) => reply(Box::pin(reads::changes(node, watch_lag, it)).await?),
+        ChangeLog(it, reply) => reply(reads::change_log(node, it.shard).await?),
+        CatalogLog(it, reply) => reply(reads::catalog_log(node, it.shard, it.after).await?),
+        Lease(it, reply) => reply(Box::pin(reads::lease(node, it.shard, it.lease)).await?),
+        Leases(it, reply) => reply(Box::pin(reads::leases(node, it.shard, it.after)).await?),
+        CrossShardCall(it, reply) => {
+            let requester = sender.requester(it.request);
+            reply(Box::pin(call_cross_shard(runner, attempts, requester, it.shard, it.call)).await?)
+        }
+        Query(it, reply) => reply(Box::pin(functions::query(runner, from, it)).await?),
+        QueryHistorical(it, reply) => reply(Box::pin(query_historical(runner, sender, it)).await?),
+        ReplayCall(it, reply) => reply(Box::pin(functions::replay_call(runner, sender, it)).await?),
+        Components(_, reply) => reply(Box::pin(functions::aliases(node)).await?),
+        Component(it, reply) => reply(Box::pin(functions::component_part(node, it)).await?),
+        Describe(it, reply) => reply(Box::pin(functions::describe(node, it)).await?),
+        History(it, reply) => reply(Box::pin(functions::history(node, it.name)).await?),
+        CallLogs(it, reply) => reply(functions::call_logs(node, it).await?),
+        CallLog(it, reply) => reply(functions::call_log(node, it).await?),
+        Statistics(it, reply) => reply(functions::statistics(node, it.shard).await?),
+        Schedules(it, reply) => reply(functions::schedules(node, it.shard).await?),
+        SwitchProfile(it, reply) => reply(functions::switch_profile(node, it).await?),
+        Place(it, reply) => reply(Box::pin(placement::place(node, sender.invited(), it)).await?),
+        Join(it, reply) => reply(Box::pin(placement::join(node, sender.invited(), it)).await?),
+        Verify(it, reply) => reply(Box::pin(start_verification(node, from, it.shard)).await?),
+        Verified(it, reply) => reply(verification(node, it.shard, it.index)?),
+        Access(_, reply) => reply(Box::pin(access::list(node, from, sender.grant)).await?),
+        Policy(_, reply) => reply(Box::pin(access::policy(node)).await?),
+        ChangeAccess(it, reply) => reply(Box::pin(access::change(access, from, &it)).await?),
+        AddSignature(it, reply) => reply(Box::pin(access::add_signature(access, it)).await?),
+        Audit(it, reply) => reply(Box::pin(audit::page(node, it.kind, it.after)).await?),
+        SetBudget(it, reply) => reply(Box::pin(budgets::set(access, it)).await?),
+        Budgets(_, reply) => reply(access.budgets.usage()),
+        Usage(_, reply) => reply(access.grants.usage()),
+        Quotas(it, reply) => reply(access::quotas(node, it.shard).await?),
+        Holdings(it, reply) => reply(Box::pin(access::holdings(node, it.shard)).await?),
+        Cluster(_, reply) => reply(monitoring::cluster(node)?),
+        Status(_, reply) => reply(monitoring::status(node)),
+        Disk(_, reply) => reply(monitoring::disk_use(node)),
+        Metrics(_, reply) => reply(Box::new(features.metrics())),
+    })
+}

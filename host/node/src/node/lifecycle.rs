@@ -1,0 +1,375 @@
+//! The node lifecycle: startup, serving requests as a [`Handler`], and graceful shutdown.
+//!
+//! Guarantees that no task outlives the node, and that acknowledged writes do not depend on a
+//! graceful shutdown.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use aspen_client::Client;
+use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Outcome, RestoredPart};
+use aspen_core::ids::{Caller, NodeId, Owner, ShardId};
+use aspen_core::placement::{Placement, ShardRouter};
+use aspen_functions::WasmFunctions;
+use aspen_net::{BoxFuture, Handler, Origin, PeerAddr, PeerId, Purpose, Transport};
+use aspen_protocol::{ErrorReply, NodeMetrics, PROTOCOL_VERSION, ReplicaStatus};
+use aspen_store::{Log, lacks_space};
+use bytes::Bytes;
+use futures::future::join_all;
+use futures::stream::{self, StreamExt};
+use snafu::ResultExt;
+use tokio::sync::{OnceCell, Semaphore};
+
+use crate::access::{AccessControl, audit};
+use crate::config::directory::Identity;
+use crate::config::{NodeConfig, Timing, raft_config};
+use crate::cross_shard::Attempts;
+use crate::error::{NodeError, PlacementSnafu, ShardsSnafu};
+use crate::functions::{AdmissionControl, Executor, FunctionRunner};
+use crate::limits::{BOOTSTRAP_WAIT, CONCURRENT_OPENS_MAX, HANDOVER_WAIT};
+use crate::monitoring::RequestRecorder;
+use crate::node::dispatch::Features;
+use crate::node::peers::{leader_server, refuse_non_member, serve_peer};
+use crate::node::serve::serve;
+use crate::peer::{MemberTransport, Membership, PlacementMap};
+use crate::reads::WatchLag;
+use crate::replica::{HeldResources, NodeClock, Replica};
+use crate::replication::{LocalNode, ReplicaOpener, local_leader};
+use crate::{access, cross_shard, functions, monitoring, placement, replication};
+
+/// A running node: replicas of many shards, each a member of its shard's Raft group, behind one
+/// interface ([`aspen_client::KeyValueStore`]).
+///
+/// Shards share the resources that would otherwise grow with their number even when idle: one log
+/// and writer, one heartbeat timer, one digest check timer (which skips shards unchanged since all
+/// voters agreed), and a few apply and flush threads. Each SQLite connection uses little memory
+/// (`.cargo/config.toml`). Shards are opened in parallel, and leadership is transferred for all of
+/// them concurrently at shutdown.
+pub struct ShardedRaftNode {
+    pub(super) features: Arc<Features>,
+    own_client: OnceCell<Client>,
+}
+
+impl ShardedRaftNode {
+    /// Opens the storage and joins the Raft groups. Serving starts when the caller gives a
+    /// [`NodeHandler`] of the node to its transport.
+    pub fn start(
+        config: NodeConfig,
+        log: Log,
+        transport: Arc<dyn Transport>,
+        functions: Arc<WasmFunctions>,
+    ) -> BoxFuture<Result<Arc<ShardedRaftNode>, NodeError>> {
+        // Boxed so that it is compiled once in this crate instead of in every binary.
+        Box::pin(Self::start_open(config, log, transport, functions))
+    }
+
+    async fn start_open(
+        config: NodeConfig,
+        log: Log,
+        transport: Arc<dyn Transport>,
+        functions: Arc<WasmFunctions>,
+    ) -> Result<Arc<ShardedRaftNode>, NodeError> {
+        let NodeConfig { identity, states, timing, clock } = config;
+        let shards = identity.shards;
+        let router = ShardRouter::new(shards).ok();
+        let Some(router) = router else { return ShardsSnafu { shards }.fail() };
+        let raft = Arc::new(raft_config(&timing, shards, identity.cluster)?);
+        let heartbeat = Duration::from_millis(raft.heartbeat_interval);
+        let admission = Arc::new(AdmissionControl::default());
+        let observer = admission.clone();
+        let membership = Arc::new(Membership::new(&identity));
+        let transport = Arc::new(MemberTransport { wire: transport, membership });
+        let opener = ReplicaOpener {
+            identity,
+            router,
+            states,
+            log,
+            log_bytes_max: timing.log_bytes,
+            raft,
+            transport,
+            functions,
+            on_call: Arc::new(move |shard, call, took, fuel| {
+                observer.record_run(Executor::apply(shard), call, took, fuel);
+            }),
+            clock: Arc::new(NodeClock::new(clock)),
+            open_permits: Semaphore::new(CONCURRENT_OPENS_MAX),
+        };
+        let attempts = Arc::new(Attempts::default());
+        let node =
+            Arc::new(LocalNode::new(opener, leader_server(attempts.clone(), admission.clone())));
+        let access = Arc::new(AccessControl::new(node.clone()));
+        let features = Arc::new(Features {
+            runner: Arc::new(FunctionRunner {
+                node: node.clone(),
+                access: access.clone(),
+                admission,
+            }),
+            node,
+            access,
+            attempts,
+            watch_lag: WatchLag::default(),
+            recorder: RequestRecorder::new(),
+            protocol: AtomicU32::new(PROTOCOL_VERSION),
+        });
+        let node = Arc::new(ShardedRaftNode { features, own_client: OnceCell::new() });
+        if let Err(error) = open_replicas(&node.features).await {
+            node.stop().await;
+            return Err(error);
+        }
+        spawn_tasks(&node.features, &timing, heartbeat);
+        Ok(node)
+    }
+
+    /// Bootstraps a cluster consisting of this node and `members`. Needed once per cluster, and
+    /// idempotent. Returns before the cluster is ready, which requires the other nodes to be
+    /// running.
+    pub async fn initialize(&self, members: &[(NodeId, PeerAddr)]) -> Result<(), NodeError> {
+        let node = &self.features.node;
+        let members = || members.iter().map(|(id, address)| (*id, address.to_string()));
+        let Identity { shards, factor, .. } = node.opener().identity;
+        let placement = Placement::initial(members(), shards, factor);
+        let placement = placement.context(PlacementSnafu)?;
+        if let Some(system) = node.replica(ShardId::SYSTEM) {
+            placement::create_group(node, &system, members().collect()).await?;
+        }
+        node.tasks().spawn(placement::bootstrap_map(Arc::downgrade(node), placement));
+        Ok(())
+    }
+
+    /// Enforces the tag rule on calls, queries and schedules that this node receives. A function
+    /// faults if it accesses a key whose tag differs from the call's, even on the same shard.
+    pub fn check_tags(&self) {
+        self.features.access.checks_tags.store(true, Ordering::Relaxed);
+    }
+
+    /// Makes this node report another protocol version, for tests of the version gate.
+    #[doc(hidden)]
+    pub fn pretend_protocol(&self, version: u32) {
+        self.features.protocol.store(version, Ordering::Relaxed);
+    }
+
+    /// Logs requests that take `limit` or longer, except watches, to `aspen_node::slow` at level
+    /// `warn`.
+    pub fn log_slow_requests(&self, limit: Duration) {
+        self.features.recorder.log_slow(limit);
+    }
+
+    /// Waits up to several seconds for a new cluster to serve the shards on this node.
+    pub async fn founded(&self) {
+        // After a timeout, requests wait instead.
+        let _ = placement::is_served(&self.features.node, BOOTSTRAP_WAIT).await;
+    }
+
+    /// Shuts down gracefully: transfers leadership while still serving clients, then rejects new
+    /// requests, finishes in-flight work and closes the storage. Not required for durability.
+    pub fn stop(&self) -> BoxFuture<()> {
+        Box::pin(stop(self.features.node.clone()))
+    }
+
+    /// Returns the node's id.
+    pub fn id(&self) -> NodeId {
+        self.features.node.id()
+    }
+
+    /// Returns the cluster's id.
+    pub fn cluster(&self) -> u128 {
+        self.features.node.cluster()
+    }
+
+    /// Returns the router, which maps keys to shards.
+    pub fn router(&self) -> ShardRouter {
+        self.features.node.router()
+    }
+
+    /// Returns this node's copy of the placement map.
+    pub fn map(&self) -> Arc<PlacementMap> {
+        self.features.node.map()
+    }
+
+    /// Waits until this node's placement map is newer than `epoch`.
+    pub async fn map_after(&self, epoch: u64) -> Arc<PlacementMap> {
+        let mut changes = self.features.node.map_changes();
+        // Fails only when the node is gone.
+        let _ = changes.wait_for(|map| map.epoch > epoch).await;
+        self.map()
+    }
+
+    /// Announces the address in this node's data directory to the members and writes it to the
+    /// placement map. `hints` are member addresses that may be newer than the map's. Returns true
+    /// once the map has the address.
+    pub async fn announce_address(&self, hints: &[PeerAddr]) -> bool {
+        placement::announce_address(&self.features.node, hints).await
+    }
+
+    /// Returns true if the node has recently heard from the system group's leader, which shows that
+    /// it is connected to its cluster. A leader recorded only on disk does not count.
+    pub fn is_led(&self) -> bool {
+        let system = self.features.node.replica(ShardId::SYSTEM);
+        system.is_some_and(|system| system.live_leader().is_some())
+    }
+
+    /// Returns true if this node leads `shard`, as far as it knows.
+    pub fn leads(&self, shard: ShardId) -> bool {
+        self.features.node.leads(shard)
+    }
+
+    /// Returns the status of the replica of `shard`, if one exists or is assigned to this node.
+    pub fn shard_status(&self, shard: ShardId) -> Option<ReplicaStatus> {
+        self.features.node.shard_status(shard)
+    }
+
+    /// Returns the temporary resources held by the replica of `shard`, for leak detection.
+    pub async fn held(&self, shard: ShardId) -> Option<HeldResources> {
+        self.features.node.replica(shard)?.held().await
+    }
+
+    /// Returns the disk error that stopped the log or a replica, if any. Recovery requires
+    /// restarting the node with free disk space.
+    pub fn disk_failure(&self) -> Option<String> {
+        let failed = self.features.node.replicas().filter_map(|replica| replica.reader.failed());
+        let mut full = failed.filter(|reason| lacks_space(reason));
+        self.features.node.opener().log.failed().or_else(|| full.next())
+    }
+
+    /// Returns this node's metrics.
+    pub fn metrics(&self) -> NodeMetrics {
+        self.features.metrics()
+    }
+
+    /// Restores part of a backup into a shard, before the node starts serving.
+    pub async fn restore(&self, shard: ShardId, part: RestoredPart) -> Result<(), ErrorReply> {
+        let replica = local_leader(&self.features.node, shard)?;
+        let command = Command::Restore(Box::new(part));
+        let outcome = replica.propose(replica.encoded_entry(Caller::LOCAL, None, command)).await?;
+        match decode(&outcome) {
+            Ok(Outcome::Restored) => Ok(()),
+            Ok(Outcome::Refused(refusal)) => {
+                Err(ErrorReply::Invalid { reason: refusal.to_string() })
+            }
+            _ => Err(ErrorReply::Failed { reason: "cannot decode the response".into() }),
+        }
+    }
+
+    pub(crate) fn local(&self) -> &Arc<LocalNode> {
+        &self.features.node
+    }
+
+    pub(crate) fn own_client(&self) -> &OnceCell<Client> {
+        &self.own_client
+    }
+}
+
+async fn stop(node: Arc<LocalNode>) {
+    node.begin_leave();
+    transfer_all_leadership(&node).await;
+    node.begin_stop();
+    node.tasks().stop().await;
+    let replicas: Vec<Arc<Replica>> = node.replicas().collect();
+    join_all(replicas.iter().map(|replica| replica.close())).await;
+    // Acknowledged writes are on disk already; a failing disk has stopped the replicas.
+    let _ = node.opener().log.clone().close().await;
+}
+
+/// Transfers leadership of every shard, including any that this node acquires in the meantime.
+async fn transfer_all_leadership(node: &LocalNode) {
+    let mut given = BTreeSet::new();
+    loop {
+        let is_new = |it: &Arc<Replica>| node.serves(it.id) && given.insert(it.id);
+        let leads: Vec<Arc<Replica>> = node.replicas().filter(is_new).collect();
+        if leads.is_empty() {
+            return;
+        }
+        join_all(leads.iter().map(|replica| replica.hand_over(HANDOVER_WAIT))).await;
+    }
+}
+
+/// Opens the system group's replica, then the others.
+async fn open_replicas(Features { node, access, .. }: &Features) -> Result<(), NodeError> {
+    placement::open_replica(node, ShardId::SYSTEM).await?;
+    placement::reload_map(node);
+    access::load_at_startup(access);
+    // A replica with files here is a member until its group says otherwise, whatever the map says.
+    let is_here = |shard: &ShardId| {
+        let has_log = || node.opener().log.shard(*shard).last().is_some();
+        let is_placed = || node.map().placement.hosts(node.id(), *shard);
+        node.opener().dir(*shard).exists() || has_log() || is_placed()
+    };
+    let here: Vec<ShardId> = node.router().all().filter(is_here).collect();
+    let mut opened = stream::iter(here)
+        .map(|shard| {
+            let node = node.clone();
+            async move { placement::open_replica(&node, shard).await }
+        })
+        .buffered(CONCURRENT_OPENS_MAX);
+    // Let all opens finish before returning an error, so that the replicas can be closed.
+    let mut all = Ok(());
+    while let Some(opened) = opened.next().await {
+        all = all.and(opened);
+    }
+    all
+}
+
+/// Spawns the tasks that run for the node's lifetime.
+fn spawn_tasks(features: &Features, timing: &Timing, heartbeat: Duration) {
+    let Features { node, access, runner, attempts, .. } = features;
+    let (tasks, weak) = (node.tasks(), || Arc::downgrade(node));
+    tasks.spawn(placement::follow(weak()));
+    tasks.spawn(access::follow(weak(), Arc::downgrade(access)));
+    tasks.spawn(audit::flush_denials(Arc::downgrade(access), access.audit_queue.clone()));
+    tasks.spawn(placement::reconcile(weak()));
+    tasks.spawn(replication::send_heartbeats(weak(), heartbeat));
+    tasks.spawn(replication::compare_clocks(weak()));
+    tasks.spawn(functions::tick(Arc::downgrade(runner)));
+    tasks.spawn(runner.admission.clone().run());
+    tasks.spawn(cross_shard::sweep(weak(), attempts.clone()));
+    tasks.spawn(replication::check_digests(weak(), timing.digest_check));
+    tasks.spawn(monitoring::sample_rates(weak()));
+    tasks.spawn(replication::track_freshness(weak()));
+    tasks.spawn(replication::limit_log_sizes(weak()));
+    tasks.spawn(replication::vacuum_states(weak(), timing.vacuum));
+    tasks.spawn(placement::balance_leaders(weak()));
+    tasks.spawn(placement::discover_members(weak(), node.membership().refused()));
+}
+
+/// Handles a request sent by `from`.
+pub(crate) fn handle(
+    features: Arc<Features>,
+    from: Origin,
+    purpose: Purpose,
+    body: Bytes,
+) -> BoxFuture<Bytes> {
+    match purpose {
+        Purpose::Raft | Purpose::Snapshot => {
+            Box::pin(async move { serve_peer(&features, from.id, body).await })
+        }
+        Purpose::Client => Box::pin(async move { serve(&features, from, body).await }),
+    }
+}
+
+/// A node as its transport sees it.
+pub struct NodeHandler(pub Arc<ShardedRaftNode>);
+
+impl Handler for NodeHandler {
+    fn admit(&self, from: Origin, purpose: Purpose) -> Result<(), String> {
+        access::admit_connection(&self.0.features.access, from, purpose)
+    }
+
+    fn owner(&self, from: PeerId) -> Owner {
+        self.0.features.access.grants.owner(from)
+    }
+
+    fn dismissed(&self, from: PeerId, purpose: Purpose) -> BoxFuture<()> {
+        access::revoked(&self.0.features.access, from, purpose)
+    }
+
+    fn handle(&self, from: Origin, purpose: Purpose, body: Bytes) -> BoxFuture<Bytes> {
+        // A removed node is disconnected, but it may have already sent more requests.
+        if purpose != Purpose::Client && !self.0.features.node.membership().is_member(from.id) {
+            return Box::pin(std::future::ready(refuse_non_member()));
+        }
+        handle(self.0.features.clone(), from, purpose, body)
+    }
+}

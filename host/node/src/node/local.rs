@@ -1,0 +1,144 @@
+//! A client inside the node's own process.
+//!
+//! Guarantees that requests this node can serve are direct function calls. Requests to other nodes
+//! use the node's transport, since members are also accepted as clients. A standalone node uses
+//! [`NoNetwork`].
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use aspen_client::{
+    CallReply, Client, Commit, Error, KeyRange, KeyValueStore, Options, Record, ScanOptions,
+    Transact, Val, WriteReply,
+};
+use aspen_core::view::Item;
+use aspen_net::{BoxFuture, NetError, PeerAddr, Purpose, Transport};
+use bytes::Bytes;
+
+use crate::node::dispatch::Features;
+use crate::node::lifecycle::{ShardedRaftNode, handle};
+
+impl ShardedRaftNode {
+    /// Returns an in-process client for this node's cluster, creating it on first use. This node or
+    /// another running node must have the placement map.
+    pub async fn client(&self) -> Result<Client, Error> {
+        let make = async {
+            let opener = self.local().opener();
+            let (own, transport) = (opener.identity.address, opener.transport.clone());
+            let (node, looks) = (Arc::downgrade(&self.features), AtomicU64::new(0));
+            let local = LocalTransport { own, node, transport, looks };
+            // The client discovers peers from this node, and prefers it for requests that any node
+            // can serve.
+            Client::with_transport(Arc::new(local), vec![own], Options::default()).await
+        };
+        self.own_client().get_or_try_init(|| make).await.cloned()
+    }
+}
+
+/// Calls the local node directly and reaches other nodes through its transport.
+struct LocalTransport {
+    own: PeerAddr,
+    node: Weak<Features>,
+    transport: Arc<dyn Transport>,
+    /// Number of liveness checks on the local node.
+    looks: AtomicU64,
+}
+
+impl Transport for LocalTransport {
+    fn local(&self) -> PeerAddr {
+        self.own
+    }
+
+    fn request(
+        &self,
+        to: &PeerAddr,
+        purpose: Purpose,
+        body: Bytes,
+        deadline: Duration,
+    ) -> BoxFuture<Result<Bytes, NetError>> {
+        let peer = *to;
+        if peer.id != self.own.id {
+            return self.transport.request(to, purpose, body, deadline);
+        }
+        let Some(node) = self.node.upgrade() else {
+            return Box::pin(async { Err(NetError::Closed) });
+        };
+        let handled = handle(node, self.own.id.into(), purpose, body);
+        Box::pin(async move {
+            let reply = tokio::time::timeout(deadline, handled).await;
+            reply.map_err(|_| NetError::Deadline { peer, after: deadline, sent: true })
+        })
+    }
+
+    fn left(&self) -> Vec<PeerAddr> {
+        self.transport.left()
+    }
+
+    fn round_trip(&self, peer: &PeerAddr, purpose: Purpose) -> Duration {
+        self.transport.round_trip(peer, purpose)
+    }
+
+    fn packets_from(&self, peer: &PeerAddr, purpose: Purpose) -> u64 {
+        if peer.id == self.own.id {
+            // The node lives as long as this process.
+            return self.looks.fetch_add(1, Ordering::Relaxed);
+        }
+        self.transport.packets_from(peer, purpose)
+    }
+}
+
+/// The transport for a standalone node.
+pub struct NoNetwork(pub PeerAddr);
+
+impl Transport for NoNetwork {
+    fn local(&self) -> PeerAddr {
+        self.0
+    }
+
+    fn request(
+        &self,
+        _: &PeerAddr,
+        _: Purpose,
+        _: Bytes,
+        _: Duration,
+    ) -> BoxFuture<Result<Bytes, NetError>> {
+        Box::pin(async { Err(NetError::Closed) })
+    }
+
+    fn left(&self) -> Vec<PeerAddr> {
+        vec![]
+    }
+}
+
+impl KeyValueStore for ShardedRaftNode {
+    async fn get(&self, key: &[u8]) -> Result<Option<Record>, Error> {
+        self.client().await?.get(key).await
+    }
+
+    async fn scan(&self, range: KeyRange, options: ScanOptions) -> Result<Vec<Item>, Error> {
+        self.client().await?.scan_all(range, options).await
+    }
+
+    async fn put(&self, key: &[u8], value: &[u8]) -> Result<WriteReply, Error> {
+        self.client().await?.put(key, value).await
+    }
+
+    async fn delete(&self, key: &[u8]) -> Result<WriteReply, Error> {
+        self.client().await?.delete(key).await
+    }
+
+    async fn write(&self, transact: Transact) -> Result<Commit, Error> {
+        self.client().await?.commit(transact).await
+    }
+
+    async fn call(
+        &self,
+        component: &str,
+        function: &str,
+        key: &[u8],
+        args: &[Val],
+    ) -> Result<CallReply, Error> {
+        self.client().await?.call(component, function, key, args).await
+    }
+}

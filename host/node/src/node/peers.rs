@@ -1,0 +1,173 @@
+//! Decodes peer messages, checks their cluster and shard, and dispatches them to the replica.
+//!
+//! Guarantees that messages for another cluster or for a shard not hosted here are not delivered to
+//! any replica.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use aspen_core::codec::{decode, encode};
+use aspen_core::ids::{Caller, ShardId};
+use aspen_net::PeerId;
+use aspen_protocol::{ErrorReply, Incoming, Response};
+use aspen_store::Raft;
+use bytes::Bytes;
+use openraft::raft::AppendEntriesResponse;
+use serde::Serialize;
+
+use crate::cross_shard::Attempts;
+use crate::functions::AdmissionControl;
+use crate::node::dispatch::Features;
+use crate::peer::{Envelope, LeaderReply, LeaderRequest, PeerError, PeerMessage, ReadIndex};
+use crate::replica::{Replica, ReplicaError};
+use crate::replication::{LeaderServer, LocalNode, confirmed_shards, digests, local_replica};
+use crate::{access, cross_shard, functions, placement, reads};
+
+/// Handles a message sent by `from`.
+pub async fn serve_peer(features: &Features, from: PeerId, body: Bytes) -> Bytes {
+    dispatch(features, from, body).await.unwrap_or_else(refuse)
+}
+
+async fn dispatch(features: &Features, from: PeerId, body: Bytes) -> Result<Bytes, PeerError> {
+    let Envelope { cluster, shard, message } =
+        decode(&body).map_err(|error| PeerError::Malformed { reason: error.to_string() })?;
+    drop(body);
+    let node = &features.node;
+    if cluster != node.cluster() {
+        return Err(PeerError::OtherCluster { cluster: node.cluster() });
+    }
+    let replica = node.replica(shard);
+    let replica = replica.as_deref().ok_or(PeerError::NoShard { shard });
+    Ok(match message {
+        PeerMessage::Append(request) => {
+            let replica = replica?;
+            let appended = replica.raft.append_entries(request).await;
+            if !matches!(appended, Err(_) | Ok(AppendEntriesResponse::HigherVote(_))) {
+                replica.record_leader_contact();
+            }
+            reply_or_stopped(appended)
+        }
+        PeerMessage::Vote(request) => reply_or_stopped(voter(replica?)?.vote(request).await),
+        PeerMessage::PreVote(request) => reply_or_stopped(voter(replica?)?.pre_vote(request).await),
+        PeerMessage::TransferLeader(request) => {
+            reply_or_stopped(voter(replica?)?.handle_transfer_leader(request).await)
+        }
+        PeerMessage::Reverted { acknowledged } => {
+            reply_or_stopped(replica?.handle_log_reversion(acknowledged).await)
+        }
+        PeerMessage::ReadIndex => reply(ReadIndex(replica?.read_index().await.ok())),
+        PeerMessage::Digests(at) => reply(digests(replica?, at)?),
+        PeerMessage::Compile { component, source } => {
+            reply(Box::pin(functions::compile(node, replica?, component, source)).await)
+        }
+        PeerMessage::Leader(request) => reply(node.serve_leader(replica?.id, request).await),
+        PeerMessage::SnapshotPart(wanted) => reply_or_stopped(replica?.snapshot_part(wanted).await),
+        PeerMessage::Snapshot(chunk) => reply_or_stopped(replica?.receive(chunk).await),
+        PeerMessage::Map => reply(&*node.map()),
+        PeerMessage::LeadCount if node.is_leaving() => {
+            refuse(PeerError::Stopped { reason: "the node is shutting down".into() })
+        }
+        PeerMessage::LeadCount => reply(node.lead_count() as u32),
+        PeerMessage::Confirmed => reply(confirmed_shards(node)),
+        PeerMessage::Profiles => reply(node.functions().profiles()),
+        PeerMessage::Moved { address } => {
+            reply(placement::handle_address_change(node, from, &address))
+        }
+        PeerMessage::Protocol => reply(features.protocol.load(Ordering::Relaxed)),
+        PeerMessage::Clock => reply(node.clock().machine_ms()),
+        PeerMessage::Access { epoch } => {
+            reply(Box::pin(access::is_settled(&features.access, epoch)).await)
+        }
+        PeerMessage::Host { epoch } => reply(Box::pin(placement::host(node, shard, epoch)).await),
+    })
+}
+
+/// Returns the replica's Raft instance, unless lost entries bar it from elections.
+fn voter(replica: &Replica) -> Result<&Raft, PeerError> {
+    if replica.log.promised().is_some() { Err(PeerError::Promised) } else { Ok(&replica.raft) }
+}
+
+/// Returns the response for a node that is no longer a member.
+pub fn refuse_non_member() -> Bytes {
+    refuse(PeerError::NotMember)
+}
+
+fn reply<T: Serialize>(answer: T) -> Bytes {
+    encode(&Ok::<_, PeerError>(answer))
+}
+
+fn refuse(error: PeerError) -> Bytes {
+    encode(&Err::<(), PeerError>(error))
+}
+
+fn reply_or_stopped<T: Serialize, E: std::fmt::Display>(result: Result<T, E>) -> Bytes {
+    encode(&result.map_err(|error| PeerError::Stopped { reason: error.to_string() }))
+}
+
+/// Returns the handler for requests to a shard's leader. A follower redirects them.
+pub fn leader_server(attempts: Arc<Attempts>, admission: Arc<AdmissionControl>) -> LeaderServer {
+    Box::new(move |node, shard, request| {
+        Box::pin(serve_leader(node, attempts.clone(), admission.clone(), shard, request))
+    })
+}
+
+async fn serve_leader(
+    node: &LocalNode,
+    attempts: Arc<Attempts>,
+    admission: Arc<AdmissionControl>,
+    shard: ShardId,
+    request: LeaderRequest,
+) -> LeaderReply {
+    let Ok(replica) = local_replica(node, shard) else { return LeaderReply::Unavailable };
+    if !node.knows_time(shard) {
+        return LeaderReply::Unavailable;
+    }
+    if replica.leader() != Some(node.id()) {
+        return LeaderReply::NotLeader(replica.leader_address().map(|(_, address)| address));
+    }
+    let is_client_work = matches!(request, LeaderRequest::Propose(_) | LeaderRequest::Read(_));
+    if is_client_work && shard != ShardId::SYSTEM {
+        admission.record_other_work(shard);
+    }
+    dispatch_leader(node, &attempts, &replica, request).await.unwrap_or_else(LeaderReply::from)
+}
+
+async fn dispatch_leader(
+    node: &LocalNode,
+    attempts: &Attempts,
+    replica: &Replica,
+    request: LeaderRequest,
+) -> Result<LeaderReply, ReplicaError> {
+    Ok(match request {
+        LeaderRequest::Propose(command) => {
+            let entry = replica.encoded_entry(Caller::LOCAL, None, command);
+            let outcome = replica.propose(entry).await?;
+            LeaderReply::Outcome(outcome, replica.reader.entry_time())
+        }
+        LeaderRequest::Settle(txn) => {
+            LeaderReply::Settled(cross_shard::settle(attempts, replica, txn).await?)
+        }
+        LeaderRequest::Members => LeaderReply::Members(replica.confirmed_members().await?),
+        LeaderRequest::View(step) => {
+            let by = node.address();
+            LeaderReply::View {
+                answer: reads::run_view_step(node, attempts, replica, step).await?,
+                by,
+            }
+        }
+        LeaderRequest::Read(request) => {
+            let result = match request.into() {
+                Incoming::Get(it, reply) => reads::get(node, it).await.map(reply),
+                Incoming::Scan(it, reply) => reads::scan(node, it).await.map(reply),
+                _ => return Ok(LeaderReply::Unavailable),
+            };
+            let response = match result {
+                Ok(response) => response,
+                // The read exceeds a limit, so a retry would fail too.
+                Err(error @ ErrorReply::Invalid { .. }) => Response::Error(error),
+                Err(_) => return Ok(LeaderReply::Unavailable),
+            };
+            LeaderReply::Read(response, replica.reader.entry_time())
+        }
+    })
+}

@@ -1,0 +1,181 @@
+//! Resolves the cross-shard transactions that hold locks in recovered shards.
+//!
+//! The shards may end at different times, so presumed abort alone would tear transactions that a
+//! lost node had committed. A prepare is resolved by the first of these that exists:
+//!
+//! 1. the decision in the coordinator's state;
+//! 2. a commit decision in the coordinator's log, dropped from its state after all shards applied
+//!    it;
+//! 3. a commit in the log of another participant;
+//! 4. nothing: the prepare is rolled back.
+//!
+//! Guarantees atomicity where every shard is complete. Otherwise it reports the transactions that
+//! the logs show to be partial or in doubt. Out of scope: transactions that no log holds any more.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::entry::{Command, Entry};
+use aspen_core::function::Functions;
+use aspen_core::ids::{Caller, ShardId, Timestamp, TxnId};
+use aspen_core::two_phase::{Decide, Decision, Finish};
+
+use crate::offline::recovery::RecoveredShard;
+use crate::offline::recovery::source::{for_each_entry, proposals};
+
+/// A cross-shard transaction whose recovered outcome may differ from what its client saw.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DoubtfulTransaction {
+    pub txn: TxnId,
+    /// The shard that is missing its part of the transaction.
+    pub shard: ShardId,
+    pub kind: DoubtKind,
+}
+
+/// The reason why a [`DoubtfulTransaction`] is reported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DoubtKind {
+    /// It committed on another shard.
+    Partial,
+    /// No decision was found. A lost node may have committed it.
+    RolledBack,
+}
+
+/// The logged steps of the transactions that hold locks.
+#[derive(Default)]
+struct Evidence {
+    decided: BTreeMap<TxnId, Decision>,
+    forgotten: BTreeSet<TxnId>,
+    /// A commit, and the shards that applied it.
+    finished: BTreeMap<TxnId, (Finish, BTreeSet<ShardId>)>,
+    doubts: BTreeSet<DoubtfulTransaction>,
+}
+
+/// How far a shard was recovered.
+#[derive(Clone, Copy, Default)]
+struct Extent {
+    time: Timestamp,
+    last_prepare_id: u64,
+    is_complete: bool,
+}
+
+/// Commits or rolls back every prepare.
+pub(super) async fn resolve(
+    shards: &mut [RecoveredShard],
+    functions: &dyn Functions,
+) -> io::Result<Vec<DoubtfulTransaction>> {
+    let (mut prepares, mut extents) = (vec![], BTreeMap::new());
+    for (at, RecoveredShard { shard, time, is_complete, state, .. }) in shards.iter().enumerate() {
+        let prepared = state.resident().locks.all_prepared();
+        prepares.extend(prepared.map(|(txn, prepare)| (at, *txn, prepare.prepare_id)));
+        let last_prepare_id = state.header().last_prepare_id;
+        extents.insert(*shard, Extent { time: *time, last_prepare_id, is_complete: *is_complete });
+    }
+    let extent = |shard: ShardId| extents.get(&shard).copied().unwrap_or_default();
+    let pending = prepares.iter().map(|(at, txn, _)| (*txn, shards[*at].shard)).collect();
+    let mut evidence = Evidence::default();
+    for RecoveredShard { shard, log, state, .. } in shards.iter_mut() {
+        for (txn, decision) in state.resident().locks.all_decided() {
+            evidence.report_missing_prepares(*txn, decision, &extent);
+        }
+        for_each_entry(log, 0, |entry| {
+            let commands = proposals(&entry)?.into_iter().map(|entry| entry.command);
+            commands.for_each(|command| evidence.record(*shard, command, &pending, &extent));
+            Ok(())
+        })
+        .await?;
+    }
+    for (at, txn, prepare_id) in prepares {
+        let shard = shards[at].shard;
+        let coordinator = shards.iter().find(|it| it.shard == txn.coordinator);
+        let decision = coordinator.and_then(|it| it.state.resident().locks.decision(&txn));
+        let known = evidence.finish(txn, shard, prepare_id, decision);
+        if known.is_none() && !(extent(shard).is_complete && extent(txn.coordinator).is_complete) {
+            evidence.doubts.insert(DoubtfulTransaction { txn, shard, kind: DoubtKind::RolledBack });
+        }
+        let known = known.filter(|_| !is_injected(Bug::AbortOnRecovery));
+        let finish = known.unwrap_or_else(|| Decision::Abort.finish(txn, shard, prepare_id));
+        let (stamp, command) = (shards[at].time, Command::Finish(finish));
+        let (seed, caller) = (Default::default(), Caller::LOCAL);
+        let entry = Entry { stamp, seed, caller, tenant: None, request: None, command };
+        shards[at].state.apply_own(functions, &entry)?;
+    }
+    Ok(evidence.doubts.into_iter().collect())
+}
+
+impl Evidence {
+    /// Processes a command from the log of `shard`. `pending` lists the prepares that hold locks.
+    fn record(
+        &mut self,
+        shard: ShardId,
+        command: Command,
+        pending: &BTreeSet<(TxnId, ShardId)>,
+        extent: &impl Fn(ShardId) -> Extent,
+    ) {
+        let is_pending = |txn: &TxnId| {
+            let mut later = pending.range((*txn, ShardId::new(0))..);
+            later.next().is_some_and(|(first, _)| first == txn)
+        };
+        match command {
+            Command::Decide(Decide {
+                txn, decision: decision @ Decision::Commit { .. }, ..
+            }) => {
+                self.report_missing_prepares(txn, &decision, extent);
+                if is_pending(&txn) {
+                    self.decided.insert(txn, decision);
+                }
+            }
+            Command::Forget(txns) => self.forgotten.extend(txns.into_iter().filter(is_pending)),
+            Command::Finish(finish @ Finish { txn, branch: Some(_), time: Some(time), .. }) => {
+                let Extent { time: reached, is_complete, .. } = extent(txn.coordinator);
+                if !is_complete && reached < time && !pending.contains(&(txn, txn.coordinator)) {
+                    let (shard, kind) = (txn.coordinator, DoubtKind::Partial);
+                    self.doubts.insert(DoubtfulTransaction { txn, shard, kind });
+                }
+                if is_pending(&txn) {
+                    self.finished.entry(txn).or_insert((finish, BTreeSet::new())).1.insert(shard);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Reports the participants of a commit whose recovered log ends before their prepare.
+    fn report_missing_prepares(
+        &mut self,
+        txn: TxnId,
+        decision: &Decision,
+        extent: &impl Fn(ShardId) -> Extent,
+    ) {
+        let Decision::Commit { prepare_ids, .. } = decision else { return };
+        for (shard, _) in prepare_ids.iter().filter(|(of, id)| extent(*of).last_prepare_id < *id) {
+            self.doubts.insert(DoubtfulTransaction {
+                txn,
+                shard: *shard,
+                kind: DoubtKind::Partial,
+            });
+        }
+    }
+
+    /// Returns the last step of a prepare, if its outcome is known.
+    fn finish(
+        &self,
+        txn: TxnId,
+        shard: ShardId,
+        prepare_id: u64,
+        decision: Option<&Decision>,
+    ) -> Option<Finish> {
+        let logged = self.decided.get(&txn).filter(|_| self.forgotten.contains(&txn));
+        if let Some(decision) = decision.or(logged) {
+            return Some(decision.finish(txn, shard, prepare_id));
+        }
+        let (finish, applied_by) = self.finished.get(&txn)?;
+        // A duplicate of the prepare can arrive after the commit. It must not commit again.
+        Some(if applied_by.contains(&shard) {
+            Decision::Abort.finish(txn, shard, prepare_id)
+        } else {
+            Finish { prepare_id: Some(prepare_id), ..finish.clone() }
+        })
+    }
+}

@@ -1,0 +1,143 @@
+//! Balances shard leadership across nodes.
+//!
+//! ```text
+//! leaders   n1 4   n2 2   n3 0      n1 transfers one to n3: the counts differ by two or more
+//!           n1 3   n2 2   n3 1      n1 transfers one to n3
+//!           n1 2   n2 2   n3 2      no counts differ by two: done
+//! ```
+//!
+//! Each node counts the leaders known to its own replicas, and queries the candidates for their
+//! counts before a transfer. No coordinator is needed: stale information causes at worst one extra
+//! transfer, which the next check reverses. The process converges because every transfer between
+//! nodes that differ by two or more reduces the imbalance.
+//!
+//! Guarantees at most one transfer at a time, at least [`BALANCING_NEXT`] apart, never during a
+//! membership change, and never to an unresponsive or lagging node. After a failed transfer, the
+//! node pauses while Raft holds an election. Out of scope: load. All shards count equally.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Weak;
+use std::time::Duration;
+
+use aspen_core::ids::{NodeId, ShardId};
+
+use crate::limits::{BALANCING_BACKOFF, BALANCING_CHECK, BALANCING_NEXT, HANDOVER_WAIT};
+use crate::replication::LocalNode;
+
+/// Balances leadership until the node is dropped.
+pub async fn balance_leaders(node: Weak<LocalNode>) {
+    let mut pause = BALANCING_CHECK;
+    loop {
+        tokio::time::sleep(pause).await;
+        let Some(node) = node.upgrade() else { return };
+        pause = transfer_one(&node).await;
+    }
+}
+
+/// Transfers one leadership if that improves the balance. Returns the delay until the next check.
+async fn transfer_one(node: &LocalNode) -> Duration {
+    let mut leads: BTreeMap<NodeId, usize> = BTreeMap::new();
+    let replicas = || node.replicas().filter(|replica| replica.id != ShardId::SYSTEM);
+    for leader in replicas().filter_map(|replica| replica.leader()) {
+        *leads.entry(leader).or_default() += 1;
+    }
+    let led = replicas().filter(|replica| replica.leader() == Some(node.id()));
+    let offers = led.flat_map(|led| led.successors().into_iter().map(move |to| (led.id, to)));
+    let offers: Vec<(ShardId, NodeId)> = offers.collect();
+    if choose(node.id(), &leads, offers.iter().copied()).is_none() {
+        return BALANCING_CHECK;
+    }
+    // Query the peers, since they may lead shards that have no local replica.
+    let map = node.map();
+    for to in offers.iter().map(|(_, to)| *to).collect::<BTreeSet<_>>() {
+        let Some(address) = map.placement.address(to) else { continue };
+        let asked = node.opener().net(ShardId::SYSTEM).peer(address).lead_count().await;
+        let Some(count) = asked else { return BALANCING_CHECK };
+        leads.insert(to, count);
+    }
+    let chosen = choose(node.id(), &leads, offers.into_iter());
+    let Some((shard, to)) = chosen else { return BALANCING_CHECK };
+    let Some(replica) = node.replica(shard) else { return BALANCING_CHECK };
+    if replica.transfer_leadership(to, HANDOVER_WAIT).await {
+        BALANCING_NEXT
+    } else {
+        BALANCING_BACKOFF
+    }
+}
+
+/// Chooses the transfer whose target leads the fewest shards. Returns `None` if no candidate leads
+/// at least two fewer than this node.
+fn choose(
+    me: NodeId,
+    leads: &BTreeMap<NodeId, usize>,
+    offers: impl Iterator<Item = (ShardId, NodeId)>,
+) -> Option<(ShardId, NodeId)> {
+    let leads = |node: &NodeId| leads.get(node).copied().unwrap_or(0);
+    let evens = offers.filter(|(_, to)| leads(to) + 2 <= leads(&me));
+    evens.min_by_key(|(shard, to)| (leads(to), *to, *shard))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Balances nodes 1 to n from these counts until stable. Every node votes in every shard.
+    fn settle(mut leads: Vec<usize>) -> (Vec<usize>, usize) {
+        let mut given = 0;
+        loop {
+            let known = (1..).map(NodeId::new).zip(leads.iter().copied()).collect();
+            let shards = |node: usize| (0..leads[node] as u16).map(ShardId::new);
+            // All nodes decide simultaneously, so none sees the others' pending transfers.
+            let gives: Vec<_> = (0..leads.len())
+                .filter_map(|me| {
+                    let others = (0..leads.len()).filter(|other| *other != me);
+                    let others: Vec<_> = others.map(|at| NodeId::new(at as u64 + 1)).collect();
+                    let offer = |shard| others.iter().map(move |to| (shard, *to));
+                    let (_, to) =
+                        choose(NodeId::new(me as u64 + 1), &known, shards(me).flat_map(offer))?;
+                    Some((me, to.get() as usize - 1))
+                })
+                .collect();
+            if gives.is_empty() {
+                return (leads, given);
+            }
+            for (from, to) in gives {
+                (leads[from], leads[to], given) = (leads[from] - 1, leads[to] + 1, given + 1);
+            }
+            assert!(given < 1000, "it never ends: {leads:?}");
+        }
+    }
+
+    #[test]
+    fn leads_become_even_and_stay() {
+        let check = |before: &[usize], most: usize| {
+            let (after, given) = settle(before.to_vec());
+            let (low, high) = (after.iter().min().unwrap(), after.iter().max().unwrap());
+            assert!(high - low <= 1 && given <= most, "{before:?}: {after:?} after {given}");
+        };
+        check(&[6, 0, 0], 4);
+        check(&[3, 3, 0], 2);
+        check(&[2, 2, 2], 0);
+        check(&[1, 0, 0], 0);
+        check(&[256, 0, 0], 171);
+        check(&[128, 128, 0], 90);
+        check(&[2, 2, 2, 2, 0], 6);
+        check(&[3, 3, 3, 0, 0], 9);
+        check(&[5, 0, 9, 1, 1], 16);
+    }
+
+    #[test]
+    fn lead_goes_to_the_emptiest_that_can_take_it() {
+        let (me, n2, n3) = (NodeId::new(1), NodeId::new(2), NodeId::new(3));
+        let leads = BTreeMap::from([(me, 4), (n2, 1)]);
+        let (s0, s1) = (ShardId::new(0), ShardId::new(1));
+        let check = |offers: &[(ShardId, NodeId)], want| {
+            assert_eq!(choose(me, &leads, offers.iter().copied()), want);
+        };
+        check(&[(s0, n2), (s1, n3)], Some((s1, n3)));
+        check(&[(s1, n2), (s0, n2)], Some((s0, n2)));
+        check(&[], None);
+        let even = BTreeMap::from([(me, 2), (n2, 1)]);
+        assert_eq!(choose(me, &even, [(s0, n2)].into_iter()), None);
+    }
+}

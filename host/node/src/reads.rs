@@ -1,0 +1,19 @@
+//! Reads: keys, ranges, leases, watches, snapshot views and historical views.
+//!
+//! `validation.rs` checks earlier reads and waits for locks. `views.rs` opens a view of several
+//! shards and explains why it is consistent.
+
+mod changes;
+mod historical;
+mod keys;
+mod leases;
+mod validation;
+mod view_steps;
+mod views;
+
+pub use changes::{WatchLag, catalog_log, change_log, changes};
+pub use historical::{historical, open_historical, reserve_view, watermark};
+pub use keys::{get, scan};
+pub use leases::{lease, leases};
+pub use view_steps::{close_view, run_view_step};
+pub use views::open_view;

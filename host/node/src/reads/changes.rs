@@ -1,0 +1,200 @@
+//! Serves pages of a shard's change log to watchers.
+//!
+//! ```text
+//! client   changes after r41? ------ waits ------+           changes after r43?
+//! replica                     r42, r43 applied   +--> [r42 r43], through r43
+//! ```
+//!
+//! Clients pull each page when they are ready, which provides backpressure. Any sufficiently fresh
+//! replica can respond. Guarantees that there are no gaps between pages, even if the client resumes
+//! on another replica. Out of scope: merging shards (`aspen_client::Watch`).
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use aspen_core::change::ChangeSet;
+use aspen_core::function::Histogram;
+use aspen_core::ids::{Revision, ShardId, Timestamp};
+use aspen_core::key::KeyRange;
+use aspen_core::limits::{CHANGES_PAGE_BYTES, CHANGES_WAIT_MS_MAX};
+use aspen_core::state::{CatalogChange, ChangeLogStatus, Header};
+use aspen_core::two_phase::Locks;
+use aspen_core::view::View;
+use aspen_protocol::{ChangesFrom, ChangesPage, ChangesRequest, Consistency, ErrorReply};
+use tokio::time::Instant;
+
+use crate::limits::{CHANGES_FRESH_EVERY, CHANGES_READ_BYTES};
+use crate::reads::validation::read_validated;
+use crate::replica::{Replica, WaitEnd, failed};
+use crate::replication::{LocalNode, local_replica, synced_leader};
+
+/// How far the end of each page lagged behind its shard, in microseconds.
+#[derive(Default)]
+pub struct WatchLag(Mutex<Histogram>);
+
+impl WatchLag {
+    pub fn histogram(&self) -> MutexGuard<'_, Histogram> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns a page of change sets, waiting if none is available.
+pub async fn changes(
+    node: &LocalNode,
+    lag: &WatchLag,
+    request: ChangesRequest,
+) -> Result<ChangesPage, ErrorReply> {
+    let replica = local_replica(node, request.shard)?;
+    replica.ready(request.consistency).await?;
+    if request.consistency == Consistency::Linearizable {
+        settled(node, &replica, request.range.clone()).await?;
+    }
+    let wait_ms = request.wait_ms.min(CHANGES_WAIT_MS_MAX);
+    let until = Instant::now() + Duration::from_millis(wait_ms.into());
+    let mut after = begin(&replica, &request).await?;
+    loop {
+        let page = match page(&replica, after, &request) {
+            // The oldest change sets were compacted in the meantime.
+            Err(ErrorReply::Compacted { horizon: Some(horizon) })
+                if request.from == ChangesFrom::Start =>
+            {
+                after = horizon;
+                continue;
+            }
+            page => page?,
+        };
+        if !page.sets.is_empty() || page.more || Instant::now() >= until {
+            if let Some(last) = page.sets.last() {
+                let lag_ms =
+                    if page.more { replica.reader.entry_time().since(last.time) } else { 0 };
+                lag.histogram().count(lag_ms.saturating_mul(1000));
+            }
+            return Ok(page);
+        }
+        let waited = wait(&replica, &request, page.through, until).await?;
+        if !waited.is_woken {
+            // An empty page still reports the shard's progress.
+            replica.unless_failed(Ok(()))?;
+            let (sets, through, more) = (vec![], waited.unchanged, false);
+            return Ok(ChangesPage { sets, after, through, more });
+        }
+        after = waited.unchanged;
+    }
+}
+
+/// Waits for a change in the range, with `until` as the deadline. Fails if this replica falls
+/// behind, because its client would stop receiving changes.
+async fn wait(
+    replica: &Replica,
+    request: &ChangesRequest,
+    mut after: Revision,
+    until: Instant,
+) -> Result<WaitEnd, ErrorReply> {
+    loop {
+        let look = until.min(Instant::now() + CHANGES_FRESH_EVERY);
+        let waited = replica.watchers.wait(&replica.reader, &request.range, after, look).await;
+        if waited.is_woken || Instant::now() >= until {
+            return Ok(waited);
+        }
+        replica.ready(request.consistency).await?;
+        after = waited.unchanged;
+    }
+}
+
+/// Waits for pending cross-shard writes to the range, which may already have been acknowledged.
+async fn settled(node: &LocalNode, replica: &Replica, range: KeyRange) -> Result<(), ErrorReply> {
+    let locked = move |locks: &Locks| locks.writer_in(&range);
+    let read = |_: &dyn View, _: Header| Ok(());
+    read_validated(node, replica, vec![], locked, read).await.map(|_| ())
+}
+
+/// Returns the revision after which the page starts, once the replica has applied it.
+async fn begin(replica: &Replica, request: &ChangesRequest) -> Result<Revision, ErrorReply> {
+    let revision = || replica.reader.status().header.revision;
+    let after = match request.from {
+        ChangesFrom::Now => revision(),
+        ChangesFrom::Start => replica.reader.status().change_log.horizon,
+        ChangesFrom::After(after) => after,
+        ChangesFrom::Time(time) if time > replica.now() => {
+            return Err(ErrorReply::Invalid { reason: "the timestamp is in the future".into() });
+        }
+        ChangesFrom::Time(time) => {
+            let found = replica.reader.revision_at(time).map_err(failed)?;
+            found.map_err(compacted)?
+        }
+    };
+    if after > revision() {
+        // The client got this revision from another replica.
+        replica.ready(Consistency::Stale { max_age_ms: 0 }).await?;
+    }
+    if after > revision() {
+        let (shard, now) = (request.shard, revision());
+        let reason = format!("{shard} is at {now} and has not reached {after}");
+        return Err(ErrorReply::Invalid { reason });
+    }
+    Ok(after)
+}
+
+/// Reads one page with the requested number of change sets, up to the byte limit.
+fn page(
+    replica: &Replica,
+    after: Revision,
+    request: &ChangesRequest,
+) -> Result<ChangesPage, ErrorReply> {
+    let bytes_max = (request.bytes as usize).min(CHANGES_PAGE_BYTES);
+    let (mut sets, mut bytes, mut read) = (vec![], 0, 0);
+    let mut take = |set: &ChangeSet| {
+        if read > CHANGES_READ_BYTES {
+            return false;
+        }
+        read += set.bytes();
+        let Some(wanted) = wanted(set, request) else { return true };
+        bytes += wanted.bytes();
+        if bytes > bytes_max && !sets.is_empty() {
+            return false;
+        }
+        sets.push(wanted);
+        true
+    };
+    let found = replica.reader.changes(after, &mut take).map_err(failed)?;
+    let found = found.map_err(compacted)?;
+    // The replica may have failed while the client was waiting.
+    replica.unless_failed(Ok(()))?;
+    let (through, more) = (found.through, found.through < found.revision);
+    Ok(ChangesPage { sets, after, through, more })
+}
+
+fn compacted(log: ChangeLogStatus) -> ErrorReply {
+    ErrorReply::Compacted { horizon: log.retention.is_on().then_some(log.horizon) }
+}
+
+/// Returns the part of a change set that the client asked for, if there is one.
+fn wanted(set: &ChangeSet, request: &ChangesRequest) -> Option<ChangeSet> {
+    let mut wanted = set.within(&request.range)?;
+    for change in &mut wanted.changes {
+        if !request.before {
+            change.before = None;
+        }
+        if request.keys_only {
+            let images = [&mut change.before, &mut change.after].into_iter().flatten();
+            images.for_each(|image| image.value = None);
+        }
+    }
+    Some(wanted)
+}
+
+/// Returns the extent of a shard's change log.
+pub async fn change_log(node: &LocalNode, shard: ShardId) -> Result<ChangeLogStatus, ErrorReply> {
+    Ok(synced_leader(node, shard).await?.reader.status().change_log)
+}
+
+/// Returns a shard's catalog changes since `after`.
+pub async fn catalog_log(
+    node: &LocalNode,
+    shard: ShardId,
+    after: Timestamp,
+) -> Result<Vec<CatalogChange>, ErrorReply> {
+    let replica = synced_leader(node, shard).await?;
+    let found = replica.reader.inspect(move |_, resident, _| Ok(resident.catalog_log.after(after)));
+    found.await.map_err(failed)
+}

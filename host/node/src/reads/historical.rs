@@ -1,0 +1,144 @@
+//! Historical views of a shard, for scans and functions.
+//!
+//! ```text
+//! time      .. T ...........|..................|......
+//! shard        shard time   | pending prepares |
+//!              passes T     | finish           | view: current state with later changes undone
+//! ```
+//!
+//! Guarantees that the view includes every change up to `T` and none after it. Once a shard's time
+//! passes `T`, any future change has a later timestamp, unless its transaction is already prepared
+//! (`aspen_core::two_phase`). Shards therefore need no coordination, and nothing is blocked.
+
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::entry::Command;
+use aspen_core::ids::{Caller, Revision, ShardId, Timestamp, ViewId};
+use aspen_core::key::KeyRange;
+use aspen_core::view::At;
+use aspen_net::PoolSlot;
+use aspen_protocol::request::{OpenHistorical, Watermark};
+use aspen_protocol::{Consistency, ErrorReply, ViewInfo};
+use aspen_store::{HistoryRefusal, PinnedView, Runtime, UNDO_BYTES_MAX};
+use openraft::async_runtime::AsyncRuntime;
+use tokio::time::{Instant, sleep};
+
+use crate::cross_shard::unlocked;
+use crate::limits::{CLOCK_OFF_MAX, LOCKED_WAIT};
+use crate::peer::Viewer;
+use crate::reads::views::too_many_views;
+use crate::replica::{Replica, failed};
+use crate::replication::{LocalNode, local_leader};
+
+/// Opens a historical view of `range` on `shard`.
+pub async fn open_historical(
+    node: &LocalNode,
+    OpenHistorical { shard, range, at }: OpenHistorical,
+
+    viewer: Viewer,
+) -> Result<ViewInfo, ErrorReply> {
+    let replica = local_leader(node, shard)?;
+    let slot = replica.views.reserve(viewer).ok_or_else(too_many_views)?;
+    let (view, historical) =
+        (ViewId::new(rand::random()), historical(node, &replica, range, at).await?);
+    replica.views.insert(view, slot, historical, None);
+    Ok(ViewInfo { view, parts: vec![(shard, node.address())] })
+}
+
+/// Waits until all changes to `range` up to `time` are applied, and returns the revision.
+pub async fn watermark(
+    node: &LocalNode,
+    Watermark { shard, range, time }: Watermark,
+) -> Result<Revision, ErrorReply> {
+    let replica = local_leader(node, shard)?;
+    wait_until_applied(node, &replica, &range, time).await?;
+    Ok(replica.reader.status().header.revision)
+}
+
+/// Returns the keys in `range` as of a point in time.
+pub async fn historical(
+    node: &LocalNode,
+    replica: &Replica,
+    range: KeyRange,
+    at: At,
+) -> Result<PinnedView, ErrorReply> {
+    match at {
+        At::Time(time) => wait_until_applied(node, replica, &range, time).await?,
+        At::Revision(revision) => {
+            replica.ready(Consistency::Linearizable).await?;
+            let (shard, now) = (replica.id, replica.reader.status().header.revision);
+            if revision > now {
+                let reason = format!("{shard} is at {now} and has not reached {revision}");
+                return Err(ErrorReply::Invalid { reason });
+            }
+        }
+    }
+    let reader = replica.reader.clone();
+    let pinned = Runtime::spawn_blocking(move || reader.pin_historical(&range, at)).await;
+    let pinned = pinned
+        .map_err(|_| ErrorReply::Failed { reason: "panic during a historical read".into() })?;
+    pinned.map_err(failed)?.map_err(refuse)
+}
+
+/// Waits until all changes to `range` up to `time` are applied.
+async fn wait_until_applied(
+    node: &LocalNode,
+    replica: &Replica,
+    range: &KeyRange,
+    time: Timestamp,
+) -> Result<(), ErrorReply> {
+    // The client's clock may be slightly ahead.
+    if time.since(replica.now()) > CLOCK_OFF_MAX.as_millis() as u64 {
+        return Err(ErrorReply::Invalid { reason: "the timestamp is in the future".into() });
+    }
+    let time = if is_injected(Bug::EqualTime) { time.before(1) } else { time };
+    while replica.now() <= time {
+        sleep(std::time::Duration::from_millis(time.since(replica.now()) + 1)).await;
+    }
+    if replica.reader.entry_time() <= time && !is_injected(Bug::UnconfirmedMark) {
+        replica.propose(replica.encoded_entry(Caller::LOCAL, None, Command::Noop)).await?;
+    }
+    if is_injected(Bug::MarkBeforeFinish) {
+        return Ok(());
+    }
+    let range = range.clone();
+    let prepared =
+        replica.reader.inspect(move |_, resident, _| Ok(resident.locks.writers_in(&range)));
+    let until = Instant::now() + LOCKED_WAIT;
+    for by in prepared.await.map_err(failed)? {
+        unlocked(node, replica, by, until).await;
+        if Instant::now() >= until {
+            let reason = format!("transaction {by} is still in progress on this shard");
+            return Err(ErrorReply::Unavailable { reason });
+        }
+    }
+    Ok(())
+}
+
+fn refuse(refusal: HistoryRefusal) -> ErrorReply {
+    let reason = match refusal {
+        HistoryRefusal::Compacted(log) => {
+            return ErrorReply::Compacted { horizon: log.retention.is_on().then_some(log.horizon) };
+        }
+        HistoryRefusal::TooManyChanges => {
+            let mib = UNDO_BYTES_MAX >> 20;
+            format!(
+                "more than {mib} MiB of changes were made to the range since that time; read \
+                 fewer keys or use a later timestamp"
+            )
+        }
+        HistoryRefusal::ValueNotKept(key) => return ErrorReply::ValueNotKept { key },
+    };
+    ErrorReply::Invalid { reason }
+}
+
+/// Reserves a view slot for a tenant's historical function call. Administrators are exempt.
+pub fn reserve_view(
+    node: &LocalNode,
+    shard: ShardId,
+    viewer: Viewer,
+) -> Result<Option<PoolSlot>, ErrorReply> {
+    if viewer.owner.is_admin() {
+        return Ok(None);
+    }
+    local_leader(node, shard)?.views.reserve(viewer).ok_or_else(too_many_views).map(Some)
+}

@@ -1,0 +1,106 @@
+//! Reads of keys and ranges.
+//!
+//! Guarantees that each response reflects a single revision and respects the key and byte limits.
+//! Out of scope: conditions and locks (`validation.rs`).
+
+use aspen_client::Record;
+use aspen_core::ids::{Revision, ViewId};
+use aspen_core::key::{Key, Value};
+use aspen_core::limits::{READ_BYTES_MAX, SCAN_ENTRIES_MAX, SCAN_PAGE_BYTES, TXN_OPS_MAX};
+use aspen_core::state::Header;
+use aspen_core::two_phase::Locks;
+use aspen_core::view::{HostError, Item, Page, View};
+use aspen_protocol::request::Get;
+use aspen_protocol::{ErrorReply, ScanRequest, Validated};
+use bytes::Bytes;
+
+use crate::reads::validation::read_validated;
+use crate::replica::{Replica, failed};
+use crate::replication::{LocalNode, local_replica};
+
+/// Reads keys at one revision.
+pub async fn get(
+    node: &LocalNode,
+    Get { shard, keys, reads, consistency }: Get,
+) -> Result<Validated<(Revision, Vec<Option<Record>>)>, ErrorReply> {
+    let count = keys.len() + reads.len();
+    if count > TXN_OPS_MAX {
+        let reason = format!("request reads {count} keys; the limit is {TXN_OPS_MAX}");
+        return Err(ErrorReply::Invalid { reason });
+    }
+    let replica = local_replica(node, shard)?;
+    replica.ready(consistency).await?;
+    let asked = keys.clone();
+    let locked = move |locks: &Locks| asked.iter().find_map(|key| locks.writer(key));
+    let read = move |view: &dyn View, header: Header| {
+        let (mut records, mut bytes) = (Vec::with_capacity(keys.len()), 0);
+        for key in &keys {
+            let record = view.get(key)?;
+            bytes += key.as_bytes().len();
+            bytes += record.as_ref().map_or(0, |record| record.value.as_bytes().len());
+            if bytes > READ_BYTES_MAX {
+                let reason = format!("response exceeds {READ_BYTES_MAX} bytes; read fewer keys");
+                return Ok(Err(ErrorReply::Invalid { reason }));
+            }
+            records.push(record);
+        }
+        Ok(Ok((header.revision, records)))
+    };
+    match read_validated(node, &replica, reads, locked, read).await? {
+        Ok(records) => records.map(Ok),
+        Err(outcome) => Ok(Err(outcome)),
+    }
+}
+
+/// Reads one page of a range.
+pub async fn scan(
+    node: &LocalNode,
+    mut request: ScanRequest,
+) -> Result<Validated<Page>, ErrorReply> {
+    let replica = local_replica(node, request.shard)?;
+    if let Some(view) = request.view {
+        return scan_view(&replica, view, &request).map(Ok);
+    }
+    replica.ready(request.consistency).await?;
+    let reads = std::mem::take(&mut request.reads);
+    let range = request.range.clone();
+    let locked = move |locks: &Locks| locks.writer_in(&range);
+    let read = move |view: &dyn View, header: Header| {
+        let (items, more) = page(view, &request)?;
+        Ok(Page { revision: header.revision, items, more })
+    };
+    read_validated(node, &replica, reads, locked, read).await
+}
+
+/// Reads a page of an open view.
+fn scan_view(replica: &Replica, view: ViewId, request: &ScanRequest) -> Result<Page, ErrorReply> {
+    if !request.reads.is_empty() {
+        let reason = "a snapshot read cannot have preconditions".into();
+        return Err(ErrorReply::Invalid { reason });
+    }
+    let view = replica.views.find(view).ok_or(ErrorReply::ViewLost)?;
+    let read = view.read(|view, header| Ok((header.revision, page(view, request)?)));
+    let (revision, (items, more)) = read.map_err(failed)?;
+    Ok(Page { revision, items, more })
+}
+
+/// Reads one page with the requested number of entries, up to the entry and byte limits.
+fn page(view: &dyn View, request: &ScanRequest) -> Result<(Vec<Item>, bool), HostError> {
+    let limit = (request.limit as usize).min(SCAN_ENTRIES_MAX);
+    let bytes_max = (request.bytes as usize).min(SCAN_PAGE_BYTES);
+    let (mut items, mut bytes, mut more) = (vec![], 0, false);
+    view.scan(&request.range, request.reverse, &mut |key, mut record| {
+        if request.keys_only {
+            record.value = Value::new(Bytes::new()).expect("an empty value is allowed");
+        }
+        bytes += key.len() + record.value.as_bytes().len();
+        if items.len() >= limit || (bytes > bytes_max && !items.is_empty()) {
+            more = true;
+            return false;
+        }
+        let key = Key::new(Bytes::copy_from_slice(key)).expect("stored keys are within the limit");
+        items.push(Item { key, record });
+        true
+    })?;
+    Ok((items, more))
+}

@@ -1,0 +1,99 @@
+//! The steps that each shard's leader runs to open a multi-shard view.
+//!
+//! ```text
+//! Hold      stop starting cross-shard transactions; finish those in flight
+//! Pin       confirm leadership, pin the applied state, and close the gate to pause apply
+//! Confirm   all shards are pinned: open the gate; valid if still the leader in the same term
+//! Close     discard the view at any stage
+//! ```
+//!
+//! Guarantees that a confirmed view includes every write acknowledged before pinning began, and
+//! none that began after the last shard was pinned (see `views.rs`). Steps are idempotent, because
+//! responses may be lost. Out of scope: view limits (`replica/open_views.rs`).
+
+use aspen_core::ids::ViewId;
+use aspen_core::key::KeyRange;
+use tokio::time::Instant;
+
+use crate::cross_shard::{Attempts, unlocked};
+use crate::limits::{HOLD_MAX, HOLD_PATIENCE, LOCKED_WAIT};
+use crate::peer::{ViewReply, ViewStep, Viewer};
+use crate::replica::{Replica, ReplicaError};
+use crate::replication::LocalNode;
+
+/// Runs a step on the leader of `replica`.
+pub async fn run_view_step(
+    node: &LocalNode,
+    attempts: &Attempts,
+    replica: &Replica,
+    step: ViewStep,
+) -> Result<ViewReply, ReplicaError> {
+    match step {
+        ViewStep::Hold(view) => {
+            let now = Instant::now();
+            let hold = attempts.hold(replica.id, view, now + HOLD_MAX, now + HOLD_PATIENCE);
+            hold.await;
+            Ok(ViewReply::Done)
+        }
+        ViewStep::Pin(view, range, viewer) => pin(replica, view, range, viewer, true).await,
+        ViewStep::Confirm(view) => {
+            let confirmed = confirm(replica, view).await;
+            attempts.release(replica.id, view);
+            confirmed
+        }
+        ViewStep::Close(view) => {
+            replica.views.refuse(view);
+            close(attempts, replica, view);
+            Ok(ViewReply::Done)
+        }
+        ViewStep::Unlock(txn) => {
+            unlocked(node, replica, txn, Instant::now() + LOCKED_WAIT / 4).await;
+            Ok(ViewReply::Done)
+        }
+    }
+}
+
+/// Closes a view on one shard and releases its hold.
+pub fn close(attempts: &Attempts, replica: &Replica, view: ViewId) {
+    attempts.release(replica.id, view);
+    replica.views.close(view);
+}
+
+/// Closes this node's part of a view, on all shards.
+pub fn close_view(node: &LocalNode, attempts: &Attempts, view: ViewId) {
+    for replica in node.replicas() {
+        close(attempts, &replica, view);
+    }
+}
+
+/// Pins a view of the leader's applied state. If `is_gated`, apply pauses until the view is
+/// confirmed; otherwise the view is readable immediately.
+pub async fn pin(
+    replica: &Replica,
+    view: ViewId,
+    range: KeyRange,
+    viewer: Viewer,
+    is_gated: bool,
+) -> Result<ViewReply, ReplicaError> {
+    if replica.views.is_pinned(view) {
+        return Ok(ViewReply::Done);
+    }
+    let Some(slot) = replica.views.reserve(viewer) else { return Ok(ViewReply::Full) };
+    let pinned_at = replica.confirm_and_apply().await?;
+    let pinned = replica.reader.pin(move |resident| resident.locks.writer_in(&range)).await;
+    match pinned? {
+        Err(by) => Ok(ViewReply::Locked(by)),
+        Ok((pinned, gate)) => {
+            replica.views.insert(view, slot, pinned, is_gated.then_some((gate, pinned_at)));
+            Ok(ViewReply::Done)
+        }
+    }
+}
+
+async fn confirm(replica: &Replica, view: ViewId) -> Result<ViewReply, ReplicaError> {
+    let Some(pinned_at) = replica.views.open_gate(view) else { return Ok(ViewReply::Lost) };
+    // An intervening leader could have exposed writes that this replica had not applied.
+    let confirmed_at = replica.leads().await?;
+    let is_same_lead = confirmed_at.leader_id == pinned_at.leader_id;
+    Ok(if is_same_lead { ViewReply::Done } else { ViewReply::Lost })
+}

@@ -1,0 +1,221 @@
+//! Opens a point-in-time view of multiple shards.
+//!
+//! ```text
+//!             s1      s2      s3
+//! Hold all     .       .       .      no new cross-shard transactions; existing ones finish
+//! Pin all      |-------------------   gate closed: nothing more is applied or acknowledged
+//!              |       |-----------
+//!              |       |       |---
+//!                                  T  all gates are closed: the view's point in time
+//! Confirm all  .       .       .      gates open; each leader proves that it was leader at T
+//! ```
+//!
+//! The view corresponds to a single point T in the strict serial order:
+//!
+//! 1. **A write acknowledged before T is in the view.** The leader acknowledges after applying. The
+//!    node that pinned a shard was its leader at T, because it led in the same term when pinning
+//!    and when confirming (with a heartbeat round started after T). No other node can have
+//!    acknowledged anything in between, and all entries from earlier leaders were applied before
+//!    pinning. The node itself applied nothing after pinning, since confirmation fails if the gate
+//!    opened early.
+//! 2. **A write that began after T is not in the view**, because the view was already pinned.
+//! 3. **A cross-shard transaction is either fully visible or invisible.** A shard is pinned only
+//!    when the range has no write locks. A transaction decided by T was already prepared on every
+//!    shard, so it must have finished on all of them or it would still hold its locks. A
+//!    transaction that finished anywhere was decided earlier and is in the view by (1). A
+//!    transaction undecided at T is not visible on any shard.
+//!
+//! Views write nothing to the log. The hold ensures that the lock check in (3) can pass under load.
+//! A node that ignores the hold causes a retry, never an incorrect view. A single-shard range needs
+//! no gate: its view is a linearizable read that is kept open. Out of scope: the steps on each
+//! leader (`view_steps.rs`).
+
+use std::time::Duration;
+
+use aspen_core::ids::{ShardId, TxnId, ViewId};
+use aspen_core::key::KeyRange;
+use aspen_net::Backoff;
+use aspen_protocol::request::OpenView;
+use aspen_protocol::{ErrorReply, ViewInfo};
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep};
+
+use crate::cross_shard::wait_for;
+use crate::limits::{CROSS_SHARD_WAIT, LOCKED_WAIT, VIEW_STEP_PAUSES, VIEW_STEP_WAIT};
+use crate::peer::{LeaderReply, LeaderRequest, ViewReply, ViewStep, Viewer};
+use crate::reads::view_steps::pin;
+use crate::replica::Replica;
+use crate::replication::{LocalNode, local_leader, send_to_leader};
+
+/// Opens a view of `range`. `shard` is the shard that contains the range, or shard 0.
+///
+/// The alternative, a two-phase read with locks, would add two entries to every log for each scan.
+/// It would also need range validation in apply, which is limited to 10,000 keys.
+pub async fn open_view(
+    node: &LocalNode,
+    OpenView { shard, range }: OpenView,
+    viewer: Viewer,
+) -> Result<ViewInfo, ErrorReply> {
+    let replica = local_leader(node, shard)?;
+    let view = match node.router().range_shard(&range) {
+        Some(only) if only == shard => open_single_shard(node, &replica, range, viewer).await?,
+        None if shard == ShardId::new(0) => open_all_shards(node, &replica, &range, viewer).await?,
+        _ => {
+            let reason = format!("{shard} cannot open a view of this range");
+            return Err(ErrorReply::Invalid { reason });
+        }
+    };
+    Ok(view)
+}
+
+fn new_id() -> ViewId {
+    ViewId::new(rand::random())
+}
+
+pub fn too_many_views() -> ErrorReply {
+    ErrorReply::Unavailable { reason: "too many consistent scans are in progress".into() }
+}
+
+/// Opens a view of one shard.
+async fn open_single_shard(
+    node: &LocalNode,
+    replica: &Replica,
+    range: KeyRange,
+    viewer: Viewer,
+) -> Result<ViewInfo, ErrorReply> {
+    let (view, until) = (new_id(), Instant::now() + LOCKED_WAIT);
+    loop {
+        match pin(replica, view, range.clone(), viewer, false).await? {
+            ViewReply::Locked(by) => wait_for(node, replica, by, until).await?,
+            ViewReply::Full => return Err(too_many_views()),
+            ViewReply::Done | ViewReply::Lost => {
+                return Ok(ViewInfo { view, parts: vec![(replica.id, node.address())] });
+            }
+        }
+    }
+}
+
+const LEADER_CHANGED: &str = "shard leadership changed";
+
+/// The reason a view of all shards could not be opened.
+enum ViewFailure {
+    /// This transaction holds locks in the range on this shard.
+    Locked(ShardId, TxnId),
+    /// Too many views are open on a shard.
+    Full,
+    /// A retryable failure, with its reason.
+    Again(&'static str),
+    /// These shards did not respond.
+    Silent(Vec<ShardId>),
+}
+
+/// Opens a view of all shards.
+async fn open_all_shards(
+    node: &LocalNode,
+    replica: &Replica,
+    range: &KeyRange,
+    viewer: Viewer,
+) -> Result<ViewInfo, ErrorReply> {
+    let until = Instant::now() + CROSS_SHARD_WAIT;
+    let unavailable = |reason: String| ErrorReply::Unavailable { reason };
+    // Keep a tenant from flooding the lock queue or pausing the shards needlessly.
+    let waiting = replica.views.reserve(viewer).ok_or_else(too_many_views)?;
+    let waiting = (!viewer.owner.is_admin()).then_some(waiting);
+    let alone = tokio::time::timeout(CROSS_SHARD_WAIT, replica.views.opening.lock()).await;
+    let Ok(_guard) = alone else {
+        return Err(unavailable("timed out waiting for other read views to open".into()));
+    };
+    drop(waiting);
+    let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(200));
+    loop {
+        let view = new_id();
+        let failure = match attempt(node, view, range, viewer).await {
+            Ok(parts) => return Ok(ViewInfo { view, parts }),
+            Err(failure) => failure,
+        };
+        // A leader that misses this message times out instead.
+        let _: Result<_, ViewFailure> = all(node, ViewStep::Close(view)).await;
+        let reason = match failure {
+            ViewFailure::Full => return Err(too_many_views()),
+            ViewFailure::Silent(shards) => {
+                return Err(unavailable(format!("no response from {}", names(&shards))));
+            }
+            ViewFailure::Again(why) => why.to_string(),
+            ViewFailure::Locked(shard, by) => {
+                let unlock = LeaderRequest::View(ViewStep::Unlock(by));
+                // The next attempt will show whether the transaction has finished.
+                let _: Option<LeaderReply> =
+                    send_to_leader(node, shard, unlock, VIEW_STEP_WAIT).await;
+                format!("transaction {by} is in progress on {shard}")
+            }
+        };
+        if Instant::now() >= until {
+            return Err(unavailable(reason));
+        }
+        // Add jitter, since another node that believes it is the leader may be competing.
+        sleep(backoff.pause().mul_f64(rand::random_range(0.0..1.0))).await;
+    }
+}
+
+async fn attempt(
+    node: &LocalNode,
+    view: ViewId,
+    range: &KeyRange,
+    viewer: Viewer,
+) -> Result<Vec<(ShardId, String)>, ViewFailure> {
+    all(node, ViewStep::Hold(view)).await?;
+    let parts = all(node, ViewStep::Pin(view, range.clone(), viewer)).await?;
+    let confirmed = all(node, ViewStep::Confirm(view)).await?;
+    if confirmed == parts { Ok(parts) } else { Err(ViewFailure::Again(LEADER_CHANGED)) }
+}
+
+/// Runs a step on all shards and returns the address of the node that handled each.
+async fn all(node: &LocalNode, step: ViewStep) -> Result<Vec<(ShardId, String)>, ViewFailure> {
+    let one = async |shard| {
+        let answer = send_step(node, shard, &LeaderRequest::View(step.clone())).await;
+        (shard, answer)
+    };
+    let answers = join_all(node.router().all().map(one)).await;
+    let (mut parts, mut silent, mut failure) = (vec![], vec![], None);
+    for (shard, answer) in answers {
+        match answer {
+            Some(LeaderReply::View { answer: ViewReply::Done, by }) => parts.push((shard, by)),
+            Some(LeaderReply::View { answer, .. }) => {
+                failure = Some(match answer {
+                    ViewReply::Locked(by) => ViewFailure::Locked(shard, by),
+                    ViewReply::Full => ViewFailure::Full,
+                    _ => ViewFailure::Again(LEADER_CHANGED),
+                });
+            }
+            _ => silent.push(shard),
+        }
+    }
+    match failure {
+        Some(failure) => Err(failure),
+        None if !silent.is_empty() => Err(ViewFailure::Silent(silent)),
+        None => Ok(parts),
+    }
+}
+
+/// Sends a step to a shard's leader, retrying if there is no response. With many shards a lost
+/// response is common, and a view needs all of them.
+async fn send_step(node: &LocalNode, shard: ShardId, step: &LeaderRequest) -> Option<LeaderReply> {
+    let ask_after = async |pause| {
+        sleep(pause).await;
+        send_to_leader(node, shard, step.clone(), VIEW_STEP_WAIT - pause).await
+    };
+    let mut answers: FuturesUnordered<_> = VIEW_STEP_PAUSES.map(ask_after).into_iter().collect();
+    while let Some(answer) = answers.next().await {
+        if answer.is_some() {
+            return answer;
+        }
+    }
+    None
+}
+
+/// Lists the shards' names, for an error.
+fn names(shards: &[ShardId]) -> String {
+    shards.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}

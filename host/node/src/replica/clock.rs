@@ -1,0 +1,239 @@
+//! Entry timestamps: the machine's clock, clamped to remain close to the other nodes' clocks and
+//! never behind entry time.
+//!
+//! ```text
+//! machine clock  12:00:00  12:00:01  13:00:02 (wrong)  12:00:03
+//! node clock     12:00:00  12:00:01  12:00:03          12:00:03  within 1 s of the nodes' median
+//! shard clock    12:00:00  12:00:01  12:00:03          12:00:03  never behind the shard's entries
+//! ```
+//!
+//! [`NodeClock`] guarantees that a faulty clock on one node cannot shift a shard's time by more
+//! than [`CLOCK_OFF_MAX`], as long as a majority of nodes have accurate clocks. A single node has
+//! nothing to compare against. [`ShardClock`] guarantees that time still advances in a shard whose
+//! entries are ahead of all clocks: it runs one sixteenth slower until the clocks catch up.
+//!
+//! Out of scope: polling the other nodes (`replication/clock_sync.rs`). Outcomes never depend on
+//! these clocks, because each entry carries its timestamp.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::ids::Timestamp;
+use tokio::time::Instant;
+
+use crate::config::Clock;
+use crate::limits::{CLIENT_AHEAD_MAX, CLOCK_OFF_MAX, CLOCK_SLOWER};
+
+/// The clock of a node.
+pub struct NodeClock {
+    machine: Clock,
+    /// The median of the nodes' clocks, and when they were sampled.
+    median: Mutex<Option<(u64, Instant)>>,
+    is_known: AtomicBool,
+}
+
+impl NodeClock {
+    /// Creates a node clock with no samples from other nodes yet.
+    pub fn new(machine: Clock) -> NodeClock {
+        NodeClock { machine, median: Mutex::default(), is_known: AtomicBool::new(false) }
+    }
+
+    /// Returns the unadjusted time reported to other nodes, in milliseconds since the Unix epoch.
+    pub fn machine_ms(&self) -> u64 {
+        self.machine.now_ms()
+    }
+
+    /// Returns the timestamp for new entries, in milliseconds since the Unix epoch.
+    pub fn now_ms(&self) -> u64 {
+        let (own, off) = (self.machine_ms(), CLOCK_OFF_MAX.as_millis() as u64);
+        match self.median_ms() {
+            Some(median) if !is_injected(Bug::UnboundedStamp) => {
+                own.clamp(median.saturating_sub(off), median.saturating_add(off))
+            }
+            _ => own,
+        }
+    }
+
+    /// Records current clock readings from other nodes. Has no effect unless those nodes and this
+    /// one form a majority of `replicas`.
+    pub fn compare(&self, others: &[u64], replicas: usize) {
+        let mut clocks = [others, &[self.machine_ms()]].concat();
+        if clocks.len() <= replicas / 2 {
+            return;
+        }
+        clocks.sort_unstable();
+        // With an even count, use the lower median: time may lag but must not run ahead.
+        let median = clocks[(clocks.len() - 1) / 2];
+        self.is_known.store(true, Ordering::Relaxed);
+        *self.median.lock().expect("lock poisoned") =
+            (!others.is_empty()).then(|| (median, Instant::now()));
+    }
+
+    /// Returns true if a majority of the clocks have been sampled since startup.
+    pub fn is_known(&self) -> bool {
+        self.is_known.load(Ordering::Relaxed)
+    }
+
+    /// Returns the machine clock's offset from the nodes' median in milliseconds, if it exceeds the
+    /// skew allowed for entries. The offset is negative if the clock is behind.
+    pub fn off_ms(&self) -> Option<i64> {
+        let off = self.machine_ms() as i64 - self.median_ms()? as i64;
+        (off.unsigned_abs() > CLOCK_OFF_MAX.as_millis() as u64).then_some(off)
+    }
+
+    fn median_ms(&self) -> Option<u64> {
+        let median = *self.median.lock().expect("lock poisoned");
+        median.map(|(time, at)| time + at.elapsed().as_millis() as u64)
+    }
+}
+
+/// The clock of a shard on a node.
+pub struct ShardClock {
+    node: Arc<NodeClock>,
+    /// An entry timestamp, and when this node first saw it.
+    seen: Mutex<Option<(Timestamp, Instant)>>,
+}
+
+impl ShardClock {
+    /// Returns the milliseconds by which an entry time is ahead of the node's clock.
+    pub fn ahead_ms(&self, time: Timestamp) -> u64 {
+        time.get().saturating_sub(self.node.now_ms())
+    }
+
+    /// Creates a replica's clock.
+    pub fn new(node: Arc<NodeClock>) -> ShardClock {
+        ShardClock { node, seen: Mutex::default() }
+    }
+
+    /// Returns the timestamp for a new entry, given the previous entry's timestamp `last`.
+    pub fn now(&self, last: Timestamp) -> Timestamp {
+        let mut seen = self.seen.lock().expect("lock poisoned");
+        let continues = |(time, at): (Timestamp, Instant)| {
+            let passed = self.node.machine.passed_ms(at);
+            time.after(passed - passed / CLOCK_SLOWER)
+        };
+        let mut now = seen.map_or(last, continues);
+        // An entry stamped by this clock is never ahead of it, although it is observed after a
+        // delay.
+        if seen.is_none() || last > now {
+            (*seen, now) = (Some((last, Instant::now())), last);
+        }
+        now.max(Timestamp::new(self.node.now_ms()))
+    }
+
+    /// Ensures that entries following the one stamped `last` are no earlier than the
+    /// client-supplied `time`, provided that it is at most `allowance` ahead of the node's clock.
+    /// Otherwise returns how long the request must wait. A time more than [`CLIENT_AHEAD_MAX`]
+    /// ahead is ignored.
+    ///
+    /// The bound is relative to the node's clock, which clients cannot move, so adjustments do not
+    /// accumulate.
+    pub fn follow(
+        &self,
+        last: Timestamp,
+        time: Timestamp,
+        allowance: Duration,
+    ) -> Option<Duration> {
+        let ahead = Duration::from_millis(time.since(self.now(last)));
+        let of_node = Duration::from_millis(self.ahead_ms(time));
+        if ahead.is_zero() || ahead > CLIENT_AHEAD_MAX {
+            return None;
+        }
+        if of_node > allowance && !is_injected(Bug::ClientMovesClock) {
+            return Some(ahead.min(of_node - allowance));
+        }
+        self.now(time);
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: i64 = 3_600_000;
+
+    /// Creates a node whose clock is `ahead_ms` ahead of two accurate peers.
+    fn node(ahead_ms: i64) -> (Clock, Arc<NodeClock>, u64) {
+        let machine = Clock::system();
+        let right = machine.now_ms();
+        machine.set_ahead(ahead_ms);
+        let clock = Arc::new(NodeClock::new(machine.clone()));
+        clock.compare(&[right, right + 5], 3);
+        (machine, clock, right)
+    }
+
+    #[test]
+    fn node_with_a_wrong_clock_follows_the_majority() {
+        for ahead in [HOUR, -HOUR] {
+            let (machine, clock, right) = node(ahead);
+            assert!(clock.now_ms().abs_diff(right) < 2 * CLOCK_OFF_MAX.as_millis() as u64);
+            assert!(clock.off_ms().unwrap().abs_diff(ahead) < 1_000);
+            // A jump between two comparisons is bounded as well.
+            machine.set_ahead(-2 * ahead);
+            assert!(clock.now_ms().abs_diff(right) < 2 * CLOCK_OFF_MAX.as_millis() as u64);
+            machine.set_ahead(0);
+            assert_eq!(clock.off_ms(), None);
+        }
+    }
+
+    #[test]
+    fn node_alone_follows_its_machine() {
+        let (machine, clock, right) = node(0);
+        clock.compare(&[], 1);
+        machine.set_ahead(HOUR);
+        assert!(clock.now_ms() >= right + HOUR as u64 && clock.off_ms().is_none());
+    }
+
+    #[test]
+    fn clocks_of_a_minority_change_nothing() {
+        let clock = NodeClock::new(Clock::system());
+        clock.compare(&[0], 5);
+        assert!(!clock.is_known() && clock.now_ms() > 0);
+        // With two clocks, the earlier one is used.
+        clock.compare(&[1_000], 3);
+        assert!(clock.is_known() && clock.now_ms() < 60_000);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn time_continues_while_entries_are_ahead_of_the_clock() {
+        let (_, node, right) = node(0);
+        let shard = ShardClock::new(node);
+        let ahead = Timestamp::new(right).after(HOUR as u64);
+        assert_eq!(shard.now(ahead), ahead);
+        tokio::time::advance(Duration::from_millis(1_600)).await;
+        assert_eq!(shard.now(ahead), ahead.after(1_500));
+        // Entries stamped by this clock and applied later do not slow it down.
+        for _ in 0..1_600 {
+            let stamp = shard.now(ahead);
+            tokio::time::advance(Duration::from_millis(1)).await;
+            shard.now(stamp);
+        }
+        assert_eq!(shard.now(ahead), ahead.after(3_000));
+        // Another leader's entries may be further ahead.
+        assert_eq!(shard.now(ahead.after(9_000)), ahead.after(9_000));
+    }
+
+    #[test]
+    fn clock_follows_a_client_as_far_as_nodes_may_differ() {
+        let (_, node, right) = node(0);
+        let (shard, right) = (ShardClock::new(node), Timestamp::new(right));
+        let follow = |ms| shard.follow(right, right.after(ms), CLIENT_AHEAD_MAX);
+        assert_eq!(follow(9_000), None);
+        assert!(shard.now(right) >= right.after(9_000));
+        assert_eq!(follow(HOUR as u64), None);
+        assert!(follow(18_000).is_some(), "steps do not add up");
+        assert!(shard.now(right) < right.after(18_000));
+    }
+
+    #[test]
+    fn tenant_waits_for_the_clock_instead_of_moving_it() {
+        let (_, node, right) = node(0);
+        let (shard, right) = (ShardClock::new(node), Timestamp::new(right));
+        let wait = shard.follow(right, right.after(9_000), Duration::from_millis(100));
+        assert!(wait.is_some_and(|wait| wait <= Duration::from_millis(8_900)), "{wait:?}");
+        assert!(shard.now(right) < right.after(9_000));
+    }
+}

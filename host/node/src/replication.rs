@@ -1,0 +1,26 @@
+//! This node's set of replicas, and the background tasks that keep their Raft groups healthy.
+//!
+//! [`LocalNode`] is the only state that all features share. `routing.rs` finds a shard's replica or
+//! leader, and `system.rs` stores cluster-wide values. Out of scope: deciding which replicas this
+//! node hosts (`placement`).
+
+mod clock_sync;
+mod compaction;
+mod freshness;
+mod heartbeats;
+mod local_node;
+mod opener;
+mod routing;
+pub mod system;
+mod tasks;
+mod verification;
+
+pub use clock_sync::compare_clocks;
+pub use compaction::{limit_log_sizes, vacuum_states};
+pub use freshness::{confirmed_shards, track_freshness};
+pub use heartbeats::send_heartbeats;
+pub use local_node::{LeaderServer, LocalNode};
+pub use opener::ReplicaOpener;
+pub use routing::{local_leader, local_replica, send_to_leader, synced_leader};
+pub use tasks::ShardJobs;
+pub use verification::{check_digests, digests, start_verification, verification};

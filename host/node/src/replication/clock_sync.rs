@@ -1,0 +1,52 @@
+//! Comparing this machine's clock with those of the other nodes.
+//!
+//! Guarantees that a node samples a quorum of clocks soon after startup and periodically
+//! thereafter. It does not serve as leader until then ([`LocalNode::knows_time`]). This does not
+//! reduce availability, because it needs only as many clocks as a commit needs replicas. Out of
+//! scope: handling skew (`replica/clock.rs`).
+
+use std::sync::Weak;
+
+use aspen_core::ids::ShardId;
+use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::time::{Instant, sleep};
+
+use crate::limits::{CLOCK_CHECK, CLOCK_RETRY};
+use crate::replication::local_node::LocalNode;
+
+/// Compares clocks until the node is dropped.
+pub async fn compare_clocks(node: Weak<LocalNode>) {
+    while let Some(node) = node.upgrade() {
+        compare(&node).await;
+        let pause = if node.clock().is_known() { CLOCK_CHECK } else { CLOCK_RETRY };
+        drop(node);
+        sleep(pause).await;
+    }
+}
+
+async fn compare(node: &LocalNode) {
+    let map = node.map();
+    // Use the shard with the smallest quorum.
+    let replicas = map.placement.shards.iter().map(|shard| shard.now.len()).min();
+    let Some(replicas) = replicas else { return };
+    let others = map.placement.nodes.iter().filter(|(id, _)| **id != node.id());
+    let asked = others.map(|(_, other)| async move {
+        let begun = Instant::now();
+        let clock = node.opener().net(ShardId::SYSTEM).peer(&other.address).clock().await?;
+        // On average, the response took half the round trip.
+        Some((clock + begun.elapsed().as_millis() as u64 / 2, Instant::now()))
+    });
+    let mut answers: FuturesUnordered<_> = asked.collect();
+    let mut known = vec![];
+    // Do not wait for nodes that are down.
+    while let Some(answer) = answers.next().await {
+        known.extend(answer);
+        let now = |(clock, at): &(u64, Instant)| clock + at.elapsed().as_millis() as u64;
+        let clocks: Vec<u64> = known.iter().map(now).collect();
+        node.clock().compare(&clocks, replicas);
+    }
+    if known.is_empty() {
+        // This is sufficient if one replica forms a quorum.
+        node.clock().compare(&[], replicas);
+    }
+}

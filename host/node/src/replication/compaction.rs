@@ -1,0 +1,143 @@
+//! Reclaims disk space: limits the size of a node's Raft logs and vacuums its states.
+//!
+//! Raft purges a log by entry count, but 100,000 entries of 1 MiB take 100 GB. The node therefore
+//! also enforces size limits:
+//!
+//! ```text
+//!    purged | kept behind snapshot | since snapshot
+//! log       | <= 1/64 of the limit | <= 1/16 of the limit    or 1/4 of the state, if larger
+//! all logs  | <= the limit plus half the states; otherwise the largest logs are fully purged
+//! ```
+//!
+//! Guarantees that the total log size stays within the limit plus half the total state size. The
+//! exceptions are writes that arrive between checks, during a snapshot, or while a request to a
+//! dead follower is pending (`APPEND_WAIT`), since Raft does not purge in-flight entries. Once a
+//! log exceeds a quarter of its state's size, a snapshot is cheaper to build and send. Out of
+//! scope: the log file (`aspen-store`).
+
+use std::cmp::Reverse;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use aspen_core::bug::{Bug, is_injected};
+use tokio::time::sleep;
+
+use crate::limits::{LOG_CHECK_EVERY, LOG_KEPT_PART, LOG_SINCE_PART};
+use crate::replica::{LogBytes, Replica};
+use crate::replication::local_node::LocalNode;
+
+/// Purges oversized logs every [`LOG_CHECK_EVERY`] until the node is dropped.
+pub async fn limit_log_sizes(node: Weak<LocalNode>) {
+    loop {
+        sleep(LOG_CHECK_EVERY).await;
+        let Some(node) = node.upgrade() else { return };
+        if is_injected(Bug::CutByCount) {
+            continue;
+        }
+        let works = |replica: &Arc<Replica>| replica.reader.failed().is_none();
+        let replicas: Vec<Arc<Replica>> = node.replicas().filter(works).collect();
+        let logs: Vec<LogBytes> = replicas.iter().map(|replica| replica.log_bytes()).collect();
+        for (replica, cut) in replicas.iter().zip(cuts(&logs, node.opener().log_bytes_max)) {
+            if cut.snapshot {
+                if cut.keep == 0 {
+                    replica.reader.need_snapshot(2 * LOG_CHECK_EVERY);
+                }
+                replica.begin_snapshot().await;
+            }
+            if cut.keep == 0 {
+                // There is not enough log capacity to wait for voters to confirm the snapshot.
+                replica.reader.confirm(replica.reader.applied());
+            }
+            replica.purge_log(cut.keep).await;
+        }
+    }
+}
+
+/// A plan for purging one log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct PurgePlan {
+    /// True if a snapshot is due.
+    snapshot: bool,
+    /// Bytes to keep behind the snapshot.
+    keep: u64,
+}
+
+/// Returns a purge plan for each log, in order, to stay within `bytes_max`.
+fn cuts(logs: &[LogBytes], bytes_max: u64) -> Vec<PurgePlan> {
+    let usual = |log: &LogBytes| PurgePlan {
+        snapshot: log.since_snapshot > log.of_state().max(bytes_max / LOG_SINCE_PART),
+        keep: log.of_state().max(bytes_max / LOG_KEPT_PART),
+    };
+    let mut cuts: Vec<PurgePlan> = logs.iter().map(usual).collect();
+    let all: u64 = logs.iter().map(|log| log.all).sum();
+    let mut excess = all.saturating_sub(LogBytes::all_max(logs, bytes_max));
+    let mut largest: Vec<usize> = (0..logs.len()).collect();
+    largest.sort_by_key(|at| Reverse(logs[*at].all.saturating_sub(2 * logs[*at].of_state())));
+    for at in largest {
+        if excess == 0 {
+            break;
+        }
+        cuts[at] = PurgePlan { snapshot: logs[at].since_snapshot > 0, keep: 0 };
+        excess = excess.saturating_sub(logs[at].all);
+    }
+    cuts
+}
+
+/// Vacuums each replica's state at the given interval until the node is dropped.
+///
+/// Guarantees that only one replica is vacuumed at a time, to leave disk bandwidth for clients, and
+/// that vacuuming yields to that replica's writes (`aspen-store`). A snapshot is also replaced if
+/// the state has shrunk substantially.
+pub async fn vacuum_states(node: Weak<LocalNode>, every: Duration) {
+    loop {
+        sleep(every).await;
+        let Some(node) = node.upgrade() else { return };
+        let replicas: Vec<Arc<Replica>> = node.replicas().collect();
+        drop(node);
+        for replica in replicas {
+            replica.reader.vacuum().await;
+            if replica.reader.has_outgrown_snapshot() {
+                replica.begin_snapshot().await;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn log(kept: u64, since_snapshot: u64, state: u64) -> LogBytes {
+        let (kept, since_snapshot, state) = (kept * MIB, since_snapshot * MIB, state * MIB);
+        LogBytes { all: kept + since_snapshot, since_snapshot, kept, state }
+    }
+
+    fn check(logs: &[LogBytes], want: &[(bool, u64)]) {
+        let found = cuts(logs, 1024 * MIB);
+        let found: Vec<_> = found.iter().map(|cut| (cut.snapshot, cut.keep / MIB)).collect();
+        assert_eq!(found, want, "{logs:?}");
+    }
+
+    #[test]
+    fn log_of_a_small_state_is_bounded_by_itself() {
+        check(&[log(0, 64, 6), log(20, 65, 6)], &[(false, 16), (true, 16)]);
+    }
+
+    #[test]
+    fn log_of_a_large_state_may_have_a_quarter_of_it() {
+        check(&[log(0, 2000, 8000), log(0, 2001, 8000)], &[(false, 2000), (true, 2000)]);
+    }
+
+    #[test]
+    fn largest_logs_give_way_when_all_are_too_long_together() {
+        let mut logs = vec![log(8, 50, 0); 19];
+        logs[3] = log(0, 60, 0);
+        // This log is within the allowance for its state size.
+        logs[7] = log(3000, 3000, 12_000);
+        let mut want = vec![(false, 16); 19];
+        (want[3], want[7]) = ((true, 0), (false, 3000));
+        check(&logs, &want);
+    }
+}

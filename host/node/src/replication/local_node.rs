@@ -1,0 +1,253 @@
+//! [`LocalNode`]: this node's replicas, peers and configuration.
+//!
+//! Background tasks hold weak references, so dropping a node stops them. Out of scope: feature
+//! state, which belongs to the feature's module, and deciding which replicas to host (`placement`).
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, RwLock};
+use std::time::Duration;
+
+use aspen_core::ids::{NodeId, ShardId};
+use aspen_core::placement::ShardRouter;
+use aspen_functions::WasmFunctions;
+use aspen_protocol::ReplicaStatus;
+use futures::future::BoxFuture;
+use tokio::sync::{Mutex, watch};
+use tokio::time::timeout;
+
+use crate::peer::{LeaderReply, LeaderRequest, Members, Membership, PlacementMap};
+use crate::replica::{NodeClock, Replica};
+use crate::replication::opener::ReplicaOpener;
+use crate::replication::tasks::NodeTasks;
+
+/// Handles a request to a shard's leader locally, when the sender is itself the leader. The
+/// handlers are in a higher layer (`node/peers.rs`).
+pub type LeaderServer =
+    Box<dyn Fn(&LocalNode, ShardId, LeaderRequest) -> BoxFuture<'_, LeaderReply> + Send + Sync>;
+
+/// This node's replicas, peers and configuration.
+pub struct LocalNode {
+    opener: ReplicaOpener,
+    slots: BTreeMap<ShardId, ReplicaSlot>,
+    map: watch::Sender<Arc<PlacementMap>>,
+    leader_server: LeaderServer,
+    leaving: AtomicBool,
+    stopping: AtomicBool,
+    tasks: NodeTasks,
+}
+
+impl LocalNode {
+    /// Creates a node with no replicas and no map.
+    pub fn new(opener: ReplicaOpener, leader_server: LeaderServer) -> LocalNode {
+        let shards = opener.router.all().chain([ShardId::SYSTEM]);
+        LocalNode {
+            slots: shards.map(|shard| (shard, ReplicaSlot::default())).collect(),
+            map: watch::Sender::default(),
+            leader_server,
+            leaving: AtomicBool::new(false),
+            stopping: AtomicBool::new(false),
+            tasks: NodeTasks::default(),
+            opener,
+        }
+    }
+
+    /// Returns the node's id.
+    pub fn id(&self) -> NodeId {
+        self.opener.identity.node
+    }
+
+    /// Returns the key and address at which others reach this node.
+    pub fn address(&self) -> String {
+        self.opener.identity.address.to_string()
+    }
+
+    /// Returns the cluster's id.
+    pub fn cluster(&self) -> u128 {
+        self.opener.identity.cluster
+    }
+
+    /// Returns the router that maps keys to shards.
+    pub fn router(&self) -> ShardRouter {
+        self.opener.router
+    }
+
+    /// Returns true if this node leads `shard`, as far as it knows.
+    pub fn leads(&self, shard: ShardId) -> bool {
+        self.replica(shard).is_some_and(|replica| replica.leader() == Some(self.id()))
+    }
+
+    /// Returns true if this node may timestamp entries for `shard`: it has compared clocks or is
+    /// the only node. The system group does not depend on time, and its first entry lists the
+    /// nodes.
+    pub fn knows_time(&self, shard: ShardId) -> bool {
+        let is_alone = || self.map().placement.nodes.len() == 1;
+        shard == ShardId::SYSTEM || self.clock().is_known() || is_alone()
+    }
+
+    /// Returns true if this node leads `shard` and may stamp entries.
+    pub fn serves(&self, shard: ShardId) -> bool {
+        self.knows_time(shard) && self.leads(shard)
+    }
+
+    /// Returns the number of shards this node leads, excluding the system group.
+    pub fn lead_count(&self) -> usize {
+        self.router().all().filter(|shard| self.leads(*shard)).count()
+    }
+
+    /// Returns the status of the replica of `shard`, if one exists or is expected.
+    pub fn shard_status(&self, shard: ShardId) -> Option<ReplicaStatus> {
+        let waiting = || Some(Replica::status_of_waiting(shard, self.waiting(shard)?));
+        self.replica(shard).map(|replica| replica.status()).or_else(waiting)
+    }
+
+    /// Returns the replica of `shard`, if it runs here.
+    pub fn replica(&self, shard: ShardId) -> Option<Arc<Replica>> {
+        self.slots.get(&shard)?.replica()
+    }
+
+    /// Returns why the replica of `shard` is not running yet.
+    pub fn waiting(&self, shard: ShardId) -> Option<String> {
+        self.slots.get(&shard)?.waiting()
+    }
+
+    /// Records why the replica of `shard` is not running yet, for status reports.
+    pub fn set_waiting(&self, shard: ShardId, why: &str) {
+        tracing::warn!("{shard} is {why}");
+        self.slot(shard).set_waiting(Some(why.to_string()));
+    }
+
+    /// Returns the lock that is held while the replica of `shard` is opened or deleted.
+    pub fn changing(&self, shard: ShardId) -> &Mutex<()> {
+        &self.slot(shard).changing
+    }
+
+    /// Returns the replica slot for `shard`, which must exist in the cluster.
+    pub fn slot(&self, shard: ShardId) -> &ReplicaSlot {
+        &self.slots[&shard]
+    }
+
+    /// Returns the running local replicas, with the system group last.
+    pub fn replicas(&self) -> impl Iterator<Item = Arc<Replica>> {
+        self.slots.values().filter_map(ReplicaSlot::replica)
+    }
+
+    /// Returns this node's copy of the placement map.
+    pub fn map(&self) -> Arc<PlacementMap> {
+        self.map.borrow().clone()
+    }
+
+    /// Subscribes to map updates.
+    pub fn map_changes(&self) -> watch::Receiver<Arc<PlacementMap>> {
+        self.map.subscribe()
+    }
+
+    /// Replaces the copy of the map, and with it the members that may talk to this node.
+    pub fn set_map(&self, map: PlacementMap) {
+        self.membership().set_members(Members::from(&map));
+        self.map.send_replace(Arc::new(map));
+    }
+
+    /// Waits up to `limit` for the local map to reach `epoch`, then returns the map.
+    pub async fn map_of(&self, epoch: u64, limit: Duration) -> Arc<PlacementMap> {
+        let mut changes = self.map_changes();
+        // The caller inspects the map even after a timeout.
+        let _ = timeout(limit, changes.wait_for(|map| map.epoch >= epoch)).await;
+        self.map()
+    }
+
+    /// Returns the replica opener.
+    pub fn opener(&self) -> &ReplicaOpener {
+        &self.opener
+    }
+
+    /// Returns the cluster's members and their addresses.
+    pub fn membership(&self) -> &Arc<Membership> {
+        &self.opener.transport.membership
+    }
+
+    /// Returns the engine for functions.
+    pub fn functions(&self) -> &Arc<WasmFunctions> {
+        &self.opener.functions
+    }
+
+    /// Handles a request as the leader of `shard`.
+    pub fn serve_leader(
+        &self,
+        shard: ShardId,
+        request: LeaderRequest,
+    ) -> BoxFuture<'_, LeaderReply> {
+        (self.leader_server)(self, shard, request)
+    }
+
+    /// Returns true once the node starts transferring leadership for shutdown.
+    pub fn is_leaving(&self) -> bool {
+        self.leaving.load(Ordering::SeqCst)
+    }
+
+    /// Stops accepting leadership but continues to serve requests.
+    pub fn begin_leave(&self) {
+        self.leaving.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns true once shutdown has begun.
+    pub fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::SeqCst)
+    }
+
+    /// Refuses requests from now on.
+    pub fn begin_stop(&self) {
+        self.stopping.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns the node's clock.
+    pub fn clock(&self) -> &NodeClock {
+        &self.opener.clock
+    }
+
+    /// Returns the tasks that stop with the node.
+    pub fn tasks(&self) -> &NodeTasks {
+        &self.tasks
+    }
+}
+
+/// The slot for one shard's replica.
+///
+/// Guarantees that a running replica has no wait reason set.
+#[derive(Default)]
+pub struct ReplicaSlot {
+    /// Set while the replica is running on this node.
+    replica: RwLock<Option<Arc<Replica>>>,
+    /// The reason the replica is not running yet.
+    waiting: std::sync::Mutex<Option<String>>,
+    /// Held while the replica is opened or deleted.
+    pub changing: Mutex<()>,
+}
+
+impl ReplicaSlot {
+    /// Returns the replica, if it runs here.
+    pub fn replica(&self) -> Option<Arc<Replica>> {
+        self.replica.read().expect("lock poisoned").clone()
+    }
+
+    /// Returns why the replica is not running yet.
+    pub fn waiting(&self) -> Option<String> {
+        self.waiting.lock().expect("lock poisoned").clone()
+    }
+
+    /// Records why the replica is not running yet.
+    pub fn set_waiting(&self, why: Option<String>) {
+        *self.waiting.lock().expect("lock poisoned") = why;
+    }
+
+    /// Stores a running replica in the slot.
+    pub fn put(&self, replica: Replica) {
+        *self.replica.write().expect("lock poisoned") = Some(Arc::new(replica));
+        self.set_waiting(None);
+    }
+
+    /// Removes and returns the replica.
+    pub fn take(&self) -> Option<Arc<Replica>> {
+        self.replica.write().expect("lock poisoned").take()
+    }
+}

@@ -1,0 +1,113 @@
+//! Starts a replica from a shard's directory and its part of the log.
+//!
+//! Guarantees that a replica starts from a mutually consistent state, snapshot and log. Out of
+//! scope: recovering lost state (`placement/recover.rs`).
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use aspen_core::function::Call;
+use aspen_core::ids::{Fuel, ShardId};
+use aspen_core::placement::ShardRouter;
+use aspen_functions::WasmFunctions;
+use aspen_store::{Log, Runtime, StateConfig, StateMachine};
+use openraft::Config;
+use openraft::async_runtime::AsyncRuntime;
+use snafu::ResultExt;
+use tokio::sync::Semaphore;
+
+use crate::config::directory::{Identity, shard_directory};
+use crate::error::{NodeError, RaftSnafu};
+use crate::peer::{MemberTransport, RaftNetwork, ShardNetwork};
+use crate::replica::{NodeClock, Replica, ShardClock};
+
+// Functions run on the apply threads.
+const _: () = assert!(aspen_store::APPLY_STACK_BYTES >= aspen_functions::STACK_BYTES);
+
+/// Receives the duration and fuel usage of each call that a replica applies.
+type CallObserver = Arc<dyn Fn(ShardId, &Call, Duration, Option<Fuel>) + Send + Sync>;
+
+/// Opens and deletes replicas, and holds the resources they share.
+pub struct ReplicaOpener {
+    pub identity: Identity,
+    pub router: ShardRouter,
+    /// Directory of the shards' states.
+    pub states: PathBuf,
+    pub log: Log,
+    /// The total log size limit for all shards, in addition to the allowance for state size.
+    pub log_bytes_max: u64,
+    pub raft: Arc<Config>,
+    /// Reaches members by their keys.
+    pub transport: Arc<MemberTransport>,
+    pub functions: Arc<WasmFunctions>,
+    pub on_call: CallObserver,
+    pub clock: Arc<NodeClock>,
+    /// Limits concurrent opens to [`CONCURRENT_OPENS_MAX`](crate::limits::CONCURRENT_OPENS_MAX).
+    pub open_permits: Semaphore,
+}
+
+impl ReplicaOpener {
+    /// Returns the directory of a shard.
+    pub fn dir(&self, shard: ShardId) -> PathBuf {
+        shard_directory(&self.states, shard)
+    }
+
+    /// Returns the connections to a shard's other replicas.
+    pub fn net(&self, shard: ShardId) -> ShardNetwork {
+        let (transport, cluster) = (self.transport.clone(), self.identity.cluster);
+        ShardNetwork { transport, cluster, shard }
+    }
+
+    /// Deletes the log and the state of a replica that was stopped, but not its vote.
+    pub async fn delete(&self, shard: ShardId) -> Result<(), NodeError> {
+        let forgotten = self.log.shard(shard).forget().await;
+        forgotten.boxed().context(RaftSnafu { what: "cannot delete the replica's log" })?;
+        let dir = self.dir(shard);
+        let deleted = Runtime::spawn_blocking(move || aspen_store::remove_directory(&dir)).await;
+        deleted.boxed().context(RaftSnafu { what: "panic while deleting the state" })??;
+        Ok(())
+    }
+
+    /// Opens the state of a shard and joins the Raft group.
+    pub async fn open(&self, shard: ShardId) -> Result<Replica, NodeError> {
+        let mut log = self.log.shard(shard);
+        let state = StateConfig {
+            dir: self.dir(shard),
+            shard,
+            // The system group has its own keyspace.
+            router: match shard {
+                ShardId::SYSTEM => ShardRouter::new(1).expect("one shard is allowed"),
+                _ => self.router,
+            },
+            identity: self.identity.store(),
+            purged: log.purged(),
+        };
+        let (functions, throttle) = (self.functions.clone(), self.log.throttle());
+        let permit = self.open_permits.acquire().await.expect("the semaphore is never closed");
+        // Opening may copy a whole snapshot.
+        let opened =
+            Runtime::spawn_blocking(move || StateMachine::open(state, functions, throttle)).await;
+        drop(permit);
+        let (mut machine, reader) =
+            opened.boxed().context(RaftSnafu { what: "panic while opening the state" })??;
+        let on_call = self.on_call.clone();
+        reader.watch_calls(Box::new(move |call, took, fuel| on_call(shard, call, took, fuel)));
+        let applied = reader.status().applied;
+        let fitted = log.fit(applied).await;
+        let deleted = fitted.boxed();
+        let deleted =
+            deleted.context(RaftSnafu { what: "cannot reconcile the log with the state" })?;
+        let covered = machine.cover(deleted).await;
+        covered.boxed().context(RaftSnafu { what: "cannot build a snapshot" })?;
+        reader.await_confirmations();
+        let (id, net) = (self.identity.node.get(), self.net(shard));
+        let (network, metrics) = RaftNetwork::new(net.clone());
+        let made = openraft::Raft::new(id, self.raft.clone(), network, log, machine);
+        let raft = made.await.boxed().context(RaftSnafu { what: "cannot start Raft" })?;
+        metrics.get_or_init(|| raft.metrics());
+        raft.runtime_config().elect(self.log.shard(shard).promised().is_none());
+        let log = self.log.shard(shard);
+        Ok(Replica::new(shard, raft, reader, log, net, ShardClock::new(self.clock.clone())))
+    }
+}

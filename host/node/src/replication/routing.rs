@@ -1,0 +1,126 @@
+//! Finds the local replica for a request, or forwards the request to the shard's leader.
+//!
+//! Guarantees that a request is retried until it gets a response or times out, even if leadership
+//! changes or replicas move. The leader is discovered from the local replica, the contacted nodes
+//! and the placement map. Out of scope: the requests (`cross_shard`, `placement`, `reads`) and
+//! their handlers (`node/peers.rs`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aspen_core::ids::ShardId;
+use aspen_protocol::{Consistency, ErrorReply};
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+
+use crate::limits::{LEADER_ATTEMPT_WAIT, LEADER_RETRY};
+use crate::peer::{LeaderReply, LeaderRequest, parse_address};
+use crate::replica::Replica;
+use crate::replication::local_node::LocalNode;
+
+/// Sends a request to a shard's leader, retrying until it responds or the request times out. The
+/// future is boxed because the leader's handler may call this function recursively.
+pub fn send_to_leader(
+    node: &LocalNode,
+    shard: ShardId,
+    request: LeaderRequest,
+    limit: Duration,
+) -> BoxFuture<'_, Option<LeaderReply>> {
+    Box::pin(send_until(node, shard, request, Instant::now() + limit))
+}
+
+async fn send_until(
+    node: &LocalNode,
+    shard: ShardId,
+    request: LeaderRequest,
+    until: Instant,
+) -> Option<LeaderReply> {
+    let mut hint = None;
+    for turn in 0.. {
+        let address = hint.take().or_else(|| next_address(node, shard, turn));
+        let is_own = |address: &String| {
+            parse_address(address).is_some_and(|it| it.id == node.opener().identity.address.id)
+        };
+        let reply = match address {
+            Some(address) if is_own(&address) => {
+                Some(node.serve_leader(shard, request.clone()).await)
+            }
+            Some(address) => {
+                let left = until.saturating_duration_since(Instant::now()).min(LEADER_ATTEMPT_WAIT);
+                let peer = node.opener().net(shard).peer(&address);
+                peer.leader(request.clone(), left).await
+            }
+            None => None,
+        };
+        match reply {
+            Some(LeaderReply::NotLeader(other)) => hint = other,
+            Some(LeaderReply::Unavailable) | None => {}
+            Some(reply) => return Some(reply),
+        }
+        if Instant::now() >= until || node.is_stopping() {
+            return None;
+        }
+        tokio::time::sleep(LEADER_RETRY).await;
+    }
+    None
+}
+
+/// Returns the address for this attempt. Alternates between the leader known to the local replica,
+/// which may be stale, and a replica from the placement map. Without a local replica, cycles
+/// through the replicas in the map.
+fn next_address(node: &LocalNode, shard: ShardId, turn: usize) -> Option<String> {
+    let here = node.replica(shard);
+    let leader = here.as_ref().and_then(|replica| replica.leader_address());
+    match leader {
+        Some((_, address)) if turn.is_multiple_of(2) => Some(address),
+        _ => {
+            let replicas = node.map().replicas(shard);
+            let turn = turn / (1 + usize::from(here.is_some()));
+            Some(replicas.get(turn % replicas.len().max(1))?.1.clone())
+        }
+    }
+}
+
+/// Returns the local replica of `shard`, if it is running and healthy.
+///
+/// Guarantees that a rejection names the replicas or leader to contact instead, if known.
+pub fn local_replica(node: &LocalNode, shard: ShardId) -> Result<Arc<Replica>, ErrorReply> {
+    match node.replica(shard) {
+        Some(found) => match found.reader.failed() {
+            Some(reason) => Err(ErrorReply::Failed { reason }),
+            None => Ok(found),
+        },
+        None => Err(match node.waiting(shard) {
+            Some(reason) => ErrorReply::Failed { reason },
+            None if shard.get() >= node.router().shards() => {
+                ErrorReply::NotFound { what: format!("shard {shard}") }
+            }
+            None => {
+                let map = node.map();
+                ErrorReply::NotHere { epoch: map.epoch, replicas: map.replicas(shard) }
+            }
+        }),
+    }
+}
+
+/// Returns the replica of `shard`, if this node leads the shard and knows the time.
+pub fn local_leader(node: &LocalNode, shard: ShardId) -> Result<Arc<Replica>, ErrorReply> {
+    let replica = local_replica(node, shard)?;
+    if !node.knows_time(shard) {
+        return Err(ErrorReply::NotLeader { leader: None });
+    }
+    if replica.leader() == Some(node.id()) {
+        Ok(replica)
+    } else {
+        // Avoid having clients contact and report a dead or partitioned leader.
+        let is_live = replica.live_leader().is_some();
+        Err(ErrorReply::NotLeader { leader: replica.leader_address().filter(|_| is_live) })
+    }
+}
+
+/// Like [`local_leader`], but waits until every acknowledged call is applied locally.
+pub async fn synced_leader(node: &LocalNode, shard: ShardId) -> Result<Arc<Replica>, ErrorReply> {
+    let replica = local_leader(node, shard)?;
+    replica.ready(Consistency::Linearizable).await?;
+    Ok(replica)
+}

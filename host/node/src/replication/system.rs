@@ -1,0 +1,207 @@
+//! Values stored in the system group, such as the placement map and the access list.
+//!
+//! Each value is stored under one key, whose version is the value's *epoch*. Every node is a voter
+//! or learner in the group, so each has a slightly stale copy. An update is a transaction
+//! conditioned on the epoch it read. Concurrent updates therefore never overwrite each other: the
+//! later one is retried on the other's result.
+//!
+//! Guarantees that an acknowledged change is committed. Out of scope: the values themselves
+//! (`placement`, `access`).
+
+use std::sync::{Arc, Weak};
+
+use aspen_core::codec::{decode, encode};
+use aspen_core::entry::{Command, Outcome};
+use aspen_core::ids::{ShardId, Version};
+use aspen_core::key::{Key, Value};
+use aspen_core::transaction::{Expectation, Read, Transact, WriteOp};
+use aspen_core::view::HostError;
+use aspen_protocol::{Consistency, ErrorReply};
+use openraft::async_runtime::WatchReceiver;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, sleep};
+
+use crate::limits::{MAP_RETRY, MAP_WAIT, POLL_INTERVAL};
+use crate::peer::{LeaderReply, LeaderRequest};
+use crate::replica::Replica;
+use crate::replication::local_node::LocalNode;
+use crate::replication::routing::send_to_leader;
+
+/// A value with its epoch, which is 0 if the value has never been set.
+pub struct SystemValue<T> {
+    pub epoch: u64,
+    pub value: T,
+}
+
+/// Returns the key of a value.
+pub fn key_of(name: &str) -> Key {
+    Key::try_from(name).expect("system keys are within the size limit")
+}
+
+/// Reads a value from the local system group replica. Returns `None` if there is no replica yet.
+pub fn stored<T: Default + DeserializeOwned>(
+    node: &LocalNode,
+    name: &str,
+) -> Result<Option<SystemValue<T>>, HostError> {
+    let Some(system) = node.replica(ShardId::SYSTEM) else { return Ok(None) };
+    let Some(record) = system.reader.read(|view, _| view.get(&key_of(name)))? else {
+        return Ok(Some(SystemValue { epoch: 0, value: T::default() }));
+    };
+    let value = decode(record.value.as_bytes());
+    let value = value.map_err(|error| HostError::new("reading a system group value", error))?;
+    Ok(Some(SystemValue { epoch: record.version.get(), value }))
+}
+
+/// Returns the local system group replica once it has applied every acknowledged change.
+pub async fn caught_up(node: &LocalNode) -> Result<Arc<Replica>, ErrorReply> {
+    let system = node.replica(ShardId::SYSTEM).ok_or_else(silent)?;
+    system.ready(Consistency::Stale { max_age_ms: 0 }).await.map_err(|_| silent())?;
+    Ok(system)
+}
+
+/// Reads a value, reflecting every acknowledged change.
+pub async fn latest<T: Default + DeserializeOwned>(
+    node: &LocalNode,
+    name: &str,
+) -> Result<SystemValue<T>, ErrorReply> {
+    caught_up(node).await?;
+    stored(node, name).ok().flatten().ok_or_else(silent)
+}
+
+/// Returns the error for an unavailable system group.
+pub fn silent() -> ErrorReply {
+    ErrorReply::Unavailable { reason: "the system group is not responding".into() }
+}
+
+/// Calls `on_change` whenever the system group's state may have changed, until the node is dropped.
+pub async fn follow(node: Weak<LocalNode>, on_change: impl Fn(&LocalNode)) {
+    loop {
+        let Some(now) = node.upgrade() else { return };
+        let Some(system) = now.replica(ShardId::SYSTEM) else {
+            // The replica is waiting for a snapshot.
+            drop(now);
+            sleep(MAP_RETRY).await;
+            continue;
+        };
+        let mut metrics = system.raft.metrics();
+        drop((now, system));
+        loop {
+            // Mark the current value as seen, so that any later change triggers a wakeup.
+            drop(metrics.borrow_watched());
+            let Some(now) = node.upgrade() else { return };
+            on_change(&now);
+            drop(now);
+            if metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// Retries an update until it commits, or until `change` fails or has nothing to do. Returns the
+/// resulting value. `change` may run more than once, each time on a newer value.
+pub async fn update<T: Default + Clone + Serialize + DeserializeOwned>(
+    node: &LocalNode,
+    name: &str,
+    change: impl Fn(&mut T) -> Result<bool, ErrorReply>,
+) -> Result<SystemValue<T>, ErrorReply> {
+    update_with(node, name, |value, _| change(value)).await
+}
+
+/// Like [`update`], but `change` may write other keys in the same commit.
+pub async fn update_with<T: Default + Clone + Serialize + DeserializeOwned>(
+    node: &LocalNode,
+    name: &str,
+    change: impl Fn(&mut T, &mut Vec<WriteOp>) -> Result<bool, ErrorReply>,
+) -> Result<SystemValue<T>, ErrorReply> {
+    update_reading(node, name, |value, writes, _| change(value, writes)).await
+}
+
+/// Like [`update_with`], but `change` may fetch other values with [`read`]. The commit requires
+/// those to be unchanged as well.
+pub async fn update_reading<T: Default + Clone + Serialize + DeserializeOwned>(
+    node: &LocalNode,
+    name: &str,
+    change: impl Fn(&mut T, &mut Vec<WriteOp>, &mut Vec<Read>) -> Result<bool, ErrorReply>,
+) -> Result<SystemValue<T>, ErrorReply> {
+    let until = Instant::now() + MAP_WAIT;
+    let (mut newest, mut has_proposed) = (0, false);
+    // A proposal may have committed even if its reply was lost or reported a conflict.
+    let failed =
+        |error, has_proposed| if has_proposed { ErrorReply::OutcomeUnknown } else { error };
+    loop {
+        if let Some(SystemValue { epoch, value }) = stored_since::<T>(node, name, newest).await {
+            let (mut next, mut writes) = (value.clone(), vec![]);
+            let mut reads = vec![unchanged(name, epoch)];
+            let is_changed = change(&mut next, &mut writes, &mut reads);
+            if !is_changed.map_err(|error| failed(error, has_proposed))? {
+                return Ok(SystemValue { epoch, value });
+            }
+            writes.push(write_of(name, &next).map_err(|error| failed(error, has_proposed))?);
+            has_proposed = true;
+            let transact = Transact { reads, ..Transact::writes(writes) };
+            let propose = LeaderRequest::Propose(Command::Transact(transact));
+            let left = until.saturating_duration_since(Instant::now());
+            let outcome = match send_to_leader(node, ShardId::SYSTEM, propose, left).await {
+                Some(LeaderReply::Outcome(outcome, _)) => decode(&outcome).ok(),
+                _ => None,
+            };
+            match outcome {
+                Some(Outcome::Committed { .. }) => {
+                    return Ok(SystemValue { epoch: epoch + 1, value: next });
+                }
+                // Another update committed first, possibly a duplicate of this one.
+                Some(Outcome::Conflict { .. }) => newest = epoch + 1,
+                _ => {}
+            }
+        }
+        if Instant::now() >= until || node.is_stopping() {
+            return Err(failed(silent(), has_proposed));
+        }
+    }
+}
+
+/// Reads a value locally and adds it to the read set `reads`.
+pub fn read<T: Default + DeserializeOwned>(
+    node: &LocalNode,
+    name: &str,
+    reads: &mut Vec<Read>,
+) -> Result<T, ErrorReply> {
+    let found = stored::<T>(node, name).ok().flatten().ok_or_else(silent)?;
+    reads.push(unchanged(name, found.epoch));
+    Ok(found.value)
+}
+
+/// Waits briefly for a value to reach `epoch`, then returns it either way.
+async fn stored_since<T: Default + DeserializeOwned>(
+    node: &LocalNode,
+    name: &str,
+    epoch: u64,
+) -> Option<SystemValue<T>> {
+    let until = Instant::now() + MAP_RETRY;
+    loop {
+        let found = stored::<T>(node, name).ok().flatten();
+        if found.as_ref().is_some_and(|found| found.epoch >= epoch) || Instant::now() >= until {
+            return found;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Returns the operation that writes a value.
+pub fn write_of<T: Serialize>(name: &str, value: &T) -> Result<WriteOp, ErrorReply> {
+    let value = Value::new(encode(value));
+    let value = value
+        .map_err(|error| ErrorReply::Invalid { reason: format!("{name} is too large: {error}") })?;
+    Ok(WriteOp::set(key_of(name), value))
+}
+
+/// Returns a precondition that a value is still at `epoch`.
+fn unchanged(name: &str, epoch: u64) -> Read {
+    let expected = match epoch {
+        0 => Expectation::Absent,
+        epoch => Expectation::Version(Version::new(epoch)),
+    };
+    Read::Key { key: key_of(name), expected }
+}

@@ -1,0 +1,101 @@
+//! Compares a shard's replicas: periodically by digest, and on request by full-state hash.
+//!
+//! Guarantees that all replicas hash their state at the same log entry, which the leader proposes,
+//! and that any node reports its progress immediately. Retrying is harmless and only adds another
+//! entry. Out of scope: hashing (`aspen-store`) and comparison (`aspen-client`).
+
+use std::collections::BTreeMap;
+use std::sync::Weak;
+use std::time::Duration;
+
+use aspen_core::entry::Command;
+use aspen_core::ids::{Caller, LogIndex, ShardId};
+use aspen_core::state::Verification;
+use aspen_net::PeerId;
+use aspen_protocol::ErrorReply;
+use tokio::time::{Instant, sleep_until};
+
+use crate::limits::DIGESTS_PER_REQUEST_MAX;
+use crate::peer::{DigestReply, PeerError};
+use crate::replica::{DigestCheck, Replica};
+use crate::replication::local_node::LocalNode;
+use crate::replication::routing::local_leader;
+use crate::replication::tasks::ShardJobs;
+
+/// Proposes the entry that makes every replica hash its state.
+pub async fn start_verification(
+    node: &LocalNode,
+    from: PeerId,
+    shard: ShardId,
+) -> Result<LogIndex, ErrorReply> {
+    let replica = local_leader(node, shard)?;
+    let entry = replica.encoded_entry(Caller::new(*from.as_bytes()), None, Command::Verify);
+    let (index, _) = replica.propose_at(entry).await?;
+    Ok(index)
+}
+
+/// Returns the local replica's hashing progress. Responds even if it has failed or is absent.
+pub fn verification(
+    node: &LocalNode,
+    shard: ShardId,
+    index: LogIndex,
+) -> Result<Verification, ErrorReply> {
+    if shard.get() >= node.router().shards() {
+        return Err(ErrorReply::NotFound { what: format!("shard {shard}") });
+    }
+    let verification = match node.replica(shard) {
+        Some(replica) => replica.reader.verification(index),
+        None => {
+            let reason = node.waiting(shard);
+            let reason = reason.unwrap_or_else(|| "this node has no replica of the shard".into());
+            Verification::Failed { reason }
+        }
+    };
+    Ok(verification)
+}
+
+/// Compares digests at the given interval until the node is dropped.
+///
+/// Guarantees that a slow shard does not delay the others. One timer drives all comparisons, and
+/// idle shards are skipped. See `replica/digest_check.rs` for the comparison.
+pub async fn check_digests(node: Weak<LocalNode>, every: Duration) {
+    // The checks that are not currently running.
+    let mut idle_checks: BTreeMap<ShardId, DigestCheck> = BTreeMap::new();
+    let mut jobs = ShardJobs::default();
+    let mut next = Instant::now() + every;
+    loop {
+        tokio::select! {
+            biased;
+            Some((shard, check)) = jobs.next() => {
+                idle_checks.insert(shard, check);
+                continue;
+            }
+            () = sleep_until(next) => next = Instant::now() + every,
+        }
+        let Some(node) = node.upgrade() else { return };
+        for replica in node.replicas() {
+            replica.outgoing.expire();
+            if jobs.is_busy(replica.id) {
+                continue;
+            }
+            let mut check = idle_checks.remove(&replica.id).unwrap_or_default();
+            if replica.reader.failed().is_some() || check.is_settled(&replica) {
+                idle_checks.insert(replica.id, check);
+                continue;
+            }
+            jobs.start(replica.id, async move {
+                check.run(&replica).await;
+                check
+            });
+        }
+    }
+}
+
+/// Returns a replica's digests for a peer. A failed replica does not report any.
+pub fn digests(replica: &Replica, mut at: Vec<u64>) -> Result<DigestReply, PeerError> {
+    if let Some(reason) = replica.reader.failed() {
+        return Err(PeerError::Stopped { reason });
+    }
+    at.truncate(DIGESTS_PER_REQUEST_MAX);
+    Ok(DigestReply { window: replica.reader.digest_window(), at: replica.reader.digests(&at) })
+}

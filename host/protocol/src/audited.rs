@@ -1,0 +1,95 @@
+//! Describes audited requests: changes to permissions, aliases, schedules, membership and limits.
+//!
+//! Guarantees that a change has the same description on every shard, with no values or arguments in
+//! it. Out of scope: key writes, whose callers are in the change log.
+
+use crate::request::Request;
+use aspen_core::access::AuditKind;
+use aspen_core::codec::encode;
+use aspen_core::entry::{Command, Upload};
+use aspen_core::ids::ComponentHash;
+use aspen_core::placement::PlacementChange;
+use aspen_core::state::{NewSchedule, QuotaLimit, Retention};
+
+/// Describes the cluster change that a request makes, if any.
+pub fn change_of(request: &Request) -> Option<(AuditKind, String)> {
+    let kind = match request {
+        Request::Write {
+            command: Command::Retain(_) | Command::SetQuota { .. } | Command::Release { .. },
+            ..
+        } => AuditKind::Change,
+        Request::Write { .. } | Request::AddSignature { .. } => AuditKind::Deploy,
+        _ => AuditKind::Change,
+    };
+    Some((kind, of_request(request)?))
+}
+
+/// Returns a 16-digit hex hash of bytes omitted from an event, to keep different events distinct.
+pub fn fingerprint(bytes: &[u8]) -> String {
+    format!("{:.16}", ComponentHash::of(bytes).to_string())
+}
+
+fn of_request(request: &Request) -> Option<String> {
+    Some(match request {
+        Request::Write { command, .. } => of_command(command)?,
+        Request::ChangeAccess(change) => change.to_string(),
+        Request::Place(PlacementChange::AddNode { address }) | Request::Join { address, .. } => {
+            format!("node {address} joins")
+        }
+        Request::Place(PlacementChange::RemoveNode { node, .. }) => format!("node {node} removed"),
+        Request::Place(PlacementChange::Move { shard, to, .. }) => format!("{shard} moves to {to}"),
+        Request::Place(PlacementChange::Rebalance) => "replicas rebalanced".into(),
+        Request::SetBudget { prefix, units: Some(units) } => {
+            format!("budget {prefix}: {units} units per second")
+        }
+        Request::SetBudget { prefix, units: None } => format!("budget {prefix} removed"),
+        Request::SwitchProfile { profile, .. } => format!("functions run with {profile}"),
+        Request::AddSignature { name, signature } => {
+            format!(
+                "alias {name}: sha256:{} signed by {}",
+                signature.component, signature.publisher
+            )
+        }
+        _ => return None,
+    })
+}
+
+fn of_command(command: &Command) -> Option<String> {
+    let points = |name, component| format!("alias {name} points to sha256:{component}");
+    Some(match command {
+        Command::Upload(Upload { name, bytes }) => points(name, ComponentHash::of(bytes)),
+        Command::FinishUpload { name, component } | Command::Point { name, component, .. } => {
+            points(name, *component)
+        }
+        Command::Canary { name, canary: Some((component, percent)), .. } => {
+            format!("alias {name} sends {percent}% to sha256:{component}")
+        }
+        Command::Canary { name, canary: None, .. } => format!("alias {name} has no canary"),
+        Command::RemoveName { name } => format!("alias {name} removed"),
+        Command::Schedule(new @ NewSchedule { name, call, .. }) => {
+            format!(
+                "schedule {name} calls {} {} ({})",
+                call.component,
+                call.function,
+                fingerprint(&encode(new))
+            )
+        }
+        Command::Unschedule { name } => format!("schedule {name} removed"),
+        Command::Release { owner, leases: false } => format!("owner {owner} released"),
+        Command::Release { owner, leases: true } => format!("owner {owner} released, with leases"),
+        Command::Unpause => "schedules unpaused".into(),
+        Command::Retain(Retention { ms, bytes }) => format!("retention {ms} ms, {bytes} bytes"),
+        Command::SetQuota { prefix, limit: Some(QuotaLimit { keys, bytes }) } => {
+            let text = |limit: &Option<u64>| limit.map_or("any".into(), |limit| limit.to_string());
+            format!("quota {prefix}: {} keys, {} bytes", text(keys), text(bytes))
+        }
+        Command::SetQuota { prefix, limit: None } => format!("quota {prefix} removed"),
+        Command::OpenSession | Command::Transact(_) | Command::Call(_) => return None,
+        Command::UploadPart(_) => return None,
+        // Clients cannot send these; see `Command::is_for_clients`.
+        Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => return None,
+        Command::Noop | Command::Conclude(_) | Command::Forget(_) => return None,
+        Command::Tick | Command::SwitchProfile(_) | Command::Verify => return None,
+        Command::Resume { .. } | Command::Restore(_) | Command::RunSchedule(_) => return None,
+    })
+}

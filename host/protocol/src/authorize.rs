@@ -1,0 +1,157 @@
+//! The permissions that a request needs.
+//!
+//! Guarantees that each key, range, name and function of a request is checked, in both branches of
+//! a transaction, and that a kind of request without a line here does not compile. Out of scope:
+//! the owners of leases (`apply/transact.rs`), the response (`redact.rs`), and nodes, which may do
+//! everything (`aspen-node`).
+
+use crate::parameters::{ChangesRequest, ScanRequest};
+use crate::request::Request;
+use aspen_core::access::{Grant, Permission, RunMode};
+use aspen_core::entry::Command;
+use aspen_core::function::Call;
+use aspen_core::ids::{ComponentRef, Name, ShardId};
+use aspen_core::key::{KeyRange, Pattern};
+use aspen_core::placement::key_of;
+use aspen_core::state::NewSchedule;
+use aspen_core::transaction::{Operation, Read, Transact};
+
+/// Fails with the first permission that a request needs and the grant lacks.
+pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
+    if grant.is_admin() {
+        return Ok(());
+    }
+    match request {
+        // Every client needs the addresses and its own session. `redact` filters the rest.
+        Request::Cluster | Request::Access | Request::CallLog { .. } | Request::Lease { .. } => {
+            Ok(())
+        }
+        Request::Components | Request::Quotas { .. } | Request::Time { .. } => Ok(()),
+        Request::AddSignature { name, .. } => grant.deploy(name),
+        Request::Audit { .. } | Request::SetBudget { .. } => grant.must(Permission::Admin),
+        // The audit log, as a range of keys.
+        Request::Scan(ScanRequest { shard: ShardId::SYSTEM, .. })
+        | Request::Changes(ChangesRequest { shard: ShardId::SYSTEM, .. }) => {
+            grant.must(Permission::Admin)
+        }
+        // Ids are random, so only the client that opened the view knows its id.
+        Request::CloseView { .. } => Ok(()),
+        Request::Status
+        | Request::Disk
+        | Request::Statistics { .. }
+        | Request::Usage
+        | Request::Budgets
+        | Request::Metrics => grant.must(Permission::Observe),
+        Request::ChangeLog { .. } => {
+            either(grant.must(Permission::Observe), grant.must(Permission::Backup))
+        }
+        Request::Leases { .. }
+        | Request::Component { .. }
+        | Request::CatalogLog { .. }
+        | Request::Policy => grant.must(Permission::Backup),
+        Request::Schedules { .. } => either(grant.deploy_any(), grant.must(Permission::Backup)),
+        Request::Join { address, proof: Some(_), .. } => join(grant, address),
+        Request::Join { .. } | Request::Holdings { .. } => grant.must(Permission::Admin),
+        Request::Place(_) | Request::SwitchProfile { .. } | Request::ChangeAccess(_) => {
+            grant.must(Permission::Admin)
+        }
+        Request::Verify { .. } | Request::Verified { .. } => grant.must(Permission::Admin),
+        Request::Write { command, .. } => write(grant, command),
+        Request::CrossShard { transact: it, .. } => transact(grant, it),
+        Request::CrossShardCall { call, .. } => run(grant, RunMode::Call, call),
+        Request::Query(query) if !query.dry_run => run(grant, RunMode::Query, &query.call),
+        Request::Query(query) | Request::QueryHistorical { query, .. } => {
+            run(grant, RunMode::DryRun, &query.call)
+        }
+        Request::Get { keys, reads: depends, .. } => {
+            keys.iter().try_for_each(|key| grant.read(key))?;
+            reads(grant, depends)
+        }
+        Request::Scan(scan) => {
+            grant.read_range(&scan.range)?;
+            reads(grant, &scan.reads)
+        }
+        Request::OpenView { range, .. } | Request::OpenHistorical { range, .. } => {
+            grant.read_range(range)
+        }
+        Request::Watermark { range, .. } => grant.read_range(range),
+        Request::Changes(changes) => grant.read_range(&changes.range),
+        // The response contains the results of other clients' calls.
+        Request::ReplayCall { .. } => grant.read_range(&KeyRange::all()),
+        Request::Describe { component } => grant.describe(component),
+        Request::History { name } => grant.describe(&ComponentRef::Name(name.clone())),
+        Request::CallLogs { of, .. } => match of.as_ref().and_then(ComponentRef::name) {
+            Some(name) => grant.deploy(name),
+            None => grant.deploy_any(),
+        },
+    }
+}
+
+fn join(grant: &Grant, address: &str) -> Result<(), Permission> {
+    let key = key_of(address).map(|key| Pattern::of_name(&key.to_ascii_lowercase()));
+    grant.must(Permission::Join(key.unwrap_or_else(Pattern::all)))
+}
+
+/// Fails with the first permission if the grant has neither.
+fn either(first: Result<(), Permission>, second: Result<(), Permission>) -> Result<(), Permission> {
+    if second.is_ok() { Ok(()) } else { first }
+}
+
+fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
+    match command {
+        Command::OpenSession => Ok(()),
+        Command::Transact(it) => transact(grant, it),
+        Command::Call(call) => run(grant, RunMode::Call, call),
+        Command::Upload(upload) => grant.deploy(&upload.name),
+        Command::UploadPart(_) => grant.deploy_any(),
+        Command::FinishUpload { name, .. } | Command::RemoveName { name } => grant.deploy(name),
+        Command::Point { name, .. } | Command::Canary { name, .. } => grant.deploy(name),
+        Command::Schedule(NewSchedule { name, call, .. }) => authorize_schedule(grant, name, call),
+        Command::Unschedule { name } => grant.deploy(name),
+        Command::Retain(_)
+        | Command::SetQuota { .. }
+        | Command::Unpause
+        | Command::Release { .. } => grant.must(Permission::Admin),
+        // Clients cannot send these; see `Command::is_for_clients`.
+        Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => {
+            grant.must(Permission::Admin)
+        }
+        Command::Noop | Command::Conclude(_) | Command::Forget(_) => grant.must(Permission::Admin),
+        Command::Tick | Command::SwitchProfile(_) | Command::Verify => {
+            grant.must(Permission::Admin)
+        }
+        Command::Resume { .. } | Command::Restore(_) | Command::RunSchedule(_) => {
+            grant.must(Permission::Admin)
+        }
+    }
+}
+
+/// Fails unless the grant allows a schedule: checked when it is created and before each run.
+pub fn authorize_schedule(grant: &Grant, name: &Name, call: &Call) -> Result<(), Permission> {
+    grant.deploy(name)?;
+    run(grant, RunMode::Call, call)
+}
+
+fn run(grant: &Grant, mode: RunMode, call: &Call) -> Result<(), Permission> {
+    grant.run(mode, &call.component, &call.function)?;
+    reads(grant, &call.reads)
+}
+
+/// An expectation counts as a read, because repeated comparisons reveal the value.
+fn reads(grant: &Grant, reads: &[Read]) -> Result<(), Permission> {
+    reads.iter().try_for_each(|read| match read {
+        Read::Key { key, .. } => grant.read(key),
+        Read::Range { range, .. } => grant.read_range(range),
+    })
+}
+
+fn transact(grant: &Grant, transact: &Transact) -> Result<(), Permission> {
+    reads(grant, &transact.reads)?;
+    transact.operations().try_for_each(|operation| match operation {
+        Operation::Get(key) => grant.read(key),
+        Operation::Write(write) => grant.write(write.key()),
+        Operation::Grant { .. } | Operation::GrantNamed { .. } => grant.write_any(),
+        // Apply checks the owner of the lease.
+        Operation::KeepAlive(_) | Operation::Revoke(_) => grant.write_any(),
+    })
+}

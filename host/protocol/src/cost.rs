@@ -1,0 +1,95 @@
+//! The cost of a request in budget units. One unit is about the work of one small put.
+//!
+//! A node charges [`before`] ahead of the work, and [`after`] for the part that only the response
+//! shows. Out of scope: the token bucket (`aspen-node`).
+
+use crate::request::{Request, Response};
+use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Outcome};
+use aspen_core::ids::Fuel;
+use aspen_core::transaction::{Operation, OperationResult, Read};
+
+/// Bytes of a request or a response that count as a unit.
+pub const UNIT_BYTES: u64 = 4096;
+
+/// Fuel that counts as a unit.
+pub const UNIT_FUEL: u64 = 1_000_000;
+
+/// Keys, operations or revisions that count as a unit.
+pub const UNIT_ITEMS: u64 = 16;
+
+/// The surcharge for a request that may read much more than it returns: a range condition, a
+/// historical read, the interface of a component, the index of a shard's catalog.
+pub const SEARCH_UNITS: u64 = 10;
+
+/// The surcharge for a request that runs the compiler, or briefly pauses all shards.
+pub const HEAVY_UNITS: u64 = 100;
+
+/// Returns the units that are known from a request of `bytes` encoded bytes.
+pub fn before(request: &Request, bytes: usize) -> u64 {
+    let (reads, operations): (&[Read], usize) = match request {
+        Request::Get { keys, reads, .. } => (reads, keys.len()),
+        Request::Scan(scan) => (&scan.reads, 0),
+        _ if let Some(it) = request.transact() => (&it.reads, it.operations().count()),
+        _ => (request.call().map_or(&[], |call| &call.reads), 0),
+    };
+    let surcharge = match request {
+        Request::OpenView { .. }
+        | Request::Write { command: Command::Upload(_) | Command::FinishUpload { .. }, .. } => {
+            HEAVY_UNITS
+        }
+        Request::OpenHistorical { .. }
+        | Request::QueryHistorical { .. }
+        | Request::ReplayCall { .. } => SEARCH_UNITS,
+        Request::Describe { .. } | Request::Components | Request::Schedules { .. } => SEARCH_UNITS,
+        Request::Write { command, .. } if command.deploys() => SEARCH_UNITS,
+        _ if reads.iter().any(|read| matches!(read, Read::Range { .. })) => SEARCH_UNITS,
+        _ => 0,
+    };
+    1 + bytes as u64 / UNIT_BYTES + (reads.len() + operations) as u64 / UNIT_ITEMS + surcharge
+}
+
+/// Returns the additional units for a response of `bytes` encoded bytes.
+pub fn after(response: &Response, bytes: usize) -> u64 {
+    let work = match response {
+        Response::Outcome(encoded) => decode(encoded).map_or(0, |outcome| of_outcome(&outcome)),
+        Response::Query(reply) => of_outcome(&reply.outcome),
+        Response::ReplayedCall(both) => {
+            of_outcome(&both.was.outcome) + of_outcome(&both.now.outcome)
+        }
+        Response::Page(page) => page.items.len() as u64 / UNIT_ITEMS,
+        // A watcher that is woken has skipped others' revisions at no cost to the node.
+        Response::Changes(page) if page.more => {
+            page.through.get().saturating_sub(page.after.get()) / UNIT_ITEMS / UNIT_ITEMS
+        }
+        _ => 0,
+    };
+    work + bytes as u64 / UNIT_BYTES
+}
+
+/// Returns the units for fuel, function writes, and the keys of revoked leases.
+pub fn of_outcome(outcome: &Outcome) -> u64 {
+    let revoked = |result: &OperationResult| match result {
+        OperationResult::Revoked { keys } => *keys,
+        _ => 0,
+    };
+    let items = match outcome {
+        Outcome::Returned { writes, .. } => u64::from(*writes),
+        Outcome::Committed { results, .. } => results.iter().map(revoked).sum(),
+        _ => 0,
+    };
+    outcome.fuel().map_or(0, Fuel::get) / UNIT_FUEL + items / UNIT_ITEMS
+}
+
+/// Returns true for the small requests that keep a client connected and its leases alive. They have
+/// a bucket of their own, so that they do not wait behind the client's other requests.
+pub fn is_upkeep(request: &Request) -> bool {
+    match request {
+        Request::Cluster | Request::CloseView { .. } => true,
+        Request::Write { command: Command::OpenSession, .. } => true,
+        Request::Write { command: Command::Transact(it), .. } => {
+            it.reads.is_empty() && it.operations().all(|op| matches!(op, Operation::KeepAlive(_)))
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,228 @@
+//! Responses that describe the placement map, nodes, replicas, views, leases and components.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use aspen_core::change::ChangeSet;
+use aspen_core::digest::Digest;
+use aspen_core::entry::QueryReply;
+use aspen_core::ids::{
+    Caller, ComponentHash, LeaseId, LogIndex, Name, NodeId, Owner, ProfileId, Revision, ShardId,
+    Timestamp, ViewId,
+};
+use aspen_core::key::{Key, Pattern};
+use aspen_core::placement::Placement;
+use aspen_core::state::LeaseImage;
+
+/// The cluster as one node sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterInfo {
+    pub cluster: u128,
+    /// The number of shards.
+    pub shards: u16,
+    /// The responding node.
+    pub node: NodeId,
+    /// The epoch of the placement map; 0 while a new cluster has none.
+    pub epoch: u64,
+    /// The placement map.
+    pub placement: Placement,
+    /// The last known leader of each shard, in shard order. The responding node knows only the
+    /// leaders of shards that it replicates.
+    pub leaders: Vec<Option<NodeId>>,
+}
+
+/// An open view.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ViewInfo {
+    pub view: ViewId,
+    /// For each shard the address of the node that holds the view, `hex@host:port`.
+    pub parts: Vec<(ShardId, String)>,
+}
+
+/// The current state of a lease.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseInfo {
+    pub lease: LeaseId,
+    /// The full TTL in milliseconds.
+    pub ttl_ms: u64,
+    /// The remaining TTL on the leader's clock. At 0, the next entry expires the lease.
+    pub left_ms: u64,
+    /// The attached keys, in order.
+    pub keys: Vec<Key>,
+    pub owner: Owner,
+}
+
+/// The shared resources that one owner holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holdings {
+    pub sessions: u64,
+    /// Bytes of the outcomes that its sessions keep.
+    pub session_bytes: u64,
+    /// Leases, and keys with a time to live.
+    pub leases: u64,
+    pub schedules: u64,
+    /// Aliases whose current component it deployed.
+    pub names: u64,
+    /// Unfinished uploads.
+    pub uploads: u64,
+    /// Prepared cross-shard transactions.
+    pub prepares: u64,
+    /// Open read views on the leader.
+    pub views: u64,
+}
+
+/// An alias and its component.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ComponentInfo {
+    pub name: Name,
+    pub component: ComponentHash,
+    /// The size in bytes.
+    pub bytes: u64,
+    /// Entry time of the upload.
+    pub uploaded: Timestamp,
+    /// The canary's component and percentage.
+    pub canary: Option<(ComponentHash, u8)>,
+}
+
+/// The current state of a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeStatus {
+    pub node: NodeId,
+    /// The node's replicas, in shard order.
+    pub shards: Vec<ReplicaStatus>,
+    /// The profiles that the node's binary supports.
+    pub profiles: Vec<ProfileId>,
+    /// The node's replica of the system group.
+    pub system: Option<Box<ReplicaStatus>>,
+    /// Milliseconds by which the node's clock is ahead of most nodes; 0 while they agree.
+    pub clock_ahead_ms: i64,
+    /// True if the Raft logs exceed their size limit.
+    pub is_log_full: bool,
+}
+
+/// The current state of a replica.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaStatus {
+    pub shard: ShardId,
+    /// Raft's term.
+    pub term: u64,
+    /// The leader, as far as this replica knows.
+    pub leader: Option<NodeId>,
+    /// The first entry that the log still has; earlier ones are only in a snapshot.
+    pub first: LogIndex,
+    /// Last entry in the log.
+    pub last: LogIndex,
+    /// Last entry applied.
+    pub applied: LogIndex,
+    /// Last entry in the latest snapshot.
+    pub snapshot: LogIndex,
+    /// Revision after `applied`.
+    pub revision: Revision,
+    /// Digest after `applied`.
+    pub digest: Digest,
+    /// Keys stored.
+    pub keys: u64,
+    /// Why the replica has stopped or has not started yet.
+    pub failed: Option<String>,
+    /// Set if the replica is still running but its state has diverged from another replica's.
+    pub warning: Option<String>,
+    /// The nodes with a replica, as far as this one knows, and whether each votes.
+    pub replicas: Vec<(NodeId, bool)>,
+    /// Bytes in the state file and its file of recent batches, excluding memory and the log.
+    pub bytes: u64,
+    /// Entries applied per second, over the last few seconds; rounded down.
+    pub rate: u64,
+    /// The received and total bytes of an incoming snapshot.
+    pub receiving: Option<(u64, u64)>,
+    /// The profile of the shard's functions after `applied`.
+    pub profile: ProfileId,
+    /// The last entry that the replica acknowledged, if its log has since lost that entry. The
+    /// replica does not vote until it catches up.
+    pub lost_up_to: Option<LogIndex>,
+    /// Milliseconds by which the shard's entry time is ahead of the node's clock.
+    pub time_ahead_ms: u64,
+}
+
+/// A node's disk usage in bytes, summed over its replicas.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskUse {
+    /// Entries in the log.
+    pub log: u64,
+    /// The bound on `log`.
+    pub log_max: u64,
+    /// The log's file.
+    pub log_file: u64,
+    /// Stored rows, including partially filled pages.
+    pub states: u64,
+    /// State files and their write-ahead logs.
+    pub state_files: u64,
+    /// Snapshot files.
+    pub snapshots: u64,
+}
+
+/// A page of a shard's leases, ordered by id.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeasePage {
+    /// No earlier than any commit that preceded the request.
+    pub time: Timestamp,
+    pub leases: Vec<LeaseImage>,
+    /// True if more leases follow.
+    pub more: bool,
+}
+
+/// A part of a component.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ComponentPart {
+    /// The total size in bytes.
+    pub total: u64,
+    pub bytes: Bytes,
+}
+
+/// The budget of a prefix and its use on one node, since the node started or the budget changed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BudgetUsage {
+    pub prefix: Pattern,
+    /// Work units per second; see [`aspen_core::access::Principal::budget`].
+    pub budget: u32,
+    pub requests: u64,
+    pub units: u64,
+    /// Requests received while the budget was exhausted.
+    pub over_budget: u64,
+}
+
+/// A client's usage on one node since the node started or the client's permissions changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientUsage {
+    pub key: Caller,
+    pub requests: u64,
+    /// Units of work: see [`aspen_core::access::Principal::budget`].
+    pub units: u64,
+    /// The open connections of the principal.
+    pub connections: u64,
+    /// Requests denied for a missing permission.
+    pub denied: u64,
+    /// Requests received while the budget was exhausted.
+    pub over_budget: u64,
+}
+
+/// One page of the change log of a shard.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangesPage {
+    /// The change sets that affect the requested range, oldest first.
+    pub sets: Vec<ChangeSet>,
+    /// The revision after which the page begins.
+    pub after: Revision,
+    /// The page is complete through this revision; the next page starts after it.
+    pub through: Revision,
+    /// True if the shard had later revisions already.
+    pub more: bool,
+}
+
+/// The result of replaying a historical call without side effects.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplayedCall {
+    /// The result with the original component.
+    pub was: QueryReply,
+    /// The reply with the other component.
+    pub now: QueryReply,
+}

@@ -1,0 +1,46 @@
+//! The client protocol: requests and replies, and the access rules for each request.
+//!
+//! Messages use the codec of `aspen-core`, and golden vectors in `tests/codec` pin their encoding.
+//! Out of scope: I/O (`aspen-net`) and Raft messages (`aspen-node`).
+//!
+//! Modules in dependency order; each may import only earlier ones:
+//! - `timed`: the timestamp that accompanies every message
+//! - `token`, `scan_token`, `watch_token`: positions from which scans and watches resume
+//! - `info`, `metrics`: the status that nodes report
+//! - `parameters`, `error`: request parameters and error replies
+//! - `macros`, `request`: the table of requests and their replies
+//! - `authorize`: the permissions that a request needs
+//! - `redact`: the filter for responses and errors
+//! - `cost`: the budget units of a request
+//! - `audited`: the requests that the audit log records
+
+mod timed;
+mod token;
+mod scan_token;
+mod watch_token;
+mod info;
+mod metrics;
+mod parameters;
+mod error;
+mod macros;
+pub mod request;
+pub mod authorize;
+pub mod redact;
+pub mod cost;
+pub mod audited;
+
+pub use error::ErrorReply;
+pub use info::{
+    BudgetUsage, ChangesPage, ClientUsage, ClusterInfo, ComponentInfo, ComponentPart, DiskUse,
+    Holdings, LeaseInfo, LeasePage, NodeStatus, ReplayedCall, ReplicaStatus, ViewInfo,
+};
+pub use metrics::{NodeActivity, NodeMetrics, RequestKind, RequestMetrics};
+pub use parameters::{
+    ChangesFrom, ChangesRequest, Consistency, JoinProof, PROTOCOL_VERSION, Query, ScanRequest,
+};
+pub use request::{Incoming, Request, Response, TypedRequest, Validated};
+pub use scan_token::ScanToken;
+pub use timed::Timed;
+pub use timed::exact_time;
+pub use token::TokenError;
+pub use watch_token::WatchToken;

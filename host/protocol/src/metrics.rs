@@ -1,0 +1,112 @@
+//! [`NodeMetrics`]: a node's monitoring metrics.
+//!
+//! Guarantees that counters are monotonic for the lifetime of the process. Out of scope: exposition
+//! formats (`aspen`).
+
+use serde::{Deserialize, Serialize};
+
+use crate::info::{ClientUsage, DiskUse, ReplicaStatus};
+use aspen_core::function::{FunctionStatistics, Histogram};
+use aspen_core::ids::{ComponentHash, Name, NodeId};
+use aspen_core::key::Key;
+
+/// A node's metrics.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeMetrics {
+    pub node: NodeId,
+    /// The version of the node's binary.
+    pub version: String,
+    /// Milliseconds since the node started.
+    pub up_ms: u64,
+    /// Milliseconds by which the clock is ahead of most nodes, if beyond the tolerated skew.
+    pub clock_ahead_ms: i64,
+    pub disk: DiskUse,
+    /// The node's replicas, including its system group replica.
+    pub replicas: Vec<ReplicaStatus>,
+    /// Client requests by kind.
+    pub requests: Vec<RequestMetrics>,
+    /// Log commit latency in microseconds, including fsync.
+    pub log_commits: Histogram,
+    /// The functions whose calls the node's replicas have applied.
+    pub functions: Vec<FunctionStatistics>,
+    /// The components that aliases point to.
+    pub components: Vec<(Name, ComponentHash)>,
+    /// The principals in the access list that have sent requests.
+    pub clients: Vec<(Name, ClientUsage)>,
+    pub activity: NodeActivity,
+}
+
+/// Metrics on a node's background work and conflicts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeActivity {
+    /// Flush duration of the current replicas, in microseconds.
+    pub flushes: Histogram,
+    /// Snapshot copy duration of the current replicas, in microseconds.
+    pub snapshots: Histogram,
+    /// How far the end of each watch page lagged its shard, in microseconds of entry time.
+    pub watch_lag: Histogram,
+    /// Each peer's replication lag in entries, over all shards that this node leads.
+    pub peer_lag: Vec<(NodeId, u64)>,
+    /// The keys with the most recent conflicts, counted since each key entered the list.
+    pub hot_keys: Vec<(Key, u64)>,
+}
+
+/// A request category.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum RequestKind {
+    /// Point reads.
+    Get,
+    /// Range scan pages.
+    Scan,
+    /// Transactions and single writes.
+    Write,
+    /// Function calls.
+    Call,
+    /// Queries and dry runs.
+    Query,
+    /// Watch pages; their latency is mostly spent waiting for a change.
+    Watch,
+    /// All others.
+    Other,
+}
+
+impl RequestKind {
+    pub const ALL: [RequestKind; 7] = [
+        RequestKind::Get,
+        RequestKind::Scan,
+        RequestKind::Write,
+        RequestKind::Call,
+        RequestKind::Query,
+        RequestKind::Watch,
+        RequestKind::Other,
+    ];
+
+    /// Returns the metric label.
+    pub fn name(self) -> &'static str {
+        match self {
+            RequestKind::Get => "get",
+            RequestKind::Scan => "scan",
+            RequestKind::Write => "write",
+            RequestKind::Call => "call",
+            RequestKind::Query => "query",
+            RequestKind::Watch => "watch",
+            RequestKind::Other => "other",
+        }
+    }
+}
+
+/// Metrics for one request category.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestMetrics {
+    pub kind: RequestKind,
+    /// Successful requests.
+    pub done: u64,
+    /// Requests that conflicted and wrote nothing.
+    pub conflicts: u64,
+    /// Requests that the shard rejected, for example because of a limit.
+    pub refused: u64,
+    /// Requests that failed because of a wrong leader, a missing permission or a lost quorum.
+    pub failed: u64,
+    /// Latency from request arrival to response, in microseconds.
+    pub micros: Histogram,
+}

@@ -1,0 +1,112 @@
+//! The parameter types of requests.
+
+use aspen_core::function::Call;
+use aspen_core::ids::{Caller, Revision, ShardId, Timestamp, ViewId};
+use aspen_core::key::KeyRange;
+use aspen_core::transaction::Read;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The newest protocol version that this binary supports.
+pub const PROTOCOL_VERSION: u32 = 1;
+
+/// Proof that a join request comes from the holder of the node's key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JoinProof {
+    /// The key of the ticket in the node's directory: an administrator while the node is a member.
+    pub operator: Caller,
+    /// The node's Ed25519 signature (RFC 8032) of [`JoinProof::message`].
+    pub signature: Bytes,
+}
+
+impl JoinProof {
+    /// Returns the text that the node signs.
+    pub fn message(cluster: u128, address: &str, operator: Caller) -> String {
+        format!("aspen join 1 {cluster:032x} {address} {operator}")
+    }
+}
+
+/// A request for a shard's change sets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangesRequest {
+    pub shard: ShardId,
+    pub from: ChangesFrom,
+    /// Only include changes to these keys.
+    pub range: KeyRange,
+    /// Omit the new values.
+    pub keys_only: bool,
+    /// Include the previous records.
+    pub before: bool,
+    /// The page size in bytes, capped at [`aspen_core::limits::CHANGES_PAGE_BYTES`]. A page always
+    /// fits at least one change set.
+    pub bytes: u32,
+    /// Milliseconds to wait if there is no change; at most
+    /// [`aspen_core::limits::CHANGES_WAIT_MS_MAX`].
+    pub wait_ms: u32,
+    /// The staleness bound.
+    pub consistency: Consistency,
+}
+
+/// A starting position in a shard's change log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ChangesFrom {
+    /// After the current revision.
+    Now,
+    /// At the oldest retained change set.
+    Start,
+    /// After this revision.
+    After(Revision),
+    /// After the last change set committed at or before this time.
+    Time(Timestamp),
+}
+
+/// A call without side effects.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Query {
+    /// The shard of the call's key.
+    pub shard: ShardId,
+    /// The call; its reads must be empty.
+    pub call: Call,
+    /// The staleness bound.
+    pub consistency: Consistency,
+    /// If true, writes are allowed but discarded, and the response reports everything that the
+    /// function did. If false, a function that writes is rejected.
+    pub dry_run: bool,
+}
+
+/// The staleness bound of a read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Consistency {
+    /// The read sees every write acknowledged before it started. Leader only.
+    #[default]
+    Linearizable,
+    /// The read sees every write acknowledged at least `max_age_ms` earlier. Any replica can serve
+    /// it, often without contacting another node.
+    Stale {
+        /// The bound, measured on the serving node's clock.
+        max_age_ms: u64,
+    },
+}
+
+/// One page of a range on one shard.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScanRequest {
+    pub shard: ShardId,
+    pub range: KeyRange,
+    /// From the last key to the first.
+    pub reverse: bool,
+    /// Omit the values.
+    pub keys_only: bool,
+    /// The maximum number of items, capped at [`aspen_core::limits::SCAN_ENTRIES_MAX`].
+    pub limit: u32,
+    /// The page size in key and value bytes, capped at [`aspen_core::limits::SCAN_PAGE_BYTES`]. A
+    /// page always fits at least one entry.
+    pub bytes: u32,
+    /// As in [`crate::Request::Get`].
+    pub reads: Vec<Read>,
+    /// The staleness bound.
+    pub consistency: Consistency,
+    /// A view on this node to read from. If set, `reads` must be empty and `consistency` is
+    /// ignored.
+    pub view: Option<ViewId>,
+}

@@ -1,0 +1,244 @@
+//! The filter through which every response and error passes before it leaves a node.
+//!
+//! Guarantees that the host reveals only keys that the client may read or write, and only logs of
+//! functions that it may deploy or dry-run. A deployer sees the keys in its functions' faults,
+//! since it could log them anyway. A new response, error or fault variant does not compile until it
+//! is handled here. Out of scope: function return values.
+
+use crate::error::ErrorReply;
+use crate::metrics::NodeMetrics;
+use crate::request::{Request, Response};
+use aspen_core::access::{Grant, Permission, RunMode};
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::change::Cause;
+use aspen_core::codec::{decode, encode};
+use aspen_core::entry::{Outcome, QueryReply};
+use aspen_core::function::{CallEndKind, CallNote, FunctionStatistics, GuestFault};
+use aspen_core::ids::{Caller, ComponentRef, Owner};
+use aspen_core::key::{Key, KeyRange, Pattern};
+use aspen_core::refusal::Refusal;
+use aspen_core::state::Schedule;
+
+/// The placeholder for a key that the client may not see.
+pub const HIDDEN: &str = "<hidden>";
+
+/// The filter for the response to one request.
+#[derive(Clone, Copy, Debug)]
+pub struct Redactor<'a> {
+    grant: &'a Grant,
+    caller: Caller,
+    owner: Owner,
+    /// The client may deploy the component that the request runs.
+    deploys: bool,
+    /// The client may dry-run the function that the request runs.
+    dry_runs: bool,
+}
+
+impl<'a> Redactor<'a> {
+    pub fn new(grant: &'a Grant, caller: Caller, owner: Owner, request: &Request) -> Self {
+        let call = request.call().filter(|_| !grant.is_admin());
+        let deploys = call.is_some_and(|call| deploys(grant, &call.component));
+        let dry_runs =
+            call.is_some_and(|it| grant.run(RunMode::DryRun, &it.component, &it.function).is_ok());
+        Self { grant, caller, owner, deploys, dry_runs }
+    }
+
+    /// Redacts everything in a response that the client may not see.
+    pub fn response(&self, response: &mut Response) {
+        let grant = self.grant;
+        if grant.is_admin() {
+            return;
+        }
+        match response {
+            Response::Error(error) => self.error(error),
+            Response::Outcome(encoded) if Outcome::is_result(encoded) => {}
+            Response::Outcome(encoded) => {
+                if let Ok(mut outcome) = decode(encoded) {
+                    self.outcome(&mut outcome);
+                    *encoded = encode(&outcome);
+                }
+            }
+            Response::Query(reply) => self.query(reply),
+            Response::Components(all) => {
+                all.retain(|info| grant.describe(&ComponentRef::Name(info.name.clone())).is_ok());
+            }
+            Response::History(alias) if !grant.allows(&Permission::Backup) => {
+                let canary = alias.canary.iter_mut().map(|canary| &mut canary.pointed);
+                alias.history.iter_mut().chain(canary).for_each(|it| it.deployer = None);
+            }
+            Response::Schedules(all) if !grant.allows(&Permission::Backup) => {
+                all.retain(|(name, _)| grant.deploy(name).is_ok());
+                all.iter_mut().for_each(|(_, schedule)| self.schedule(schedule));
+            }
+            Response::Quotas(all) => {
+                let observes = grant.allows(&Permission::Observe);
+                let has = |may: fn(Pattern) -> Permission, keys: &Pattern| {
+                    grant.allows(&may(keys.clone()))
+                };
+                all.retain(|it| {
+                    observes
+                        || has(Permission::Read, &it.prefix)
+                        || has(Permission::Write, &it.prefix)
+                });
+                // A quota's counting cursor is a key.
+                all.iter_mut()
+                    .filter_map(|it| it.cursor.as_mut())
+                    .for_each(|cursor| cursor.clear());
+            }
+            Response::Metrics(metrics) => self.metrics(metrics),
+            Response::Statistics(all) => self.statistics(all),
+            Response::CallLogs(notes) => notes.retain_mut(|note| self.note(note)),
+            Response::Lease(lease) => {
+                lease.iter_mut().for_each(|it| it.keys.retain(|key| grant.read(key).is_ok()));
+                lease.take_if(|it| it.owner != self.owner && it.keys.is_empty());
+            }
+            Response::Changes(page) if grant.read_range(&KeyRange::all()).is_err() => {
+                page.sets.iter_mut().for_each(|set| hide_arguments(&mut set.cause));
+            }
+            Response::ReplayedCall(both) => {
+                [&mut both.was, &mut both.now].into_iter().for_each(|it| self.query(it))
+            }
+            // The permissions of the request cover all of these.
+            Response::Records { .. } | Response::Page(_) | Response::Changes(_) => {}
+            Response::Schedules(_) | Response::History(_) | Response::Leases(_) => {}
+            Response::CatalogLog(_) | Response::Policy(_) | Response::ComponentPart(_) => {}
+            Response::Access { .. } | Response::Audit(_) | Response::Holdings(_) => {}
+            Response::Usage(_) | Response::Budgets(_) | Response::Verified(_) => {}
+            // These have no keys.
+            Response::Cluster(_) | Response::Status(_) | Response::Disk(_) => {}
+            Response::Placed { .. } | Response::Joined { .. } | Response::AccessChanged { .. } => {}
+            Response::View(_) | Response::ViewClosed | Response::Manifest(_) => {}
+            Response::ProfileSwitched | Response::Verifying { .. } | Response::SignatureAdded => {}
+            Response::ChangeLog(_) | Response::Watermark { .. } | Response::Time(_) => {}
+        }
+    }
+
+    /// Redacts everything in an error that the client may not see.
+    pub fn error(&self, error: &mut ErrorReply) {
+        use ErrorReply::*;
+        if self.grant.is_admin() || is_injected(Bug::RawErrors) {
+            return;
+        }
+        match error {
+            QueryWrites { key } if !self.deploys => self.key(key),
+            ValueNotKept { key } => self.key(key),
+            // The text comes from the storage engine, and may quote a row.
+            Failed { reason } => {
+                *reason = "an operator can find the cause with `aspen status`".into()
+            }
+            // These repeat parts of the request, or describe the cluster.
+            QueryWrites { .. } | Invalid { .. } | NotFound { .. } | Malformed { .. } => {}
+            BadComponent { .. } | Denied { .. } | Unsigned { .. } | Unavailable { .. } => {}
+            NotLeader { .. } | NotHere { .. } | OutcomeUnknown | ViewLost | Compacted { .. } => {}
+            OverBudget { .. } | NoPermission | JoinUsed => {}
+        }
+    }
+
+    fn outcome(&self, outcome: &mut Outcome) {
+        match outcome {
+            Outcome::Refused(refusal) => self.refusal(refusal),
+            Outcome::Faulted { fault, .. } if !self.deploys => self.fault(fault),
+            // A cross-shard call reports the conflicts of its function with those of its caller.
+            Outcome::Conflict { conflicts, .. } => {
+                conflicts.retain(|conflict| self.grant.read(&conflict.key).is_ok());
+            }
+            _ => {}
+        }
+    }
+
+    fn refusal(&self, refusal: &mut Refusal) {
+        match refusal {
+            Refusal::OverQuota { prefix, .. } => self.pattern(prefix),
+            Refusal::GetAfterWrite { key } => self.key(key),
+            _ => {}
+        }
+    }
+
+    fn fault(&self, fault: &mut GuestFault) {
+        use GuestFault::*;
+        match fault {
+            WrongShard { key, .. } => self.key(key),
+            OutOfScope { keys } | RangeSpansShards { keys } | OtherTag { keys } => {
+                self.pattern(keys)
+            }
+            OutOfFuel | Unreachable | OutOfMemory | OutOfBounds | Arithmetic | Trap => {}
+            BadIndirectCall | BadInterface | TooManyWrites | KeyOrValueLength => {}
+            ResultTooLarge | RevisionUnknown => {}
+        }
+    }
+
+    fn query(&self, reply: &mut QueryReply) {
+        self.outcome(&mut reply.outcome);
+        let Some(run) = &mut reply.dry_run else { return };
+        run.reads.retain(|(key, _)| self.grant.read(key).is_ok());
+        run.writes.retain(|write| self.grant.read(write.key()).is_ok());
+        if !self.deploys && !self.dry_runs {
+            run.log.clear();
+        }
+    }
+
+    /// Returns false if the client may not see the call log at all.
+    fn note(&self, note: &mut CallNote) -> bool {
+        if deploys(self.grant, &note.named) {
+            return true;
+        }
+        note.lines.clear();
+        if let CallEndKind::Faulted(fault) = &mut note.ended {
+            self.fault(fault);
+        }
+        note.caller == self.caller
+    }
+
+    fn schedule(&self, schedule: &mut Schedule) {
+        if schedule.owner() != self.owner {
+            self.key(&mut schedule.call.key);
+            schedule.call.args.clear();
+        }
+        schedule.call.scope.keys = None;
+        match schedule.last.as_mut().map(|last| &mut last.ended) {
+            Some(Ok(CallEndKind::Faulted(fault)))
+                if !deploys(self.grant, &schedule.call.component) =>
+            {
+                self.fault(fault);
+            }
+            Some(Err(refusal)) => self.refusal(refusal),
+            _ => {}
+        }
+    }
+
+    fn metrics(&self, metrics: &mut NodeMetrics) {
+        metrics.activity.hot_keys.retain(|(key, _)| self.grant.read(key).is_ok());
+        self.statistics(&mut metrics.functions);
+    }
+
+    fn statistics(&self, all: &mut [FunctionStatistics]) {
+        all.iter_mut().flat_map(|it| &mut it.faulted).for_each(|(fault, _)| self.fault(fault));
+    }
+
+    fn key(&self, key: &mut Key) {
+        if !self.grant.knows(&Pattern::of_key(key)) {
+            *key = Key::try_from(HIDDEN).expect("the text is within the limit of a key");
+        }
+    }
+
+    fn pattern(&self, keys: &mut Pattern) {
+        if !self.grant.knows(keys) {
+            *keys = Pattern::of_name(HIDDEN);
+        }
+    }
+}
+
+fn deploys(grant: &Grant, component: &ComponentRef) -> bool {
+    match component.name() {
+        Some(name) => grant.deploy(name).is_ok(),
+        None => grant.allows(&Permission::Deploy(Pattern::all())),
+    }
+}
+
+/// Removes the arguments of a call, which may concern keys that the watcher may not read.
+fn hide_arguments(cause: &mut Cause) {
+    if let Cause::CallWithArguments { caller, component, function, .. } = cause {
+        let (caller, component, function) = (*caller, *component, function.clone());
+        *cause = Cause::Call { caller, component, function };
+    }
+}

@@ -1,0 +1,285 @@
+//! The table of client requests and their replies, sent over `aspen/client/1`.
+//!
+//! Each row generates a request type that implements [`TypedRequest`], and its variants of
+//! [`Request`], [`Response`] and [`Incoming`]. The row order defines the wire format, so append new
+//! rows at the end.
+//!
+//! ```text
+//! Name { fields } -> Variant(Type);    the reply is Type
+//! Name -> Variant { a: A, b: B };      the reply is (A, B); without fields, it is ()
+//! Name -> Variant(Type) | Outcome;     the reply is Validated<Type>
+//! Name as Other;                       the same reply as the request Other
+//! Name(it: Type) [it.shard] -> ...;    an existing type is the request
+//! ```
+//!
+//! A request targets the shard in its `shard` field, or the one given in square brackets.
+
+use std::num::NonZeroU32;
+
+use aspen_core::access::{AccessChange, AccessList, AuditEvent, AuditKind, Signature};
+use aspen_core::entry::{Command, QueryReply};
+use aspen_core::function::{Call, CallNote, FunctionStatistics, Manifest};
+use aspen_core::ids::{
+    Caller, ComponentHash, ComponentRef, LeaseId, LogIndex, Name, NodeId, Owner, ProfileId,
+    RequestId, Revision, ShardId, Timestamp, ViewId,
+};
+use aspen_core::key::{Key, KeyRange, Pattern};
+use aspen_core::placement::PlacementChange;
+use aspen_core::state::{
+    CatalogChange, ChangeLogStatus, NewSchedule, Quota, Schedule, Verification,
+};
+use aspen_core::transaction::{Read, Transact};
+use aspen_core::view::{Alias, At, Page, Record};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::error::ErrorReply;
+use crate::info;
+use crate::macros::{reply_type, request_type, requests, target_shard};
+use crate::metrics::NodeMetrics;
+use crate::parameters::{self, ChangesRequest, Consistency, JoinProof, ScanRequest};
+
+/// A request with a statically known reply type.
+pub trait TypedRequest: Into<Request> {
+    /// The reply to a successful request.
+    type Reply;
+
+    /// Converts a reply to its wire representation.
+    fn response(reply: Self::Reply) -> Response;
+
+    /// Extracts the reply. Returns `None` for an error or a response to another kind of request.
+    fn reply(response: Response) -> Option<Self::Reply>;
+}
+
+/// The result of a read that validates earlier reads. If validation fails, the error is the encoded
+/// [`aspen_core::entry::Outcome`] of a transaction with those reads.
+pub type Validated<T> = Result<T, Bytes>;
+
+requests! {
+    /// Get the nodes of the cluster and the leaders.
+    Cluster -> Cluster(info::ClusterInfo);
+
+    /// Get the current state of this node and its replicas.
+    Status -> Status(info::NodeStatus);
+
+    /// Change the placement map. Leader of the system group only.
+    /// Returns the map's epoch and the id of any added node. Replicas move in the background.
+    Place(change: PlacementChange) -> Placed { epoch: u64, node: Option<NodeId> };
+
+    /// Propose a command. Leader only.
+    /// Returns the encoded [`aspen_core::entry::Outcome`].
+    Write {
+        shard: ShardId,
+        /// Deduplicates retries; `None` only for [`Command::OpenSession`].
+        request: Option<RequestId>,
+        command: Command,
+    } -> Outcome(Bytes);
+
+    /// Read keys at one revision. All keys live on `shard`.
+    /// Returns one record per key, in order.
+    Get {
+        shard: ShardId,
+        /// The keys, at most [`aspen_core::limits::TXN_OPS_MAX`].
+        keys: Vec<Key>,
+        /// Reads to validate at that revision. If one fails, the response is the outcome of a
+        /// transaction with these reads.
+        reads: Vec<Read>,
+        /// The staleness bound.
+        consistency: Consistency,
+    } -> Records { revision: Revision, records: Vec<Option<Record>> } | Outcome;
+
+    /// Read one page of a range.
+    Scan(scan: ScanRequest) [scan.shard] -> Page(Page) | Outcome;
+
+    /// Open a consistent view of all shards that the range may span. Leader of `shard` only. The
+    /// view lasts until a client closes it, it times out while idle, or its node stops.
+    OpenView {
+        /// The shard that holds the entire range, or else shard 0.
+        shard: ShardId,
+        /// The range to be read.
+        range: KeyRange,
+    } -> View(info::ViewInfo);
+
+    /// Close this node's part of a view.
+    CloseView { view: ViewId } -> ViewClosed;
+
+    /// Run a cross-shard transaction. Leader of `shard` only.
+    CrossShard {
+        /// The coordinator's shard: one of the shards that the transaction touches.
+        shard: ShardId,
+        /// Deduplicates retries; must belong to a session on that shard.
+        request: RequestId,
+        transact: Transact,
+    } as Write;
+
+    /// Call a function that may touch keys of any shard. Leader of `shard` only.
+    CrossShardCall {
+        /// The coordinator's shard, which holds the call's key.
+        shard: ShardId,
+        /// Deduplicates retries; must belong to a session on that shard.
+        request: RequestId,
+        call: Call,
+    } as Write;
+
+    /// Run a function without side effects.
+    Query(query: parameters::Query) [query.shard] -> Query(QueryReply);
+
+    /// List the aliases and their components. Leader only.
+    Components -> Components(Vec<info::ComponentInfo>);
+
+    /// List the functions of a component. Leader only.
+    Describe { component: ComponentRef } -> Manifest(Manifest);
+
+    /// List an alias's current and previous components. Leader only.
+    History {
+        /// The name of the alias.
+        name: Name,
+    } -> History(Alias);
+
+    /// List the logs of calls that logged output or faulted. Leader of `shard` only.
+    CallLogs {
+        shard: ShardId,
+        /// Only include entries after this index.
+        after: LogIndex,
+        /// Only include calls to this alias or component.
+        of: Option<ComponentRef>,
+    } -> CallLogs(Vec<CallNote>);
+
+    /// List per-function statistics. Leader of `shard` only.
+    Statistics { shard: ShardId } -> Statistics(Vec<FunctionStatistics>);
+
+    /// Change a shard's function profile. All replicas must support it. Leader of `shard` only.
+    SwitchProfile { shard: ShardId, profile: ProfileId } -> ProfileSwitched;
+
+    /// Get the current state of a lease. Leader only.
+    Lease { shard: ShardId, lease: LeaseId } -> Lease(Option<info::LeaseInfo>);
+
+    /// List the schedules of a shard. Leader of `shard` only.
+    Schedules { shard: ShardId } -> Schedules(Vec<(Name, Schedule)>);
+
+    /// Have every replica hash its state as of the same entry. Leader of `shard` only.
+    Verify { shard: ShardId } -> Verifying { index: LogIndex };
+
+    /// Get the hash of this node's replica, or the progress of the hash.
+    Verified {
+        shard: ShardId,
+        /// The log index returned by `Verify`.
+        index: LogIndex,
+    } -> Verified(Verification);
+
+    /// Get the log of one of the caller's own calls, unless it logged nothing or has been evicted.
+    /// Leader of `shard` only.
+    CallLog { shard: ShardId, request: RequestId } as CallLogs;
+
+    /// Get this node's disk usage.
+    Disk -> Disk(info::DiskUse);
+
+    /// Read the change log of a shard, and wait for changes if there are none.
+    Changes(changes: ChangesRequest) [changes.shard] -> Changes(info::ChangesPage);
+
+    /// Get the extent of a shard's change log. Leader of `shard` only.
+    ChangeLog { shard: ShardId } -> ChangeLog(ChangeLogStatus);
+
+    /// Open a historical view of `range` on a shard. Leader of `shard` only. The view has the same
+    /// lifetime as one from [`Request::OpenView`].
+    OpenHistorical { shard: ShardId, range: KeyRange, at: At } as OpenView;
+
+    /// Run a function against a historical state of its shard, without side effects. Leader only.
+    QueryHistorical { query: parameters::Query, at: At } [query.shard] as Query;
+
+    /// Wait until a shard has applied every change to `range` committed at or before `time`. Leader
+    /// of `shard` only.
+    /// No revision after the returned one has a change at or before that time.
+    Watermark { shard: ShardId, range: KeyRange, time: Timestamp }
+        -> Watermark { revision: Revision };
+
+    /// List a shard's leases with ids greater than `after`. Leader of `shard` only.
+    Leases { shard: ShardId, after: LeaseId } -> Leases(info::LeasePage);
+
+    /// Get part of a component, starting at byte `offset`. Leader of shard 0 only.
+    Component { component: ComponentHash, offset: u64 } -> ComponentPart(info::ComponentPart);
+
+    /// Replay the call that produced `revision` with both its original component and this one,
+    /// without side effects. Leader of `shard` only.
+    ReplayCall { shard: ShardId, revision: Revision, component: ComponentHash }
+        -> ReplayedCall(Box<info::ReplayedCall>);
+
+    /// Get the access list; non-administrators see only their own part.
+    /// Epoch 0 means that there is no list and every ticket has admin access.
+    Access -> Access { epoch: u64, list: Box<AccessList> };
+
+    /// Change the access list. Any node.
+    /// The `silent` nodes have not acknowledged the list and serve no clients until they do.
+    ChangeAccess(change: AccessChange) -> AccessChanged { epoch: u64, silent: Vec<NodeId> };
+
+    /// Get per-client usage on this node.
+    Usage -> Usage(Vec<info::ClientUsage>);
+
+    /// Get this node's metrics.
+    Metrics -> Metrics(Box<NodeMetrics>);
+
+    /// List a shard's quotas and their usage. Leader of `shard` only.
+    Quotas { shard: ShardId } -> Quotas(Vec<Quota>);
+
+    /// Store a publisher's signature for a component. Any node.
+    AddSignature { name: Name, signature: Box<Signature> } -> SignatureAdded;
+
+    /// Read a page of the audit log: events with a higher number than `after`. Any node.
+    Audit { kind: AuditKind, after: u64 } -> Audit(Vec<(u64, AuditEvent)>);
+
+    /// Get a time that is no earlier than any commit of a shard so far. Leader of `shard` only.
+    Time { shard: ShardId } -> Time(Timestamp);
+
+    /// Add a node that supports protocol versions up to `version`. Only an administrator may omit
+    /// the proof.
+    /// The `clients` are administrators until the cluster has an access list.
+    Join { address: String, version: u32, proof: Option<JoinProof> }
+        -> Joined { epoch: u64, node: NodeId, clients: Vec<Caller> };
+
+    /// Limit the work units per second that each node spends on a key prefix; `None` removes the
+    /// limit. Any node.
+    SetBudget { prefix: Pattern, units: Option<NonZeroU32> } -> Budgets(Vec<info::BudgetUsage>);
+
+    /// Get the prefix budgets and their usage on this node.
+    Budgets as SetBudget;
+
+    /// Get the changes of a shard's catalog log that are later than `after`. Leader of `shard`
+    /// only.
+    CatalogLog { shard: ShardId, after: Timestamp } -> CatalogLog(Vec<CatalogChange>);
+
+    /// Get the access policy. Any node.
+    Policy -> Policy(Box<aspen_core::access::Policy>);
+
+    /// List the resources that each owner holds on a shard. Leader of `shard` only.
+    Holdings { shard: ShardId } -> Holdings(Vec<(Owner, info::Holdings)>);
+}
+
+impl Request {
+    /// Returns true if the request modifies data or configuration.
+    pub fn is_mutation(&self) -> bool {
+        use Request::*;
+        matches!(self, Write { .. } | CrossShard { .. } | CrossShardCall { .. })
+            || matches!(self, Place(_) | Join { .. } | SwitchProfile { .. })
+            || matches!(self, ChangeAccess(_) | SetBudget { .. } | AddSignature { .. })
+    }
+
+    /// Returns the call that the request makes or schedules.
+    pub fn call(&self) -> Option<&Call> {
+        match self {
+            Request::Write { command: Command::Call(call), .. }
+            | Request::Write { command: Command::Schedule(NewSchedule { call, .. }), .. }
+            | Request::CrossShardCall { call, .. } => Some(call),
+            Request::Query(query) | Request::QueryHistorical { query, .. } => Some(&query.call),
+            _ => None,
+        }
+    }
+
+    /// Returns the transaction of the request.
+    pub fn transact(&self) -> Option<&Transact> {
+        match self {
+            Request::Write { command: Command::Transact(transact), .. }
+            | Request::CrossShard { transact, .. } => Some(transact),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! The text encoding of resume tokens for scans and watches.
+//!
+//! Guarantees that a corrupt token or one of the wrong kind is rejected. The format is a prefix
+//! that identifies the kind, followed by the checksum (SeaHash, 8 bytes, big endian) and encoded
+//! content in lowercase hex. A token holds no secret and grants no access.
+
+use std::fmt;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use snafu::{OptionExt, Snafu, ensure};
+
+use aspen_core::codec::{decode, encode};
+use aspen_core::error_text::debug_is_text;
+
+/// Why a token was rejected.
+#[derive(Clone, PartialEq, Eq, Snafu)]
+#[snafu(visibility(pub(super)))]
+pub enum TokenError {
+    /// The string is corrupt or is not a token of this kind.
+    #[snafu(display("the token is corrupt"))]
+    Corrupt,
+    /// The token belongs to another cluster.
+    #[snafu(display("the token belongs to cluster {of:032x}"))]
+    OtherCluster { of: u128 },
+}
+
+debug_is_text!(TokenError);
+
+/// Prints a token.
+pub(super) fn print<T: Serialize>(
+    f: &mut fmt::Formatter<'_>,
+    prefix: &str,
+    token: &T,
+) -> fmt::Result {
+    let content = encode(token);
+    let checksum = seahash::hash(&content).to_be_bytes();
+    f.write_str(prefix)?;
+    checksum.iter().chain(&content).try_for_each(|byte| write!(f, "{byte:02x}"))
+}
+
+/// Reads a token whose encoded content has at most `bytes_max` bytes.
+pub(super) fn parse<T: DeserializeOwned>(
+    text: &str,
+    prefix: &str,
+    bytes_max: usize,
+) -> Result<T, TokenError> {
+    let is_short = text.len() <= prefix.len() + 2 * (8 + bytes_max);
+    ensure!(is_short && text.is_ascii(), CorruptSnafu);
+    let hex = text.strip_prefix(prefix).context(CorruptSnafu)?.as_bytes();
+    let (pairs, rest) = hex.as_chunks::<2>();
+    ensure!(rest.is_empty(), CorruptSnafu);
+    let digit = |digit: u8| (digit as char).to_digit(16);
+    let byte = |pair: &[u8; 2]| Some((digit(pair[0])? << 4 | digit(pair[1])?) as u8);
+    let bytes = pairs.iter().map(byte).collect::<Option<Vec<u8>>>().context(CorruptSnafu)?;
+    let (checksum, content) = bytes.split_first_chunk::<8>().context(CorruptSnafu)?;
+    ensure!(seahash::hash(content).to_be_bytes() == *checksum, CorruptSnafu);
+    decode(&Bytes::copy_from_slice(content)).ok().context(CorruptSnafu)
+}

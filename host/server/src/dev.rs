@@ -1,0 +1,186 @@
+//! A cluster of several nodes in one process, for development and demonstration.
+//!
+//! ```text
+//! DIR/ticket       how to connect; written when the cluster is made
+//! DIR/client.key   the key that the ticket carries
+//! DIR/node-N/      the nodes' directories, as `aspen node` uses them
+//! ```
+
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+
+use aspen_core::ids::NodeId;
+use aspen_core::limits::{REPLICATION_FACTOR_DEFAULT, SHARDS_DEFAULT};
+use aspen_net::{BoxFuture, PeerAddr, Ticket};
+use aspen_node::{Directory, Timing, secret_file};
+use snafu::ensure;
+
+use crate::listen_config::ListenConfig;
+use crate::server::{
+    BoundServer, MismatchSnafu, Server, ServerError, check_factor, check_shards, random_cluster,
+    same_shards, write_ticket,
+};
+
+/// Maximum number of nodes in a development cluster.
+pub const DEV_NODES_MAX: u16 = 7;
+
+/// A running development cluster.
+pub struct DevCluster {
+    servers: Vec<Server>,
+    ticket: PathBuf,
+}
+
+impl DevCluster {
+    /// Starts the cluster in `dir`, creating it if needed. If given, `nodes`, `shards` and `factor`
+    /// must match the existing cluster.
+    pub fn start(
+        dir: &Path,
+        nodes: Option<u16>,
+        shards: Option<u16>,
+        factor: Option<u8>,
+        timing: Timing,
+    ) -> BoxFuture<Result<DevCluster, ServerError>> {
+        let dir = dir.to_path_buf();
+        Box::pin(async move { Self::start_in(&dir, nodes, shards, factor, timing).await })
+    }
+
+    async fn start_in(
+        dir: &Path,
+        nodes: Option<u16>,
+        shards: Option<u16>,
+        factor: Option<u8>,
+        timing: Timing,
+    ) -> Result<DevCluster, ServerError> {
+        let ticket = dir.join("ticket");
+        let bound = if ticket.exists() {
+            reopen(dir, nodes, shards, factor).await?
+        } else {
+            let factor = factor.unwrap_or(REPLICATION_FACTOR_DEFAULT);
+            create(dir, nodes.unwrap_or(1), shards.unwrap_or(SHARDS_DEFAULT), factor).await?
+        };
+        let mut cluster = DevCluster { servers: vec![], ticket };
+        // A node that runs keeps its port and its files until it is stopped.
+        match cluster.serve(bound, timing).await {
+            Ok(()) => Ok(cluster),
+            Err(error) => {
+                cluster.stop().await;
+                Err(error)
+            }
+        }
+    }
+
+    async fn serve(&mut self, bound: Vec<BoundServer>, timing: Timing) -> Result<(), ServerError> {
+        let mut bound = bound.into_iter();
+        while let Some(next) = bound.next() {
+            match next.serve(timing).await {
+                Ok(server) => self.servers.push(server),
+                Err(error) => {
+                    for rest in bound {
+                        rest.close().await;
+                    }
+                    return Err(error);
+                }
+            }
+        }
+        let member = |server: &Server| (server.node().id(), server.address());
+        let members: Vec<(NodeId, PeerAddr)> = self.servers.iter().map(member).collect();
+        // The first start may have been interrupted before this step, which is idempotent.
+        if let Some(first) = self.servers.first() {
+            first.node().initialize(&members).await?;
+        }
+        for server in &self.servers {
+            server.node().founded().await;
+        }
+        Ok(())
+    }
+
+    /// Returns the file with the ticket.
+    pub fn ticket(&self) -> &Path {
+        &self.ticket
+    }
+
+    /// Returns the nodes.
+    pub fn servers(&self) -> &[Server] {
+        &self.servers
+    }
+
+    /// Returns the nodes, to be stopped one by one.
+    pub fn into_servers(self) -> Vec<Server> {
+        self.servers
+    }
+
+    /// Stops all nodes gracefully, at the same time.
+    pub async fn stop(self) {
+        let mut stops = tokio::task::JoinSet::new();
+        for server in self.servers {
+            stops.spawn(server.stop());
+        }
+        while stops.join_next().await.is_some() {}
+    }
+}
+
+fn directory(dir: &Path, node: usize) -> PathBuf {
+    dir.join(format!("node-{node}"))
+}
+
+fn any_port() -> ListenConfig {
+    (Ipv4Addr::LOCALHOST, 0).into()
+}
+
+async fn create(
+    dir: &Path,
+    nodes: u16,
+    shards: u16,
+    factor: u8,
+) -> Result<Vec<BoundServer>, ServerError> {
+    check_shards(shards)?;
+    check_factor(factor)?;
+    let count = format!("a development cluster must have 1 to {DEV_NODES_MAX} nodes, not {nodes}");
+    ensure!((1..=DEV_NODES_MAX).contains(&nodes), MismatchSnafu { reason: count });
+    let half = format!("{} is only partially initialized; delete it and try again", dir.display());
+    let is_half = directory(dir, 1).join("node.json").exists();
+    ensure!(!is_half, MismatchSnafu { reason: half });
+    let mut bound = vec![];
+    for node in 1..=usize::from(nodes) {
+        bound.push(BoundServer::open(&directory(dir, node), any_port()).await?);
+    }
+    let client = secret_file(&dir.join("client.key"))?;
+    let (cluster, peers) = (random_cluster(), bound.iter().map(BoundServer::address));
+    let peers: Vec<PeerAddr> = peers.collect();
+    for (at, bound) in bound.iter().enumerate() {
+        let node = NodeId::new(at as u64 + 1);
+        let mut identity = bound.identity(cluster, node, shards);
+        identity.factor = factor;
+        identity.peers.clone_from(&peers);
+        identity.clients.push(client.public());
+        bound.directory().create(&identity)?;
+    }
+    let ticket = Ticket::new(cluster, peers, Some(client))?;
+    write_ticket(&dir.join("ticket"), &ticket)?;
+    Ok(bound)
+}
+
+async fn reopen(
+    dir: &Path,
+    nodes: Option<u16>,
+    shards: Option<u16>,
+    factor: Option<u8>,
+) -> Result<Vec<BoundServer>, ServerError> {
+    let has = (1..).take_while(|node| directory(dir, *node).exists()).count();
+    if let Some(wanted) = nodes.filter(|wanted| usize::from(*wanted) != has) {
+        let reason = format!("{} has {has} nodes, not {wanted}", dir.display());
+        return MismatchSnafu { reason }.fail();
+    }
+    let made = Directory::open(directory(dir, 1))?.identity()?;
+    same_shards(dir, made.shards, shards)?;
+    if let Some(wanted) = factor.filter(|wanted| *wanted != made.factor) {
+        let made = made.factor;
+        let reason = format!("{} was created with {made} replicas, not {wanted}", dir.display());
+        return MismatchSnafu { reason }.fail();
+    }
+    let mut bound = vec![];
+    for node in 1..=has {
+        bound.push(BoundServer::open(&directory(dir, node), any_port()).await?);
+    }
+    Ok(bound)
+}

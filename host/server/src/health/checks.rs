@@ -1,0 +1,408 @@
+//! The checks of a running cluster, the worst first. Each problem is one line with a remedy:
+//!
+//! ```text
+//! no quorum for s0 to s3, so requests cannot be served: restart n2 and n3
+//! s4 FAILED on n1: state /data/shard-4/state-1: ...: restart n1
+//! ```
+
+use std::collections::BTreeMap;
+
+use aspen_client::ConsumerProgress;
+use aspen_core::ids::{NodeId, ShardId};
+use aspen_node::WAITS_FOR_SNAPSHOT;
+use aspen_protocol::ReplicaStatus;
+use aspen_store::lacks_space;
+
+use super::diagnosis::{Diagnosis, names};
+use aspen_protocol::exact_time;
+
+/// Maximum replica lag in entries, about one second of work in a busy cluster.
+const LAG_MAX: u64 = 20_000;
+
+/// Maximum replica lag for the system group, which commits few changes.
+const SYSTEM_LAG_MAX: u64 = 200;
+
+/// Milliseconds that a shard's time may be ahead: clients and other nodes add some seconds.
+const AHEAD_MS_MAX: u64 = 60_000;
+
+/// Milliseconds that a change may wait for a consumer. The default retention is 12 times as long.
+const CONSUMER_LAG_MS_MAX: u64 = 300_000;
+
+/// One check.
+#[derive(Debug)]
+pub struct Check {
+    /// The value of the label `check` in the metric `aspen_check_problems`.
+    pub name: &'static str,
+    /// Returns the problems.
+    pub find: fn(&Diagnosis<'_>) -> Vec<String>,
+}
+
+/// All checks.
+pub const CHECKS: [Check; 12] = [
+    Check { name: "quorum", find: quorum },
+    Check { name: "replica_failed", find: replica_failed },
+    Check { name: "node_down", find: node_down },
+    Check { name: "replica_reverted", find: replica_reverted },
+    Check { name: "replica_stalled", find: replica_stalled },
+    Check { name: "replica_count", find: replica_count },
+    Check { name: "replica_warning", find: replica_warning },
+    Check { name: "replica_lag", find: replica_lag },
+    Check { name: "node_clock", find: node_clock },
+    Check { name: "shard_clock", find: shard_clock },
+    Check { name: "log_size", find: log_size },
+    Check { name: "consumer", find: consumer },
+];
+
+impl Diagnosis<'_> {
+    /// Returns the problems that all checks find, the worst first.
+    pub fn problems(&self) -> Vec<String> {
+        CHECKS.iter().flat_map(|check| (check.find)(self)).collect()
+    }
+}
+
+/// Groups each node's replicas by the result of `about`, and returns one line per group.
+fn by_node<T: Ord>(
+    diagnosis: &Diagnosis<'_>,
+    about: impl Fn(NodeId, &ReplicaStatus) -> Option<T>,
+    line: impl Fn(String, NodeId, T) -> String,
+) -> Vec<String> {
+    let mut groups: BTreeMap<(NodeId, T), Vec<ShardId>> = BTreeMap::new();
+    for (node, replica) in diagnosis.replicas() {
+        if let Some(found) = about(node, replica) {
+            groups.entry((node, found)).or_default().push(replica.shard);
+        }
+    }
+    groups.into_iter().map(|((node, found), shards)| line(names(&shards), node, found)).collect()
+}
+
+/// Groups without a leader. Where only failed replicas are missing, those have their own lines.
+fn quorum(diagnosis: &Diagnosis<'_>) -> Vec<String> {
+    let (silent, mut leaderless) =
+        (diagnosis.silent(), BTreeMap::<Vec<NodeId>, Vec<ShardId>>::new());
+    for shard in diagnosis.without_leader() {
+        let mut missing = diagnosis.missing(shard);
+        missing.retain(|node| silent.contains(node));
+        if diagnosis.has_quorum(shard) {
+            leaderless.entry(vec![]).or_default().push(shard);
+        } else if !missing.is_empty() {
+            leaderless.entry(missing).or_default().push(shard);
+        }
+    }
+    let line = |(missing, shards): (Vec<NodeId>, Vec<ShardId>)| {
+        if missing.is_empty() {
+            format!(
+                "no leader for {}, although a quorum is reachable: check the network between \
+                 the nodes",
+                names(&shards)
+            )
+        } else {
+            format!(
+                "no quorum for {}, so requests cannot be served: restart {}",
+                names(&shards),
+                missing.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" and "),
+            )
+        }
+    };
+    leaderless.into_iter().map(line).collect()
+}
+
+fn replica_failed(diagnosis: &Diagnosis<'_>) -> Vec<String> {
+    by_node(
+        diagnosis,
+        |_, replica| replica.failed.clone(),
+        |shards, node, reason| {
+            if reason.starts_with(WAITS_FOR_SNAPSHOT) {
+                return format!("{shards} on {node}: {reason}: recovery is automatic");
+            }
+            let remedy = if lacks_space(&reason) {
+                format!("free up disk space on {node}; it will restart automatically")
+            } else {
+                format!("restart {node}")
+            };
+            format!("{shards} FAILED on {node}: {reason}: {remedy}")
+        },
+    )
+}
+
+fn node_down(diagnosis: &Diagnosis<'_>) -> Vec<String> {
+    // Without a quorum no node can be removed.
+    let is_lost = diagnosis.without_leader().into_iter().any(|it| !diagnosis.has_quorum(it));
+    let line = |node: NodeId| {
+        let at = diagnosis.info.placement.address(node).unwrap_or_default();
+        let at = at.split_once('@').map_or(at, |(_, at)| at);
+        let or_else = if is_lost {
+            "or see `aspen backup from-node` if it is permanently lost".into()
+        } else {
+            format!("or remove it with `aspen cluster remove-node {}`", node.get())
+        };
+        format!("{node} ({at}) is unreachable: restart it, {or_else}")
+    };
+    diagnosis.silent().into_iter().map(line).collect()
+}
+
+fn replica_reverted(diagnosis: &Diagnosis<'_>) -> Vec<String> {
+    // A replica that was moved away and back is a learner until it has caught up.
+    let is_reverted = |node, replica: &ReplicaStatus| {
+        replica.lost_up_to.filter(|_| diagnosis.voters(replica.shard).contains(&node)).map(drop)
+    };
+    by_node(diagnosis, is_reverted, |shards, node, ()| {
+        format!(
+            "{shards} on {node}: log entries were lost, possibly because the data directory was \
+             restored; the replica cannot vote until it catches up: keep all other nodes running"
+        )
+    })
+}
+
+fn replica_stalled(diagnosis: &Diagnosis<'_>) -> Vec<String> {
+    let is_stalled = |node, replica: &ReplicaStatus| {
+        diagnosis.stalled.contains(&(node, replica.shard)).then_some(())
+    };
+    by_node(diagnosis, is_stalled, |shards, node, ()| {
+        format!(
+            "{shards} on {node}: replication has stalled: check the logs, disk and network on \
+             {node}"
+        )
+    })
+}
+
+/// Shards with fewer replicas than they should have, although there are nodes for more.
+fn replica_count(diagnosis: &Diagnosis<'_>) -> Vec<String> {
+    let placement = &diagnosis.info.placement;
+    let nodes = placement.nodes.values().filter(|node| !node.leaves).count();
+    let wanted = usize::from(placement.factor).min(nodes);
+    let placed = (0..).map(ShardId::new).zip(&placement.shards);
+    let short = placed.filter(|(_, it)| it.is_settled() && it.now.len() < wanted);
+    let short: Vec<ShardId> = short.map(|(shard, _)| shard).collect();
+    let line =
+        format!("{}: fewer than {wanted} replicas: run `aspen cluster rebalance`", names(&short));
+    let system = "the system group has fewer than 3 voters: wait for the new nodes to catch up";
+    let system = diagnosis.needs_system_voters().then(|| system.into());
+    (!short.is_empty()).then_some(line).into_iter().chain(system).collect()
+}
+
+fn replica_warning(diagnosis: &Diagnosis<'_>) -> Vec<String> {
+    let line = |shards, node, warning| format!("{shards} on {node}: {warning}");
+    by_node(diagnosis, |_, replica| replica.warning.clone(), line)
+}
+
+fn replica_lag(diagnosis: &Diagnosis<'_>) -> Vec<String> {
+    let mut behind: BTreeMap<NodeId, (u64, Vec<ShardId>)> = BTreeMap::new();
+    for (node, ReplicaStatus { shard, .. }, lag) in diagnosis.lagging() {
+        if lag > if *shard == ShardId::SYSTEM { SYSTEM_LAG_MAX } else { LAG_MAX } {
+            let (most, shards) = behind.entry(node).or_default();
+            *most = lag.max(*most);
+            shards.push(*shard);
+        }
+    }
+    let line = |(node, (most, shards)): (NodeId, (u64, Vec<ShardId>))| {
+        let shards = names(&shards);
+        format!(
+            "{node} is up to {most} entries behind on {shards}: check for a slow disk or network"
+        )
+    };
+    behind.into_iter().map(line).collect()
+}
+
+fn node_clock(diagnosis: &Diagnosis<'_>) -> Vec<String> {
+    let wrong = diagnosis.nodes.iter().filter(|node| node.clock_ahead_ms != 0);
+    let line = |(node, ahead_ms): (NodeId, i64)| {
+        let seconds = ahead_ms.unsigned_abs() / 1000;
+        let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
+        format!("the clock on {node} is {seconds} s {side} most nodes: synchronize it with NTP")
+    };
+    wrong.map(|node| line((node.node, node.clock_ahead_ms))).collect()
+}
+
+fn shard_clock(diagnosis: &Diagnosis<'_>) -> Vec<String> {
+    let minutes = |node, replica: &ReplicaStatus| {
+        let is_ahead = replica.leader == Some(node) && replica.time_ahead_ms > AHEAD_MS_MAX;
+        is_ahead.then_some(replica.time_ahead_ms / 60_000)
+    };
+    by_node(diagnosis, minutes, |shards, node, minutes| {
+        format!(
+            "shard time on {shards} is {minutes} min ahead of the clock on {node}, so schedules \
+             run early: synchronize the clocks; if they are correct, back up and restore to reset \
+             shard time"
+        )
+    })
+}
+
+fn log_size(diagnosis: &Diagnosis<'_>) -> Vec<String> {
+    let line = "Raft logs exceed their size limit: snapshots are falling behind, or a replica has \
+         diverged";
+    let full = diagnosis.nodes.iter().filter(|node| node.is_log_full);
+    full.map(|node| format!("{}: {line}", node.node)).collect()
+}
+
+fn consumer(diagnosis: &Diagnosis<'_>) -> Vec<String> {
+    let line = |(name, progress): &(String, ConsumerProgress)| {
+        let delete = format!("`aspen delete '{{consumer/{name}}}cursor'`");
+        match *progress {
+            ConsumerProgress::Expired => Some(format!(
+                "consumer {name} has expired: changes that it needs were compacted; rebuild its \
+                 results, then reset it with {delete}"
+            )),
+            ConsumerProgress::Behind(time) if diagnosis.now.since(time) > CONSUMER_LAG_MS_MAX => {
+                Some(format!(
+                    "consumer {name} is stuck at a change from {}: start a worker, or remove the \
+                     consumer with {delete}",
+                    exact_time(time)
+                ))
+            }
+            _ => None,
+        }
+    };
+    diagnosis.consumers.iter().filter_map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use aspen_client::Timestamp;
+    use aspen_core::ids::LogIndex;
+    use aspen_core::placement::Placement;
+    use aspen_protocol::{ClusterInfo, NodeStatus};
+
+    use super::*;
+
+    fn info(nodes: u64, shards: u16) -> ClusterInfo {
+        let node = |id| (NodeId::new(id), format!("{}@127.0.0.1:400{id}", "ab".repeat(32)));
+        let placement = Placement::initial((1..=nodes).map(node), shards, 3).unwrap();
+        let (cluster, node, epoch, leaders) = (7, NodeId::new(1), 1, vec![]);
+        ClusterInfo { cluster, shards, node, epoch, placement, leaders }
+    }
+
+    /// Builds a node whose replicas all follow `leader`.
+    fn node(id: u64, shards: u16, leader: Option<u64>, failed: Option<&str>) -> NodeStatus {
+        let replica = |shard, failed: Option<&str>| ReplicaStatus {
+            shard,
+            leader: leader.map(NodeId::new),
+            failed: failed.map(String::from),
+            replicas: (1..=3).map(|id| (NodeId::new(id), true)).collect(),
+            ..ReplicaStatus::default()
+        };
+        NodeStatus {
+            node: NodeId::new(id),
+            shards: (0..shards).map(|shard| replica(ShardId::new(shard), failed)).collect(),
+            system: Some(Box::new(replica(ShardId::SYSTEM, None))),
+            ..NodeStatus::default()
+        }
+    }
+
+    fn check(nodes: &[NodeStatus], expect: &[&str]) {
+        let info = info(3, 4);
+        let diagnosis = Diagnosis::new(&info, nodes.iter().collect());
+        assert_eq!(diagnosis.problems(), expect);
+    }
+
+    #[test]
+    fn problems_name_node_and_remedy() {
+        let of = |id, leader| node(id, 4, leader, None);
+        let away = |id| {
+            format!(
+                "n{id} (127.0.0.1:400{id}) is unreachable: restart it, or remove it with `aspen \
+                 cluster remove-node {id}`"
+            )
+        };
+        check(&[of(1, Some(1)), of(2, Some(1)), of(3, Some(1))], &[]);
+        check(&[of(1, Some(1)), of(2, Some(1))], &[&away(3)]);
+        let idle = "no quorum for s0 to s3 and the system group, so requests cannot be served: \
+            restart n2 and n3";
+        let lost = |id| {
+            let remedy = "restart it, or see `aspen backup from-node` if it is permanently lost";
+            format!("n{id} (127.0.0.1:400{id}) is unreachable: {remedy}")
+        };
+        check(&[of(1, None)], &[idle, &lost(2), &lost(3)]);
+        // A dead leader does not count, even though a follower still reports it.
+        let idle = "no leader for s0 to s3 and the system group, although a quorum is reachable: \
+            check the network between the nodes";
+        check(&[of(2, Some(1)), of(3, Some(1))], &[idle, &away(1)]);
+        let broken = node(3, 4, None, Some("corrupt"));
+        check(
+            &[of(1, Some(1)), of(2, Some(1)), broken],
+            &["s0 to s3 FAILED on n3: corrupt: restart n3"],
+        );
+        let recovers = node(3, 4, None, Some("waiting for a snapshot from another replica"));
+        check(
+            &[of(1, Some(1)), of(2, Some(1)), recovers],
+            &["s0 to s3 on n3: waiting for a snapshot from another replica: recovery is automatic"],
+        );
+        let mut warned = of(1, Some(1));
+        warned.shards.iter_mut().for_each(|shard| shard.warning = Some("clock".into()));
+        check(&[warned, of(2, Some(1)), of(3, Some(1))], &["s0 to s3 on n1: clock"]);
+    }
+
+    /// Returns the names of the checks that fail after `change`, with the first line of each.
+    fn failing(
+        change: impl FnOnce(&mut [NodeStatus]),
+        mut extend: impl FnMut(&mut Diagnosis<'_>),
+    ) -> String {
+        let (info, mut nodes) = (info(3, 1), [1, 2, 3].map(|id| node(id, 1, Some(1), None)));
+        change(&mut nodes);
+        let mut diagnosis = Diagnosis::new(&info, nodes.iter().collect());
+        extend(&mut diagnosis);
+        let first = |it: &Check| Some(format!("{}: {}", it.name, (it.find)(&diagnosis).first()?));
+        CHECKS.iter().filter_map(first).collect()
+    }
+
+    #[test]
+    fn each_loss_of_progress_fails_its_check() {
+        let starts = |found: String, start: &str| assert!(found.starts_with(start), "{found}");
+        let of_nodes = |change: fn(&mut [NodeStatus])| failing(change, |_| ());
+        let unled = |nodes: &mut [NodeStatus]| nodes[0].system.as_mut().unwrap().leader = None;
+        starts(of_nodes(unled), "quorum: no leader for the system group");
+        let lost =
+            |nodes: &mut [NodeStatus]| nodes[1].shards[0].lost_up_to = Some(LogIndex::new(9));
+        starts(of_nodes(lost), "replica_reverted: s0 on n2");
+        let lag = |nodes: &mut [NodeStatus]| nodes[0].shards[0].applied = LogIndex::new(20_001);
+        starts(of_nodes(lag), "replica_lag: n2 is up to 20001 entries behind on s0");
+        starts(of_nodes(|nodes| nodes[0].shards[0].time_ahead_ms = 61_000), "shard_clock: ");
+        starts(of_nodes(|nodes| nodes[2].clock_ahead_ms = -5_500), "node_clock: the clock on n3");
+        starts(of_nodes(|nodes| nodes[2].is_log_full = true), "log_size: n3");
+        let learner =
+            |nodes: &mut [NodeStatus]| nodes[0].system.as_mut().unwrap().replicas[2].1 = false;
+        starts(of_nodes(learner), "replica_count: the system group has fewer than 3 voters");
+        const STALLED: [(NodeId, ShardId); 1] = [(NodeId::new(3), ShardId::new(0))];
+        starts(failing(|_| (), |it| it.stalled = &STALLED), "replica_stalled: s0 on n3");
+        let consumer = |progress, now| {
+            let all: &[_] = vec![("mail".to_string(), progress)].leak();
+            failing(|_| (), |it| (it.consumers, it.now) = (all, Timestamp::new(now)))
+        };
+        starts(consumer(ConsumerProgress::Expired, 0), "consumer: consumer mail has expired");
+        let behind = ConsumerProgress::Behind(Timestamp::new(0));
+        assert_eq!(consumer(behind, CONSUMER_LAG_MS_MAX), "");
+        starts(consumer(behind, CONSUMER_LAG_MS_MAX + 1), "consumer: consumer mail is stuck");
+    }
+
+    #[test]
+    fn shards_short_of_replicas_are_named_with_the_remedy() {
+        let mut info = info(3, 2);
+        let replicas = &mut info.placement.shards[1];
+        replicas.now.pop();
+        replicas.target.pop();
+        let nodes = [1, 2, 3].map(|id| node(id, 2, Some(1), None));
+        let problems = Diagnosis::new(&info, nodes.iter().collect()).problems();
+        assert_eq!(problems, ["s1: fewer than 3 replicas: run `aspen cluster rebalance`"]);
+    }
+
+    #[test]
+    fn full_disk_is_not_reported_as_an_unreachable_node() {
+        let info = info(1, 2);
+        let mut full = node(1, 2, None, Some("database or disk is full"));
+        full.system = node(1, 0, Some(1), None).system;
+        let problems = Diagnosis::new(&info, vec![&full]).problems();
+        let expect = "s0 s1 FAILED on n1: database or disk is full: free up disk space on n1; it \
+            will restart automatically";
+        assert_eq!(problems, [expect]);
+    }
+
+    #[test]
+    fn shards_in_a_row_are_named_short() {
+        let check = |shards: &[u16], expect: &str| {
+            let shards: Vec<ShardId> = shards.iter().copied().map(ShardId::new).collect();
+            assert_eq!(names(&shards), expect);
+        };
+        check(&[3], "s3");
+        check(&[0, 1, 4], "s0 s1 s4");
+        check(&[0, 1, 2, 3, 7], "s0 to s3 s7");
+    }
+}

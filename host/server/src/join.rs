@@ -1,0 +1,225 @@
+//! Runs one node per process: bootstraps a cluster, joins one, or restarts.
+//!
+//! Guarantees that a rejected start leaves the directory unchanged, and that an option that
+//! conflicts with the existing node is rejected with an error showing both values.
+
+use std::path::Path;
+use std::time::Duration;
+
+use aspen_client::{Client, Error, Options};
+use aspen_core::ids::NodeId;
+use aspen_net::{PeerAddr, Secret, Ticket};
+use aspen_node::{Directory, Identity, ShardedRaftNode, Timing, secret_file};
+use aspen_protocol::ClusterInfo;
+use snafu::{ResultExt, ensure};
+
+use crate::listen_config::ListenConfig;
+use crate::member::{keep_ticket, removed, was_removed};
+use crate::server::{
+    BoundServer, JoinSnafu, MismatchSnafu, Server, ServerError, check_factor, check_shards, found,
+    same_shards, write_ticket,
+};
+
+/// How long a joining node tolerates an unresponsive cluster.
+const JOIN_LIMIT: Duration = Duration::from_secs(3600);
+
+/// Bootstraps and serves a single-node cluster.
+pub async fn init(
+    dir: &Path,
+    listen_config: ListenConfig,
+    shards: u16,
+    factor: u8,
+) -> Result<Server, ServerError> {
+    check_shards(shards)?;
+    check_factor(factor)?;
+    let directory = Directory::open(dir)?;
+    directory.must_be_free()?;
+    let bound = BoundServer::bind(directory, listen_config).await?;
+    let is_founded = become_bootstrap_node(&bound, shards, factor);
+    let server = serve(unless_failed(bound, is_founded).await?).await?;
+    server.node().founded().await;
+    Ok(server)
+}
+
+/// Bootstraps a single-node cluster, loads its data with `fill`, and stops the node. The node
+/// serves no clients during the load and can start later only if `fill` succeeded. An interrupted
+/// load restarts from scratch.
+pub async fn init_filled<T, E>(
+    dir: &Path,
+    shards: u16,
+    factor: u8,
+    fill: impl AsyncFnOnce(&ShardedRaftNode) -> Result<T, E>,
+) -> Result<Result<T, E>, ServerError> {
+    let server = init_restoring(dir, shards, factor).await?;
+    let filled = fill(server.node()).await;
+    server.stop().await;
+    if filled.is_ok() {
+        let directory = Directory::open_existing(dir)?;
+        directory.save(&Identity { is_restoring: false, ..directory.identity()? })?;
+    }
+    Ok(filled)
+}
+
+async fn init_restoring(dir: &Path, shards: u16, factor: u8) -> Result<Server, ServerError> {
+    check_shards(shards)?;
+    check_factor(factor)?;
+    let directory = Directory::open(dir)?;
+    directory.clear_half_restored()?;
+    directory.must_be_free()?;
+    let bound = BoundServer::bind(directory, ListenConfig::default()).await?.to_be_restored();
+    let is_founded = become_bootstrap_node(&bound, shards, factor);
+    let server = unless_failed(bound, is_founded).await?.start(Timing::default()).await?;
+    let (node, address) = (server.node().clone(), server.address());
+    if let Err(error) = node.initialize(&[(node.id(), address)]).await {
+        server.stop().await;
+        return Err(error.into());
+    }
+    node.founded().await;
+    Ok(server)
+}
+
+fn become_bootstrap_node(bound: &BoundServer, shards: u16, factor: u8) -> Result<(), ServerError> {
+    let dir = bound.directory().path();
+    let client = secret_file(&dir.join("client.key"))?;
+    let identity = found(bound, shards, factor, &client)?;
+    let ticket = Ticket::new(identity.cluster, vec![bound.address()], Some(client))?;
+    write_ticket(&dir.join("ticket"), &ticket)
+}
+
+/// Returns the bound server, or closes its socket if a step before the start has failed.
+async fn unless_failed(
+    bound: BoundServer,
+    step: Result<(), ServerError>,
+) -> Result<BoundServer, ServerError> {
+    match step {
+        Ok(()) => Ok(bound),
+        Err(error) => {
+            bound.close().await;
+            Err(error)
+        }
+    }
+}
+
+/// Joins the cluster in `ticket` as a new node, or restarts the directory's node if it is already a
+/// member. Replicas arrive later; see [`wait_for_replicas`].
+pub async fn join(
+    dir: &Path,
+    listen_config: ListenConfig,
+    ticket: &Ticket,
+) -> Result<Server, ServerError> {
+    join_within(dir, listen_config, ticket, Options::default()).await
+}
+
+/// Like [`join`], but with caller-supplied timeouts.
+pub async fn join_within(
+    dir: &Path,
+    listen_config: ListenConfig,
+    ticket: &Ticket,
+    options: Options,
+) -> Result<Server, ServerError> {
+    let directory = Directory::open(dir)?;
+    if directory.is_occupied() {
+        let (has, wanted) = (directory.identity()?.cluster, ticket.cluster());
+        let dir = dir.display();
+        let reason = format!(
+            "{dir} belongs to cluster {has:032x}, but the ticket is for cluster \
+                {wanted:032x}"
+        );
+        ensure!(has == wanted, MismatchSnafu { reason });
+        return resume(directory, listen_config).await;
+    }
+    directory.must_be_free()?;
+    let client = Client::connect_with(ticket, options).await?;
+    let joined = enter(directory, listen_config, &client, ticket).await;
+    client.close().await;
+    serve(joined?).await
+}
+
+async fn enter(
+    directory: Directory,
+    listen_config: ListenConfig,
+    client: &Client,
+    ticket: &Ticket,
+) -> Result<BoundServer, ServerError> {
+    let bound = BoundServer::bind(directory, listen_config).await?;
+    let is_member = become_member(&bound, client, ticket).await;
+    unless_failed(bound, is_member).await
+}
+
+async fn become_member(
+    bound: &BoundServer,
+    client: &Client,
+    ticket: &Ticket,
+) -> Result<(), ServerError> {
+    // The secret that admits the node is not kept: it would outlast the node's removal.
+    let (secret, operator) = (bound.directory().secret()?, Secret::generate());
+    let added = client.admin().join_node(&bound.address(), &secret, operator.public()).await;
+    if !added.as_ref().is_err_and(|error| error.reply().is_some()) {
+        // The cluster may know the key from now on: another attempt must have the same.
+        bound.directory().keep();
+    }
+    let (node, clients) = added.context(JoinSnafu)?;
+    let is_in = |info: &ClusterInfo| info.placement.nodes.contains_key(&node);
+    let info = client.admin().wait_for_placement(is_in).await.context(JoinSnafu)?;
+    let mut identity = bound.identity(info.cluster, node, info.shards);
+    let nodes = info.placement.nodes.values();
+    let members = nodes.filter_map(|node| node.address.parse().ok());
+    identity.peers = members.collect::<Vec<PeerAddr>>();
+    (identity.clients, identity.operator) = (clients, Some(operator.public()));
+    let others = identity.peers.iter().copied().filter(|peer| peer.id != bound.address().id);
+    let nodes = [bound.address()].into_iter().chain(others);
+    let nodes = nodes.take(aspen_net::limits::TICKET_NODES_MAX).collect();
+    let own = Ticket::new(ticket.cluster(), nodes, Some(operator))?;
+    write_ticket(&bound.directory().path().join("ticket"), &own)?;
+    bound.directory().create(&identity)?;
+    Ok(())
+}
+
+/// Restarts the node in a directory. If given, `shards` must match the cluster's shard count.
+pub async fn restart(
+    dir: &Path,
+    listen_config: ListenConfig,
+    shards: Option<u16>,
+) -> Result<Server, ServerError> {
+    let directory = Directory::open(dir)?;
+    same_shards(dir, directory.identity()?.shards, shards)?;
+    resume(directory, listen_config).await
+}
+
+/// Restarts the node in a directory, unless it has been removed.
+async fn resume(directory: Directory, listen_config: ListenConfig) -> Result<Server, ServerError> {
+    let (identity, dir) = (directory.identity()?, directory.path().to_path_buf());
+    let bound = BoundServer::bind(directory, listen_config).await?;
+    let (server, is_removed) = tokio::join!(serve(bound), was_removed(&dir, &identity));
+    let server = server?;
+    let (map, node) = (server.node().map(), identity.node);
+    if is_removed || map.placement.has_removed(node) {
+        server.stop().await;
+        return Err(removed(node));
+    }
+    // The ticket must be usable as soon as the node is ready, even if it has moved.
+    keep_ticket(&server);
+    Ok(server)
+}
+
+async fn serve(bound: BoundServer) -> Result<Server, ServerError> {
+    let server = bound.serve(Timing::default()).await?;
+    let (node, address) = (server.node().clone(), server.address());
+    // The first start may have been interrupted before this step, which is idempotent.
+    if node.id() == NodeId::new(1)
+        && let Err(error) = node.initialize(&[(node.id(), address)]).await
+    {
+        server.stop().await;
+        return Err(error.into());
+    }
+    Ok(server)
+}
+
+/// Waits until the node has its assigned replicas. They arrive whether or not anyone waits.
+pub async fn wait_for_replicas(ticket: &Ticket, node: NodeId) -> Result<(), Error> {
+    let options = Options::default().timeout(JOIN_LIMIT);
+    let Ok(client) = Client::connect_with(ticket, options).await else { return Ok(()) };
+    let arrived = client.admin().wait_for_placement(|info| info.placement.has_arrived(node)).await;
+    client.close().await;
+    arrived.map(|_| ())
+}

@@ -1,0 +1,165 @@
+//! Where a node listens, and where others reach it: `--listen` and `--advertise`.
+//!
+//! Guarantees that each given option is honored or rejected, that omitted options keep their
+//! values, and that a new node never gets an undialable address. Out of scope: notifying other
+//! nodes (`member.rs`).
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::ops::Range;
+use std::time::Duration;
+
+use aspen_net::{Address, HostName};
+use aspen_node::Identity;
+
+/// The ports from which a node without a given port takes one. It keeps the port across restarts,
+/// so the range is below the ephemeral ports (from 32768 on Linux, from 49152 in RFC 6335), which
+/// the kernel may give to any socket while the node is down.
+const NODE_PORTS: Range<u16> = 20_000..30_000;
+
+/// The first candidate advances by one port per interval, wrapping after 500 s.
+const PORT_STEP: Duration = Duration::from_millis(50);
+
+/// Returns the ports to try for a new node at `now`, the time since 1970.
+///
+/// The start rotates with the time, so that a new node does not take the port of a recently
+/// created node that is restarting.
+pub fn candidate_ports(now: Duration) -> impl Iterator<Item = u16> {
+    let first = now.as_millis() / PORT_STEP.as_millis() % NODE_PORTS.len() as u128;
+    NODE_PORTS.cycle().skip(first as usize).take(NODE_PORTS.len())
+}
+
+/// The addresses that the user chose for a node.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ListenConfig {
+    /// The socket address. Port 0 picks a free port and reuses it on later starts.
+    pub listen: Option<SocketAddr>,
+    /// The advertised address; port 0 means the socket's port.
+    pub advertise: Option<Address>,
+}
+
+/// The addresses that a node gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeAddresses {
+    /// Address of the socket.
+    pub bind: SocketAddr,
+    /// The advertised address, or `None` to use the socket address.
+    pub advertise: Option<Address>,
+}
+
+impl<T: Into<SocketAddr>> From<T> for ListenConfig {
+    fn from(listen: T) -> Self {
+        Self { listen: Some(listen.into()), advertise: None }
+    }
+}
+
+/// Reads the value of `--advertise`: an IP address or a host name, with or without a port.
+pub fn advertised(text: &str) -> Result<Address, String> {
+    let address = match text.parse::<IpAddr>() {
+        Ok(ip) => Address::Ip((ip, 0).into()),
+        Err(_) => match HostName::new(text) {
+            Some(name) => Address::Name(name, 0),
+            None => text.parse::<Address>().map_err(|error| error.to_string())?,
+        },
+    };
+    if address.socket().is_some_and(|addr| addr.ip().is_unspecified()) {
+        Err(format!("{text} is a wildcard address and cannot be advertised"))
+    } else {
+        Ok(address)
+    }
+}
+
+impl ListenConfig {
+    /// Chooses a node's addresses, given its existing identity, if any.
+    pub fn choose(&self, known: Option<&Identity>) -> Result<NodeAddresses, String> {
+        let had = known.and_then(|known| known.listen.or(known.address.addr.socket()));
+        let bind = match (self.listen, had) {
+            // Any port is acceptable, so keep the current one.
+            (Some(listen), Some(had)) if listen.port() == 0 && listen.ip() == had.ip() => had,
+            (Some(listen), _) => listen,
+            (None, had) => had.unwrap_or((Ipv4Addr::LOCALHOST, 0).into()),
+        };
+        let had_advertised = known.filter(|it| it.listen.is_some()).map(|it| it.address.addr);
+        let advertise = self.advertise.or(had_advertised);
+        if bind.ip().is_unspecified() && advertise.is_none() {
+            return Err(format!(
+                "--listen {bind} is a wildcard address: use --advertise to specify this machine's \
+                 host name or IP address"
+            ));
+        }
+        Ok(NodeAddresses { bind, advertise })
+    }
+}
+
+impl NodeAddresses {
+    /// Returns the address at which others reach the node, once its socket is bound at `bound`.
+    pub fn address(&self, bound: Address) -> Address {
+        match self.advertise {
+            None => bound,
+            Some(Address::Ip(addr)) if addr.port() == 0 => {
+                Address::Ip((addr.ip(), bound.port()).into())
+            }
+            Some(Address::Name(name, 0)) => Address::Name(name, bound.port()),
+            Some(address) => address,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use aspen_core::ids::NodeId;
+    use aspen_net::{PeerAddr, PeerId};
+
+    use super::*;
+
+    fn listen_config(listen: &str, advertise: &str) -> ListenConfig {
+        ListenConfig { listen: listen.parse().ok(), advertise: advertised(advertise).ok() }
+    }
+
+    /// Checks the socket and advertised addresses chosen for a node that previously had `before`.
+    fn check(before: Option<(&str, &str)>, choice: ListenConfig, expect: Result<(&str, &str), ()>) {
+        let known = before.map(|(address, listen)| {
+            let address =
+                PeerAddr { id: PeerId::from_bytes([7; 32]), addr: address.parse().unwrap() };
+            let identity = Identity::new(1, NodeId::new(1), 1, address);
+            Identity { listen: listen.parse().ok(), ..identity }
+        });
+        let chosen = choice.choose(known.as_ref()).map_err(|_| ());
+        let chosen = chosen.map(|it| (it.bind.to_string(), it.address(it.bind.into()).to_string()));
+        let expect = expect.map(|(bind, address)| (bind.to_string(), address.to_string()));
+        assert_eq!(chosen, expect, "{before:?} {choice:?}");
+    }
+
+    #[test]
+    fn a_new_node_gets_an_address_that_can_be_dialled() {
+        check(None, listen_config("", ""), Ok(("127.0.0.1:0", "127.0.0.1:0")));
+        check(None, listen_config("10.0.0.1:4001", ""), Ok(("10.0.0.1:4001", "10.0.0.1:4001")));
+        check(None, listen_config("0.0.0.0:4001", ""), Err(()));
+        check(None, listen_config("[::]:4001", ""), Err(()));
+        check(None, listen_config("0.0.0.0:4001", "0.0.0.0"), Err(()));
+        check(
+            None,
+            listen_config("0.0.0.0:4001", "n1.example"),
+            Ok(("0.0.0.0:4001", "n1.example:4001")),
+        );
+        check(
+            None,
+            listen_config("0.0.0.0:4001", "10.0.0.1:5"),
+            Ok(("0.0.0.0:4001", "10.0.0.1:5")),
+        );
+        check(None, listen_config("[::]:4001", "fd00::1"), Ok(("[::]:4001", "[fd00::1]:4001")));
+    }
+
+    #[test]
+    fn a_node_keeps_what_is_not_chosen_again() {
+        let plain = Some(("127.0.0.1:4001", ""));
+        check(plain, listen_config("", ""), Ok(("127.0.0.1:4001", "127.0.0.1:4001")));
+        check(plain, listen_config("127.0.0.1:0", ""), Ok(("127.0.0.1:4001", "127.0.0.1:4001")));
+        check(plain, listen_config("127.0.0.1:4002", ""), Ok(("127.0.0.1:4002", "127.0.0.1:4002")));
+        check(plain, listen_config("0.0.0.0:4001", ""), Err(()));
+        check(plain, listen_config("", "n1"), Ok(("127.0.0.1:4001", "n1:4001")));
+        let named = Some(("n1:5", "0.0.0.0:4001"));
+        check(named, listen_config("", ""), Ok(("0.0.0.0:4001", "n1:5")));
+        check(named, listen_config("0.0.0.0:4002", ""), Ok(("0.0.0.0:4002", "n1:5")));
+        check(named, listen_config("", "n2:6"), Ok(("0.0.0.0:4001", "n2:6")));
+    }
+}

@@ -1,0 +1,336 @@
+//! A networked node: combines the data directory, iroh, storage, functions and the node itself.
+//!
+//! Guarantees that a ready server responds to requests, that stopping it leaves nothing running,
+//! and that an interrupted server can restart from its directory. Out of scope: maintaining cluster
+//! membership at run time (`member.rs`).
+
+use std::io::ErrorKind;
+use std::net::{SocketAddr, UdpSocket};
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::UNIX_EPOCH;
+
+use aspen_core::ids::NodeId;
+use aspen_functions::CompileCheck;
+use aspen_net::{
+    BoxFuture, IrohConfig, IrohTransport, NetError, PeerAddr, Secret, Ticket, Transport,
+};
+use aspen_node::{Clock, Timing, WasmFunctions};
+use aspen_node::{
+    Directory, DirectoryError, Identity, NodeConfig, NodeError, NodeHandler, ShardedRaftNode,
+};
+use snafu::{ResultExt, Snafu};
+
+use crate::listen_config::{ListenConfig, candidate_ports};
+
+/// Number of free ports that a new node tries before it lets the kernel choose.
+const BIND_ATTEMPTS_MAX: usize = 8;
+
+/// The check that compiles uploads in another process, for all servers of this process.
+static COMPILE_CHECK: OnceLock<CompileCheck> = OnceLock::new();
+
+/// Makes servers started after this call test-compile uploads in a child process. Only the binary
+/// that implements the command calls this; servers in tests compile in-process.
+pub fn compile_apart(check: CompileCheck) {
+    // A second call passes the same check.
+    let _ = COMPILE_CHECK.set(check);
+}
+
+/// A server failed to start.
+#[derive(Debug, Snafu)]
+#[snafu(visibility(pub(crate)))]
+pub enum ServerError {
+    /// The directory cannot be used.
+    #[snafu(display("{source}"), context(false))]
+    Directory { source: DirectoryError },
+    /// The socket cannot be bound: the port of a node must be free at every start.
+    #[snafu(display("{source}"), context(false))]
+    Net { source: NetError },
+    /// The node failed to start.
+    #[snafu(display("{source}"), context(false))]
+    Node {
+        #[snafu(source(from(NodeError, Box::new)))]
+        source: Box<NodeError>,
+    },
+    /// The function engine failed to start.
+    #[snafu(display("cannot start the function engine"))]
+    Engine { source: aspen_functions::EngineError },
+    /// The ticket cannot be used.
+    #[snafu(display("invalid ticket: {source}"), context(false))]
+    Ticket { source: aspen_net::TicketError },
+    /// The cluster to join cannot be reached.
+    #[snafu(display("cannot join: {source}"), context(false))]
+    Connect { source: aspen_client::Error },
+    /// The cluster rejected the join request.
+    #[snafu(display("cannot join: {source}"))]
+    Join { source: aspen_client::Error },
+    /// The directory does not match the options.
+    #[snafu(display("{reason}"))]
+    Mismatch { reason: String },
+}
+
+/// A directory and a bound socket whose node has not started yet. The cluster must agree on the
+/// address before the node exists.
+pub struct BoundServer {
+    directory: Directory,
+    transport: Arc<IrohTransport>,
+    address: PeerAddr,
+    /// The listen address, if it differs from the advertised address.
+    listen: Option<SocketAddr>,
+    check: Option<CompileCheck>,
+    is_restoring: bool,
+}
+
+/// A serving node.
+pub struct Server {
+    directory: Directory,
+    transport: Arc<IrohTransport>,
+    address: PeerAddr,
+    node: Arc<ShardedRaftNode>,
+    /// Another address of this node at which no process responded.
+    silent: Option<PeerAddr>,
+}
+
+impl BoundServer {
+    /// Opens the directory and binds its socket.
+    pub async fn open(dir: &Path, listen_config: ListenConfig) -> Result<BoundServer, ServerError> {
+        Self::bind(Directory::open(dir)?, listen_config).await
+    }
+
+    /// Binds the socket to the address in `listen_config`, or to the node's previous address.
+    pub async fn bind(
+        directory: Directory,
+        listen_config: ListenConfig,
+    ) -> Result<BoundServer, ServerError> {
+        let known = if directory.is_occupied() { Some(directory.identity()?) } else { None };
+        let chosen = listen_config.choose(known.as_ref());
+        let chosen = chosen.or_else(|reason| MismatchSnafu { reason }.fail())?;
+        let secret = directory.secret()?;
+        let transport = bind_socket(secret, chosen.bind).await?;
+        let PeerAddr { id, addr: bound } = transport.local();
+        let address = PeerAddr { id, addr: chosen.address(bound) };
+        let listen = bound.socket().filter(|_| chosen.advertise.is_some());
+        let check = COMPILE_CHECK.get().cloned();
+        Ok(BoundServer { directory, transport, address, listen, check, is_restoring: false })
+    }
+
+    /// Creates the identity of `node` at this server's address.
+    pub fn identity(&self, cluster: u128, node: NodeId, shards: u16) -> Identity {
+        let identity = Identity::new(cluster, node, shards, self.address);
+        Identity { listen: self.listen, is_restoring: self.is_restoring, ..identity }
+    }
+
+    pub fn directory(&self) -> &Directory {
+        &self.directory
+    }
+
+    /// Returns the key and address that others use.
+    pub fn address(&self) -> PeerAddr {
+        self.address
+    }
+
+    /// Makes this node compile in a separate process.
+    pub fn compiling_in(self, check: CompileCheck) -> BoundServer {
+        BoundServer { check: Some(check), ..self }
+    }
+
+    /// Allows the bootstrap node to start only once until a backup has been restored.
+    pub fn to_be_restored(self) -> BoundServer {
+        BoundServer { is_restoring: true, ..self }
+    }
+
+    /// Starts the directory's node and serves it.
+    pub fn serve(self, timing: Timing) -> BoxFuture<Result<Server, ServerError>> {
+        // Boxed so that it is compiled once in this crate, not in every binary.
+        Box::pin(async move {
+            let server = self.start(timing).await?;
+            server.serve();
+            Ok(server)
+        })
+    }
+
+    /// Starts the node, which handles no requests until [`Server::serve`]. Closes the socket on
+    /// failure.
+    pub async fn start(self, timing: Timing) -> Result<Server, ServerError> {
+        let transport = self.transport.clone();
+        let started = self.start_node(timing).await;
+        if started.is_err() {
+            transport.close().await;
+        }
+        started
+    }
+
+    async fn start_node(self, timing: Timing) -> Result<Server, ServerError> {
+        let BoundServer { directory, transport, address, listen, check, is_restoring } = self;
+        let log =
+            if is_restoring { directory.open_log_to_restore()? } else { directory.open_log()? };
+        let known = directory.identity()?;
+        let identity = Identity { address, listen, ..known.clone() };
+        // The key is valid only for this run, not after a restart.
+        let rescued = Identity { rescuer: None, ..identity.clone() };
+        let path = directory.path().to_path_buf();
+        let cache = Some(path.join("modules"));
+        let functions = aspen_functions::Options { cache, check, ..Default::default() };
+        let functions = Arc::new(WasmFunctions::new(functions).context(EngineSnafu)?);
+        let clock = Clock::system();
+        let is_moved = identity != known;
+        let config = NodeConfig { identity: identity.clone(), states: path, timing, clock };
+        let node = ShardedRaftNode::start(config, log, transport.clone(), functions).await?;
+        let joined_at = known.peers.iter().find(|peer| peer.id == address.id).copied();
+        let before = if is_moved { known.address } else { joined_at.unwrap_or(address) };
+        let checked = ensure_no_duplicate(&node, address, before, None).await;
+        let checked = checked.and_then(|silent| {
+            // A failed start leaves the directory unchanged.
+            let saved = if rescued != known { directory.save(&rescued) } else { Ok(()) };
+            saved.map(|()| silent).map_err(ServerError::from)
+        });
+        match checked {
+            Ok(silent) => Ok(Server { directory, transport, address, node, silent }),
+            Err(error) => {
+                node.stop().await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Closes the socket.
+    pub async fn close(self) {
+        self.transport.close().await;
+    }
+}
+
+impl Server {
+    /// Starts accepting connections. Called once.
+    pub fn serve(&self) {
+        self.transport.serve(Arc::new(NodeHandler(self.node.clone())));
+    }
+
+    pub fn node(&self) -> &Arc<ShardedRaftNode> {
+        &self.node
+    }
+
+    pub fn directory(&self) -> &Directory {
+        &self.directory
+    }
+
+    /// Returns the node's key and advertised address.
+    pub fn address(&self) -> PeerAddr {
+        self.address
+    }
+
+    /// Returns another address of this node at which no process responded during startup.
+    pub fn silent(&self) -> Option<PeerAddr> {
+        self.silent
+    }
+
+    /// Stops gracefully.
+    pub fn stop(self) -> BoxFuture<()> {
+        Box::pin(async move {
+            self.node.stop().await;
+            self.transport.close().await;
+        })
+    }
+}
+
+/// Binds the socket of a node. Port 0 stands for the first free one of [`candidate_ports`].
+async fn bind_socket(secret: Secret, bind: SocketAddr) -> Result<Arc<IrohTransport>, NetError> {
+    let is_taken = |bind| UdpSocket::bind(bind).is_err_and(|it| it.kind() == ErrorKind::AddrInUse);
+    if bind.port() == 0 {
+        let ports = candidate_ports(UNIX_EPOCH.elapsed().unwrap_or_default());
+        let free = ports.map(|port| SocketAddr::new(bind.ip(), port)).filter(|it| !is_taken(*it));
+        for bind in free.take(BIND_ATTEMPTS_MAX) {
+            // Another process may have been faster.
+            if let Ok(bound) =
+                IrohTransport::bind(IrohConfig { secret: secret.clone(), bind }).await
+            {
+                return Ok(bound);
+            }
+        }
+    }
+    IrohTransport::bind(IrohConfig { secret, bind }).await
+}
+
+/// Checks that no other process is running as the same node, which would be unsafe. Two processes
+/// cannot share an address, so if the cluster has a different address for the node than this
+/// directory does, nothing may respond there. A node without a placement map probes `before`
+/// instead. Returns the probed address; skips the probe if it equals `silent`.
+pub(crate) async fn ensure_no_duplicate(
+    node: &ShardedRaftNode,
+    own: PeerAddr,
+    before: PeerAddr,
+    silent: Option<PeerAddr>,
+) -> Result<Option<PeerAddr>, ServerError> {
+    let id = node.id();
+    let known = node.map().placement.address(id).and_then(|address| address.parse().ok());
+    let known: PeerAddr = known.unwrap_or(before);
+    if known == own {
+        return Ok(None);
+    }
+    if silent == Some(known) {
+        return Ok(silent);
+    }
+    let secret = Secret::generate();
+    let bind = SocketAddr::from((std::net::Ipv4Addr::UNSPECIFIED, 0));
+    let outsider = IrohTransport::bind(IrohConfig { secret, bind }).await?;
+    let answers = aspen_node::is_running(&known, &*outsider).await;
+    outsider.close().await;
+    let reason = format!(
+        "another process is running as node {id} at {}: this directory is a copy and must not be \
+         used; join with an empty one",
+        known.addr
+    );
+    snafu::ensure!(!answers, MismatchSnafu { reason });
+    Ok(Some(known))
+}
+
+/// Bootstraps the first node of a new cluster; `client` is the key that tickets carry.
+pub fn found(
+    bound: &BoundServer,
+    shards: u16,
+    factor: u8,
+    client: &Secret,
+) -> Result<Identity, ServerError> {
+    check_shards(shards)?;
+    check_factor(factor)?;
+    let cluster = random_cluster();
+    let mut identity = bound.identity(cluster, NodeId::new(1), shards);
+    identity.factor = factor;
+    identity.peers.push(bound.address());
+    identity.clients.push(client.public());
+    bound.directory.create(&identity)?;
+    Ok(identity)
+}
+
+/// Checks that a cluster has 1 to 256 shards.
+pub fn check_shards(shards: u16) -> Result<(), ServerError> {
+    match aspen_core::placement::ShardRouter::new(shards) {
+        Ok(_) => Ok(()),
+        Err(error) => MismatchSnafu { reason: error.to_string() }.fail(),
+    }
+}
+
+/// Checks that a shard has 1, 3 or 5 replicas.
+pub fn check_factor(factor: u8) -> Result<(), ServerError> {
+    let reason = format!("replication factor must be 1, 3 or 5, not {factor}");
+    let is_one = aspen_core::limits::REPLICATION_FACTORS.contains(&factor);
+    snafu::ensure!(is_one, MismatchSnafu { reason });
+    Ok(())
+}
+
+/// Checks that `wanted`, if given, equals `made`, the fixed shard count of `dir`.
+pub fn same_shards(dir: &Path, made: u16, wanted: Option<u16>) -> Result<(), ServerError> {
+    let Some(wanted) = wanted.filter(|wanted| *wanted != made) else { return Ok(()) };
+    let reason = format!("{} was created with {made} shards, not {wanted}", dir.display());
+    MismatchSnafu { reason }.fail()
+}
+
+/// Generates a random, unique cluster id.
+pub fn random_cluster() -> u128 {
+    let bytes = Secret::generate().to_bytes();
+    u128::from_be_bytes(bytes[..16].try_into().expect("a secret has 32 bytes"))
+}
+
+/// Writes a ticket to `path`, readable only by its owner.
+pub fn write_ticket(path: &Path, ticket: &Ticket) -> Result<(), ServerError> {
+    Ok(aspen_node::replace_file(path, ticket.to_string().as_bytes())?)
+}

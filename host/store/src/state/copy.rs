@@ -1,0 +1,78 @@
+//! Copies a state file, for a snapshot or a vacuum.
+//!
+//! Guarantees that the copy is throttled and written back as it grows, so that syncing the Raft log
+//! never waits for all of it. Out of scope: renaming the copy, and deleting it after an error.
+
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use rusqlite::Connection;
+use snafu::ResultExt;
+
+use crate::error::{FileSnafu, StateStorageSnafu, StoreError};
+use crate::files;
+use crate::limits::{PROGRESS_INSTRUCTIONS, WRITE_BACK_BYTES};
+use crate::throttle::IoThrottle;
+
+/// Durably copies `db` to the new file `path`, in key order and without free pages. This reads, and
+/// therefore validates, every page in use. Fails early if `is_interrupted` returns true.
+pub fn copy(
+    db: &mut Connection,
+    path: &Path,
+    throttle: &IoThrottle,
+    is_interrupted: impl Fn() -> bool + Send + 'static,
+) -> Result<(), StoreError> {
+    let context = FileSnafu { what: "writing", path };
+    // SQLite accepts an empty file as the target. The mode is SQLite's default.
+    let file = File::options().write(true).create_new(true).mode(0o644).open(path);
+    let file = file.context(context)?;
+    // Linux reports a write-back error once to each open file, so the handler can ignore errors on
+    // its own handle: syncing `file` still fails.
+    let growing = File::open(path).context(context)?;
+    let (throttle, mut written) = (throttle.clone(), 0);
+    let handler = move || {
+        let length = growing.metadata().map_or(0, |metadata| metadata.len());
+        if length >= written + WRITE_BACK_BYTES {
+            let _ = files::write_back(&growing, written, &throttle);
+            throttle.acquire(length - written);
+            written = length;
+        }
+        is_interrupted()
+    };
+    with_progress_handler(db, handler, |db| db.execute("VACUUM INTO ?1", [path.to_string_lossy()]))
+        .context(StateStorageSnafu { what: "copying", path })?;
+    file.sync_data().context(context)?;
+    files::sync(path)
+}
+
+fn with_progress_handler<T>(
+    db: &mut Connection,
+    handler: impl FnMut() -> bool + Send + 'static,
+    work: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+) -> rusqlite::Result<T> {
+    db.progress_handler(PROGRESS_INSTRUCTIONS, Some(handler))?;
+    let result = work(db);
+    db.progress_handler(0, None::<fn() -> bool>)?;
+    result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn storage_interrupted_copy_leaves_the_connection_usable() {
+        let (dir, throttle) = (tempfile::tempdir().unwrap(), IoThrottle::new());
+        let mut db = Connection::open(dir.path().join("state")).unwrap();
+        db.execute_batch("CREATE TABLE kv (value)").unwrap();
+        db.execute_batch(&"INSERT INTO kv VALUES (zeroblob(100000));".repeat(50)).unwrap();
+        let total = |db: &Connection| {
+            db.query_row("SELECT sum(length(value)) FROM kv", [], |row| row.get(0))
+        };
+        copy(&mut db, &dir.path().join("partial"), &throttle, || true).unwrap_err();
+        assert_eq!(total(&db), Ok(5_000_000));
+        copy(&mut db, &dir.path().join("copy"), &throttle, || false).unwrap();
+        assert_eq!(total(&Connection::open(dir.path().join("copy")).unwrap()), Ok(5_000_000));
+    }
+}

@@ -1,0 +1,87 @@
+//! Generates a typed Rust, TypeScript or Python client module for a component.
+//!
+//! The input is a component, WIT, or a cluster's description of an uploaded component. The output
+//! depends only on its language's client library. `aspen_client::typed` provides what Rust modules
+//! share: conversions, and errors for functions that have since changed. `tests/src/typed` holds
+//! checked-in modules that tests call and compare with the current output. Guarantees identical,
+//! rustfmt-formatted output on every machine. WIT provides names and comments, and a component only
+//! names. An uploaded component has no type names, so types are named after where they are used.
+//! The command is in `commands/client_gen.rs`.
+
+pub mod error;
+
+mod names;
+
+mod model;
+
+mod uploaded;
+mod wit;
+pub mod interface;
+mod write;
+mod typescript;
+mod python;
+
+use std::path::Path;
+
+use aspen_client::Manifest;
+use aspen_core::function::FunctionSignature;
+use aspen_functions::check;
+use snafu::{ResultExt, ensure};
+
+use crate::client_gen::error::{ClientGenError, ComponentSnafu, ReadSnafu, WorldOfComponentSnafu};
+use crate::client_gen::model::Module;
+pub use crate::language::Language;
+
+fn write_in(language: Language, module: &Module) -> String {
+    match language {
+        Language::Rust => write::module(module),
+        Language::Typescript => typescript::module(module),
+        Language::Python => python::module(module),
+    }
+}
+
+/// The source, the name and the language of a client.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    pub language: Language,
+    /// The WIT world; optional if there is only one.
+    pub world: Option<String>,
+    /// The alias to call; defaults to the world or file name.
+    pub name: Option<String>,
+}
+
+/// Writes the module for a component's file, a WIT file or directory, or a crate's directory with
+/// its WIT in `wit`.
+pub fn from_path(path: &Path, options: &Options) -> Result<String, ClientGenError> {
+    let inside = path.join("wit");
+    let path = if inside.is_dir() { &inside } else { path };
+    let is_wit = path.is_dir() || path.extension().is_some_and(|extension| extension == "wit");
+    if is_wit {
+        // wit-parser reports a missing file in many lines.
+        std::fs::metadata(path).context(ReadSnafu { path })?;
+        let (world, name) = (options.world.as_deref(), options.name.as_deref());
+        return Ok(write_in(options.language, &wit::from_wit(path, world, name)?));
+    }
+    let bytes = std::fs::read(path).context(ReadSnafu { path })?;
+    let manifest = check(&bytes).context(ComponentSnafu { path })?;
+    ensure!(options.world.is_none(), WorldOfComponentSnafu { path });
+    let stem = path.file_stem().unwrap_or_default().to_string_lossy().replace('_', "-");
+    let name = options.name.clone().unwrap_or(stem);
+    Ok(write_in(options.language, &wit::from_component(&bytes, &manifest, name)?))
+}
+
+/// Returns the exported functions of the only world in a WIT directory.
+pub fn signatures(wit: &Path) -> Result<Vec<FunctionSignature>, ClientGenError> {
+    // No client is written. The world's own name could collide with that of a type.
+    let module = wit::from_wit(wit, None, Some("unnamed-client"))?;
+    Ok(module.functions.iter().map(|function| module.signature(function)).collect())
+}
+
+/// Writes the module for a component as a cluster describes it.
+pub fn from_manifest(
+    manifest: &Manifest,
+    name: &str,
+    language: Language,
+) -> Result<String, ClientGenError> {
+    Ok(write_in(language, &uploaded::from_manifest(manifest, name)?))
+}

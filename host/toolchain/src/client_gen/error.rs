@@ -1,0 +1,57 @@
+//! Errors from generating a client from a component or WIT.
+
+use std::io;
+use std::path::PathBuf;
+
+use aspen_functions::ComponentError;
+use snafu::Snafu;
+
+/// A client could not be generated.
+#[derive(Debug, Snafu)]
+#[snafu(visibility(pub(super)))]
+pub enum ClientGenError {
+    /// A file could not be read.
+    #[snafu(display("cannot read {}: {source}", path.display()))]
+    Read { path: PathBuf, source: io::Error },
+    /// The file is not a valid component for upload.
+    #[snafu(display("{}: {source}", path.display()))]
+    Component { path: PathBuf, source: ComponentError },
+    /// The WIT does not parse, or has no such world, or several and none was named.
+    #[snafu(display("{message}"))]
+    Wit {
+        /// The problem and its location; `wit-parser` has no error kinds.
+        message: String,
+    },
+    /// A world was specified for a component, which has only one.
+    #[snafu(display("--world applies only to WIT sources, but {} is a component", path.display()))]
+    WorldOfComponent { path: PathBuf },
+    /// The world exports an interface.
+    #[snafu(display(
+        "the world exports interface {interface}; export functions directly from the world"
+    ))]
+    InterfaceExport {
+        /// Its name.
+        interface: String,
+    },
+    /// The world exports no function.
+    #[snafu(display("world {world} exports no functions"))]
+    NoFunction { world: String },
+    /// A function uses a type that Aspen does not support.
+    #[snafu(display("function {function:?} cannot be called: {why}"))]
+    Unsupported { function: String, why: &'static str },
+    /// Two WIT names map to the same Rust name.
+    #[snafu(display("{first} and {second} would both be {rust} in Rust{remedy}"))]
+    SameName {
+        first: String,
+        second: String,
+        /// The name in Rust.
+        rust: String,
+        /// The remedy, if there is one.
+        remedy: &'static str,
+    },
+    /// The alias is invalid or has no letters from which to form a Rust name.
+    #[snafu(display(
+        "invalid client name {name:?}; use --name with a name consisting of a-z, 0-9 and '-'"
+    ))]
+    BadName { name: String },
+}

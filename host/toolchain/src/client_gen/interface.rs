@@ -1,0 +1,227 @@
+//! Prints a component's interface as WIT, and lists the breaking changes between two interfaces.
+//!
+//! Guarantees that each named type is defined once, and that a change to it is reported once.
+//! Types are compared by structure, so renaming a type or a parameter is not a change.
+
+use std::collections::BTreeSet;
+
+use aspen_core::function::Manifest;
+
+use crate::client_gen::error::ClientGenError;
+use crate::client_gen::model::{Definition, Function, Module, NamedType, Part, Shape};
+use crate::client_gen::{uploaded, wit};
+
+/// A component's functions and the named types that they use.
+pub struct Interface(Module);
+
+impl Interface {
+    /// Reads type names from `component`. Without it, types are named after their first use.
+    pub fn new(manifest: &Manifest, component: Option<&[u8]>) -> Result<Self, ClientGenError> {
+        let name = "unnamed-client";
+        let named = component.and_then(|it| wit::from_component(it, manifest, name.into()).ok());
+        if let Some(module) = named.or_else(|| uploaded::from_manifest(manifest, name).ok()) {
+            return Ok(Interface(module));
+        }
+        // Names can collide, and the model rejects very long tuples. Print such types inline.
+        let mut module = Module::new(name, String::new())?;
+        for function in &manifest.functions {
+            let params = function.params.iter();
+            let params = params.map(|it| Part::param(&it.name, Shape::Leaf(it.ty.clone())));
+            let result = function.result.clone().map(Shape::Leaf);
+            module.add_function(&function.name, None, params.collect(), result);
+        }
+        Ok(Interface(module))
+    }
+
+    /// Returns true if any function uses a named type.
+    pub fn has_named_types(&self) -> bool {
+        !self.0.types.is_empty()
+    }
+
+    /// Returns one line for each type definition, then one for each function.
+    pub fn lines(&self) -> Vec<String> {
+        let types = self.0.types.iter().map(|ty| self.definition(ty));
+        let functions = self.0.functions.iter().map(|it| self.signature(it));
+        types.chain(BTreeSet::from_iter(functions)).collect()
+    }
+
+    /// Returns one line for each change that breaks the callers of `old`.
+    pub fn breaking_changes(&self, old: &Interface) -> BTreeSet<String> {
+        let mut diff = Diff { old, new: self, lines: BTreeSet::new() };
+        old.0.functions.iter().for_each(|function| diff.function(function));
+        diff.lines
+    }
+
+    fn definition(&self, NamedType { wit: name, definition, .. }: &NamedType) -> String {
+        if let Definition::Alias(shape) = definition {
+            return format!("type {name} = {}", self.name(Some(shape)));
+        }
+        let (keyword, noun, parts) = members(definition);
+        format!("{keyword} {name} {{ {} }}", self.list(noun, parts))
+    }
+
+    fn signature(&self, Function { wit: name, params, result, .. }: &Function) -> String {
+        let result = result.as_ref().map(|shape| format!(" -> {}", self.name(Some(shape))));
+        format!("{name}: func({}){}", self.list("parameter", params), result.unwrap_or_default())
+    }
+
+    fn list(&self, noun: &str, parts: &[Part]) -> String {
+        let part = |part: &Part| match part.shape.as_ref() {
+            None => part.wit.clone(),
+            shape if noun == "case" => format!("{}({})", part.wit, self.name(shape)),
+            shape => format!("{}: {}", part.wit, self.name(shape)),
+        };
+        parts.iter().map(part).collect::<Vec<_>>().join(", ")
+    }
+
+    fn name(&self, shape: Option<&Shape>) -> String {
+        match shape {
+            None => "_".into(),
+            Some(Shape::Leaf(ty)) => ty.to_string(),
+            Some(Shape::Named(index)) => self.0.types[*index].wit.clone(),
+            Some(Shape::Result(None, None)) => "result".into(),
+            Some(shape) => {
+                let (keyword, arguments) = generic(shape).unwrap_or_default();
+                let names: Vec<_> = arguments.into_iter().map(|it| self.name(it)).collect();
+                format!("{keyword}<{}>", names.join(", "))
+            }
+        }
+    }
+}
+
+/// Returns a definition's keyword, the noun for its members, and the members.
+fn members(definition: &Definition) -> (&'static str, &'static str, &[Part]) {
+    match definition {
+        Definition::Record(parts) => ("record", "field", parts),
+        Definition::Variant(parts) => ("variant", "case", parts),
+        Definition::Enum(parts) => ("enum", "case", parts),
+        Definition::Flags(parts) => ("flags", "flag", parts),
+        Definition::Alias(_) => ("type", "", &[]),
+    }
+}
+
+/// Returns the keyword and the arguments of a generic type.
+fn generic(shape: &Shape) -> Option<(&'static str, Vec<Option<&Shape>>)> {
+    Some(match shape {
+        Shape::List(inner) => ("list", vec![Some(&**inner)]),
+        Shape::Option(inner) => ("option", vec![Some(&**inner)]),
+        Shape::Result(ok, None) => ("result", vec![ok.as_deref()]),
+        Shape::Result(ok, err) => ("result", vec![ok.as_deref(), err.as_deref()]),
+        Shape::Tuple(parts) => ("tuple", parts.iter().map(Some).collect()),
+        Shape::Leaf(_) | Shape::Named(_) => return None,
+    })
+}
+
+struct Diff<'a> {
+    old: &'a Interface,
+    new: &'a Interface,
+    lines: BTreeSet<String>,
+}
+
+impl Diff<'_> {
+    fn function(&mut self, old: &Function) {
+        let place = format!("function {}", old.wit);
+        let Some(new) = self.new.0.functions.iter().find(|it| it.wit == old.wit) else {
+            self.lines.insert(format!("{place} was removed"));
+            return;
+        };
+        if old.params.len() == new.params.len() {
+            for (old, new) in old.params.iter().zip(&new.params) {
+                let place = format!("{place}: parameter {}", new.wit);
+                self.shape(&place, old.shape.as_ref(), new.shape.as_ref());
+            }
+        } else {
+            self.parts(&place, "parameter", &old.params, &new.params);
+        }
+        self.shape(&format!("{place}: result"), old.result.as_ref(), new.result.as_ref());
+    }
+
+    fn parts(&mut self, place: &str, noun: &str, old: &[Part], new: &[Part]) {
+        let mut order = vec![];
+        for part in old {
+            let place = format!("{place}: {noun} {}", part.wit);
+            if let Some(index) = new.iter().position(|it| it.wit == part.wit) {
+                order.push(index);
+                self.shape(&place, part.shape.as_ref(), new[index].shape.as_ref());
+            } else {
+                self.lines.insert(format!("{place} was removed"));
+            }
+        }
+        let added = new.iter().filter(|part| old.iter().all(|it| it.wit != part.wit));
+        self.lines.extend(added.map(|part| format!("{place}: {noun} {} was added", part.wit)));
+        if !order.is_sorted() {
+            self.lines.insert(format!("{place}: {noun}s were reordered"));
+        }
+    }
+
+    fn shape(&mut self, place: &str, old: Option<&Shape>, new: Option<&Shape>) {
+        let (before, after) = (&self.old.0, &self.new.0);
+        if old.map(|it| before.ty(it)) == new.map(|it| after.ty(it)) {
+            return;
+        }
+        let (old, new) = (old.map(|it| before.behind(it)), new.map(|it| after.behind(it)));
+        if let (Some(Shape::Named(old)), Some(Shape::Named(new))) = (old, new) {
+            let NamedType { wit: name, definition, .. } = &after.types[*new];
+            let (was, _, old) = members(&before.types[*old].definition);
+            let (keyword, noun, new) = members(definition);
+            if was == keyword {
+                return self.parts(&format!("{keyword} {name}"), noun, old, new);
+            }
+            self.lines.insert(format!("type {name} changed from {was} to {keyword}"));
+        } else if let Some(((was, old), (now, new))) =
+            old.and_then(generic).zip(new.and_then(generic))
+            && (was, old.len()) == (now, new.len())
+        {
+            old.into_iter().zip(new).for_each(|(old, new)| self.shape(place, old, new));
+        } else {
+            let (old, new) = (self.old.name(old), self.new.name(new));
+            self.lines.insert(format!("{place} uses {new} instead of {old}"));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn interface(world: &str) -> Interface {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("w.wit");
+        std::fs::write(&path, format!("package a:b; world w {{ {world} }}")).unwrap();
+        Interface(wit::from_wit(&path, None, None).unwrap())
+    }
+
+    const SHOP: &str = "record item { id: u32, note: string }
+        export add: func(new: item) -> result<_, string>;
+        export all: func() -> list<item>;";
+
+    #[test]
+    fn named_type_is_defined_once() {
+        let want = [
+            "record item { id: u32, note: string }",
+            "add: func(new: item) -> result<_, string>",
+            "all: func() -> list<item>",
+        ];
+        assert_eq!(interface(SHOP).lines(), want);
+    }
+
+    #[test]
+    fn only_the_difference_is_reported() {
+        let check = |from: &str, to: &str, want: &[&str]| {
+            let changes = interface(&SHOP.replace(from, to)).breaking_changes(&interface(SHOP));
+            assert_eq!(Vec::from_iter(changes), want);
+        };
+        check("item", "article", &[]);
+        check("new", "other", &[]);
+        check("u32", "u64", &["record item: field id uses u64 instead of u32"]);
+        check(", note: string", "", &["record item: field note was removed"]);
+        check(
+            "id: u32, note: string",
+            "note: string, id: u32",
+            &["record item: fields were reordered"],
+        );
+        check("func()", "func(limit: u8)", &["function all: parameter limit was added"]);
+        check("list<item>", "item", &["function all: result uses item instead of list<item>"]);
+        check("all", "every", &["function all was removed"]);
+    }
+}

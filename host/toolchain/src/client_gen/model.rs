@@ -1,0 +1,280 @@
+//! The intermediate model of a client: its types and functions, with their WIT and Rust names.
+//!
+//! Guarantees that every name is valid in Rust and that no two types share a name.
+
+use std::collections::BTreeMap;
+
+use aspen_core::function::{Field, FunctionSignature, Type};
+use aspen_core::ids::ComponentHash;
+
+use crate::client_gen::error::{BadNameSnafu, ClientGenError, SameNameSnafu};
+use crate::client_gen::names::{self, camel, snake};
+
+pub(super) struct Module {
+    /// The source, for the header of the module.
+    pub(super) origin: String,
+    /// The component's doc comment.
+    pub(super) docs: Option<String>,
+    /// The alias that calls use.
+    pub(super) component: String,
+    /// The name of the client struct.
+    pub(super) client: String,
+    /// The component that the module is made from; `None` for WIT.
+    pub(super) hash: Option<ComponentHash>,
+    /// The types that the functions use, in dependency order.
+    pub(super) types: Vec<NamedType>,
+    /// The functions in declared order.
+    pub(super) functions: Vec<Function>,
+    /// The WIT name of each Rust name.
+    taken: BTreeMap<String, String>,
+}
+
+/// A type that has a name.
+pub(super) struct NamedType {
+    pub(super) wit: String,
+    pub(super) rust: String,
+    pub(super) docs: Option<String>,
+    pub(super) definition: Definition,
+    size: Size,
+}
+
+/// The size of a type with all the types that it names, as the upload check counts it.
+#[derive(Clone, Copy)]
+pub(super) struct Size {
+    pub(super) parts: usize,
+    pub(super) depth: usize,
+}
+
+/// The definition of a named type.
+pub(super) enum Definition {
+    Record(Vec<Part>),
+    Variant(Vec<Part>),
+    Enum(Vec<Part>),
+    Flags(Vec<Part>),
+    Alias(Shape),
+}
+
+/// A field, a case, a flag or a parameter.
+pub(super) struct Part {
+    pub(super) wit: String,
+    pub(super) rust: String,
+    pub(super) docs: Option<String>,
+    /// Its type; `None` for flags and for cases without a payload.
+    pub(super) shape: Option<Shape>,
+}
+
+/// A reference to a type.
+#[derive(Clone)]
+pub(super) enum Shape {
+    /// A primitive type.
+    Leaf(Type),
+    List(Box<Shape>),
+    Option(Box<Shape>),
+    Result(Option<Box<Shape>>, Option<Box<Shape>>),
+    Tuple(Vec<Shape>),
+    /// An index into [`Module::types`].
+    Named(usize),
+}
+
+pub(super) struct Function {
+    pub(super) wit: String,
+    pub(super) rust: String,
+    pub(super) docs: Option<String>,
+    pub(super) params: Vec<Part>,
+    pub(super) result: Option<Shape>,
+}
+
+impl Part {
+    pub(super) fn field(wit: &str, docs: Option<String>, shape: Option<Shape>) -> Part {
+        Part { wit: wit.into(), rust: snake(wit, names::KEYWORDS), docs, shape }
+    }
+
+    pub(super) fn param(wit: &str, shape: Shape) -> Part {
+        let rust = snake(wit, names::PARAMS);
+        Part { wit: wit.into(), rust, docs: None, shape: Some(shape) }
+    }
+
+    pub(super) fn case(wit: &str, docs: Option<String>, shape: Option<Shape>) -> Part {
+        Part { wit: wit.into(), rust: camel(wit), docs, shape }
+    }
+}
+
+impl Module {
+    /// A module without types and functions.
+    pub(super) fn new(component: &str, origin: String) -> Result<Module, ClientGenError> {
+        let client = camel(component);
+        let is_good = aspen_core::ids::Name::new(component).is_ok() && !client.is_empty();
+        snafu::ensure!(is_good, BadNameSnafu { name: component });
+        let taken = BTreeMap::from([(client.clone(), format!("the client of {component}"))]);
+        let (component, docs, hash) = (component.to_string(), None, None);
+        Ok(Module {
+            origin,
+            docs,
+            component,
+            client,
+            hash,
+            types: vec![],
+            functions: vec![],
+            taken,
+        })
+    }
+
+    /// Adds a type.
+    pub(super) fn add(
+        &mut self,
+        wit: &str,
+        docs: Option<String>,
+        definition: Definition,
+    ) -> Result<Shape, ClientGenError> {
+        if let Definition::Variant(cases) | Definition::Enum(cases) = &definition {
+            distinct(wit, cases)?;
+        }
+        let rust = camel(wit);
+        let second = format!("type {wit}");
+        if let Some(first) = self.taken.insert(rust.clone(), second.clone()) {
+            let remedy = "; choose a different client name with --name, or rename the type";
+            return SameNameSnafu { first, second, rust, remedy }.fail();
+        }
+        let size = match &definition {
+            Definition::Record(parts)
+            | Definition::Variant(parts)
+            | Definition::Enum(parts)
+            | Definition::Flags(parts) => {
+                self.size_around(parts.iter().filter_map(|part| part.shape.as_ref()))
+            }
+            Definition::Alias(shape) => self.size(shape),
+        };
+        self.types.push(NamedType { wit: wit.into(), rust, docs, definition, size });
+        Ok(Shape::Named(self.types.len() - 1))
+    }
+
+    /// Adds a function.
+    pub(super) fn add_function(
+        &mut self,
+        wit: &str,
+        docs: Option<String>,
+        params: Vec<Part>,
+        result: Option<Shape>,
+    ) {
+        let rust = snake(wit, names::METHODS);
+        self.functions.push(Function { wit: wit.into(), rust, docs, params, result });
+    }
+
+    /// Resolves type aliases to the underlying type.
+    pub(super) fn behind<'a>(&'a self, mut shape: &'a Shape) -> &'a Shape {
+        while let Shape::Named(at) = shape
+            && let Definition::Alias(other) = &self.types[*at].definition
+        {
+            shape = other;
+        }
+        shape
+    }
+
+    /// Returns the size of a type.
+    pub(super) fn size(&self, shape: &Shape) -> Size {
+        match shape {
+            Shape::Leaf(_) => self.size_around([]),
+            Shape::List(inner) | Shape::Option(inner) => self.size_around([&**inner]),
+            Shape::Result(ok, err) => {
+                self.size_around([ok, err].into_iter().flatten().map(|s| &**s))
+            }
+            Shape::Tuple(parts) => self.size_around(parts),
+            Shape::Named(at) => self.types[*at].size,
+        }
+    }
+
+    /// Returns the size of a type that holds others.
+    fn size_around<'a>(&self, held: impl IntoIterator<Item = &'a Shape>) -> Size {
+        held.into_iter().fold(Size { parts: 1, depth: 1 }, |all, shape| {
+            let Size { parts, depth } = self.size(shape);
+            Size { parts: all.parts.saturating_add(parts), depth: all.depth.max(depth + 1) }
+        })
+    }
+
+    /// Returns true if a type contains a float, which cannot be ordered or hashed.
+    pub(super) fn has_float(&self, shape: &Shape) -> bool {
+        let any = |parts: &[Part]| parts.iter().any(|part| part.has_float(self));
+        let maybe = |shape: &Option<Box<Shape>>| shape.as_ref().is_some_and(|s| self.has_float(s));
+        match shape {
+            Shape::Leaf(ty) => matches!(ty, Type::F32 | Type::F64),
+            Shape::List(inner) | Shape::Option(inner) => self.has_float(inner),
+            Shape::Result(ok, err) => maybe(ok) || maybe(err),
+            Shape::Tuple(parts) => parts.iter().any(|part| self.has_float(part)),
+            Shape::Named(at) => match &self.types[*at].definition {
+                Definition::Record(parts) | Definition::Variant(parts) => any(parts),
+                Definition::Enum(_) | Definition::Flags(_) => false,
+                Definition::Alias(shape) => self.has_float(shape),
+            },
+        }
+    }
+
+    /// Returns a function's signature as `describe` shows it, without type names.
+    pub(super) fn signature(&self, function: &Function) -> FunctionSignature {
+        FunctionSignature {
+            name: function.wit.clone(),
+            params: self.fields(&function.params),
+            result: function.result.as_ref().map(|shape| self.ty(shape)),
+        }
+    }
+
+    fn fields(&self, parts: &[Part]) -> Vec<Field> {
+        let field = |part: &Part| {
+            let ty = part.shape.as_ref().map(|shape| self.ty(shape));
+            Some(Field { name: part.wit.clone(), ty: ty? })
+        };
+        parts.iter().filter_map(field).collect()
+    }
+
+    pub(super) fn ty(&self, shape: &Shape) -> Type {
+        let boxed = |shape: &Shape| Box::new(self.ty(shape));
+        let maybe = |shape: &Option<Box<Shape>>| shape.as_deref().map(boxed);
+        let names = |parts: &[Part]| parts.iter().map(|part| part.wit.clone()).collect();
+        match shape {
+            Shape::Leaf(ty) => ty.clone(),
+            Shape::List(inner) => Type::List(boxed(inner)),
+            Shape::Option(inner) => Type::Option(boxed(inner)),
+            Shape::Result(ok, err) => Type::Result(maybe(ok), maybe(err)),
+            Shape::Tuple(parts) => Type::Tuple(parts.iter().map(|part| self.ty(part)).collect()),
+            Shape::Named(at) => match &self.types[*at].definition {
+                Definition::Record(fields) => Type::Record(self.fields(fields)),
+                Definition::Variant(cases) => {
+                    let case = |case: &Part| {
+                        (case.wit.clone(), case.shape.as_ref().map(|shape| self.ty(shape)))
+                    };
+                    Type::Variant(cases.iter().map(case).collect())
+                }
+                Definition::Enum(cases) => Type::Enum(names(cases)),
+                Definition::Flags(flags) => Type::Flags(names(flags)),
+                Definition::Alias(shape) => self.ty(shape),
+            },
+        }
+    }
+}
+
+impl Part {
+    fn has_float(&self, module: &Module) -> bool {
+        self.shape.as_ref().is_some_and(|shape| module.has_float(shape))
+    }
+}
+
+/// Returns why a tuple of this arity is unsupported, or an empty string. Standard traits such as
+/// `Debug` cover at most 12 elements.
+pub(super) fn tuple_problem(parts: usize) -> &'static str {
+    match parts {
+        0 => "it uses an empty tuple",
+        1..=12 => "",
+        _ => "it uses a tuple with more than 12 elements; use a record instead",
+    }
+}
+
+/// Checks that cases have distinct Rust names; for example, `a-1` and `a1` collide.
+fn distinct(wit: &str, cases: &[Part]) -> Result<(), ClientGenError> {
+    let mut seen = BTreeMap::new();
+    for case in cases {
+        let second = format!("case {} of {wit}", case.wit);
+        if let Some(first) = seen.insert(&case.rust, second.clone()) {
+            return SameNameSnafu { first, second, rust: &case.rust, remedy: "" }.fail();
+        }
+    }
+    Ok(())
+}

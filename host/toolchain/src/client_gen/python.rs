@@ -1,0 +1,235 @@
+//! Generates a Python module for the `aspen` package, with a blocking class and an asyncio class.
+//!
+//! Names and types match `host/bindings/python/src/values.rs`. Guarantees that the output passes
+//! `mypy --strict` and runs on Python 3.10.
+
+use std::fmt::Write;
+
+use aspen_core::function::Type;
+
+use crate::client_gen::model::{Definition, Function, Module, NamedType, Part, Shape};
+
+/// Names that no field, parameter or method may have. Source: The Python Language Reference 3.14,
+/// section 2.3.1.
+const KEYWORDS: &[&str] = &[
+    "False", "None", "True", "and", "as", "assert", "async", "await", "break", "class", "continue",
+    "def", "del", "elif", "else", "except", "finally", "for", "from", "global", "if", "import",
+    "in", "is", "lambda", "nonlocal", "not", "or", "pass", "raise", "return", "try", "while",
+    "with", "yield",
+];
+
+/// Additional reserved names, which would shadow built-in types.
+const TYPES: &[&str] = &["bool", "bytes", "float", "int", "list", "set", "str", "tuple"];
+
+/// Additional reserved parameter names, used by every method.
+const PARAMS: &[&str] = &["cross_shard", "key", "query", "returned", "self"];
+
+/// Returns the text of a module.
+pub(super) fn module(module: &Module) -> String {
+    let mut out = Writer { module, text: String::new() };
+    let header = format!(
+        "A typed client for `{}`, generated from {}.\n\n\
+         Do not edit. Regenerate with `aspen function client-gen --lang python`.",
+        module.component, module.origin
+    );
+    out.docs(0, &header);
+    out.lines(
+        0,
+        &["", "from __future__ import annotations", "", "import typing", "", "import aspen"],
+    );
+    for named in &module.types {
+        out.named(named);
+    }
+    out.client(false);
+    out.client(true);
+    out.text
+}
+
+struct Writer<'a> {
+    module: &'a Module,
+    text: String,
+}
+
+impl Writer<'_> {
+    fn line(&mut self, indent: usize, text: &str) {
+        let indent = if text.is_empty() { 0 } else { indent };
+        // Writing to a string cannot fail.
+        let _ = writeln!(self.text, "{:indent$}{text}", "");
+    }
+
+    fn lines(&mut self, indent: usize, lines: &[&str]) {
+        lines.iter().for_each(|line| self.line(indent, line));
+    }
+
+    fn docs(&mut self, indent: usize, docs: &str) {
+        // These would terminate the docstring or start an escape sequence.
+        let docs = docs.trim().replace('\\', "\\\\").replace("\"\"\"", "\\\"\"\"");
+        let end = if docs.contains('\n') { "\n" } else { "" };
+        let docs = format!("\"\"\"{docs}{end}");
+        docs.lines().for_each(|line| self.line(indent, line.trim_end()));
+        if end.is_empty() {
+            self.text.insert_str(self.text.len() - 1, "\"\"\"");
+        } else {
+            self.line(indent, "\"\"\"");
+        }
+    }
+
+    fn named(&mut self, named: &NamedType) {
+        let NamedType { rust: name, docs, definition, .. } = named;
+        self.lines(0, &["", ""]);
+        let alias = match definition {
+            Definition::Record(fields) => return self.record(name, docs.as_deref(), fields),
+            Definition::Alias(shape) => self.ty(shape),
+            Definition::Enum(cases) => format!("typing.Literal[{}]", words(cases)),
+            Definition::Flags(flags) => format!("set[typing.Literal[{}]]", words(flags)),
+            Definition::Variant(cases) => {
+                let case = |Part { wit, shape, .. }: &Part| match shape {
+                    Some(shape) => format!("tuple[typing.Literal[\"{wit}\"], {}]", self.ty(shape)),
+                    None => format!("typing.Literal[\"{wit}\"]"),
+                };
+                let cases: Vec<String> = cases.iter().map(case).collect();
+                format!("typing.Union[{}]", cases.join(", "))
+            }
+        };
+        self.line(0, &format!("{name} = {alias}"));
+        if let Some(docs) = docs {
+            self.docs(0, docs);
+        }
+    }
+
+    fn record(&mut self, name: &str, docs: Option<&str>, fields: &[Part]) {
+        let typed = |part: &Part| {
+            let ty = part.shape.as_ref().map(|shape| self.ty(shape)).unwrap_or_default();
+            (part.wit.replace('-', "_"), ty)
+        };
+        let typed: Vec<(String, String)> = fields.iter().map(typed).collect();
+        let is_taken = |name: &str| KEYWORDS.contains(&name) || TYPES.contains(&name);
+        if typed.iter().any(|(field, _)| is_taken(field)) {
+            // Class syntax does not allow keywords as fields, and its fields would shadow types.
+            self.line(0, &format!("{name} = aspen.TypedDict(\"{name}\", {{"));
+            typed.iter().for_each(|(field, ty)| self.line(4, &format!("\"{field}\": {ty},")));
+            self.line(0, "})");
+            return docs.into_iter().for_each(|docs| self.docs(0, docs));
+        }
+        self.line(0, &format!("class {name}(aspen.TypedDict):"));
+        if let Some(docs) = docs {
+            self.docs(4, docs);
+            self.line(0, "");
+        }
+        for ((field, ty), part) in typed.iter().zip(fields) {
+            for line in part.docs.as_deref().unwrap_or_default().trim_end().lines() {
+                self.line(4, format!("#: {}", line.trim()).trim_end());
+            }
+            self.line(4, &format!("{field}: {ty}"));
+        }
+    }
+
+    fn client(&mut self, is_async: bool) {
+        let Module { component, client, functions, docs, .. } = self.module;
+        let prefix = if is_async { "Async" } else { "" };
+        self.lines(0, &["", ""]);
+        self.line(0, &format!("class {prefix}{client}(aspen.{prefix}Component):"));
+        self.docs(4, docs.as_deref().unwrap_or("The component's functions."));
+        self.line(0, "");
+        let init = format!(
+            "def __init__(self, client: aspen.{prefix}Client, name: str = \"{component}\") -> None:"
+        );
+        self.line(4, &init);
+        self.line(8, "super().__init__(client, name)");
+        for function in functions {
+            self.function(function, is_async);
+        }
+    }
+
+    fn function(&mut self, function: &Function, is_async: bool) {
+        let Function { wit, docs, params, result, .. } = function;
+        let payload = |shape: &Option<Box<Shape>>| {
+            shape.as_ref().map_or("None".into(), |shape| self.ty(shape))
+        };
+        let (ok, error) = match result.as_ref().map(|shape| (shape, self.module.behind(shape))) {
+            None => ("None".into(), None),
+            Some((_, Shape::Result(ok, err))) => (payload(ok), Some(payload(err))),
+            Some((shape, _)) => (self.ty(shape), None),
+        };
+        let (define, wait) = if is_async { ("async def", "await ") } else { ("def", "") };
+        let names: Vec<String> = params.iter().map(|part| snake(&part.wit, PARAMS)).collect();
+        let param = |(name, part): (&String, &Part)| {
+            format!(
+                "{name}: {}, ",
+                part.shape.as_ref().map(|shape| self.ty(shape)).unwrap_or_default()
+            )
+        };
+        let typed: String = names.iter().zip(params).map(param).collect();
+        self.line(0, "");
+        self.line(
+            4,
+            &format!(
+                "{define} {}(self, {typed}*, key: str | bytes, cross_shard: bool = False, \
+                 query: bool = False) -> {ok}:",
+                snake(wit, &[])
+            ),
+        );
+        let mut text = docs.as_deref().unwrap_or_default().trim_end().to_string();
+        if let Some(error) = error {
+            let gap = if text.is_empty() { "" } else { "\n\n" };
+            let value = match error.as_str() {
+                "None" => String::new(),
+                error => format!(" with a value of type `{error}`"),
+            };
+            let _ = write!(text, "{gap}Raises `FunctionError`{value}.");
+        }
+        if !text.is_empty() {
+            self.docs(8, &text);
+        }
+        let args = match &names[..] {
+            [name] => format!("{name},"),
+            names => names.join(", "),
+        };
+        let run = format!("{wait}self._run(\"{wit}\", ({args}), key, cross_shard, query)");
+        if ok == "None" {
+            return self.line(8, &run);
+        }
+        self.line(8, &format!("returned: {ok} = {run}"));
+        self.line(8, "return returned");
+    }
+
+    /// Formats a type reference.
+    fn ty(&self, shape: &Shape) -> String {
+        match shape {
+            Shape::Leaf(ty) => leaf(ty).into(),
+            Shape::List(element) if matches!(**element, Shape::Leaf(Type::U8)) => "bytes".into(),
+            Shape::List(element) => format!("list[{}]", self.ty(element)),
+            Shape::Option(inner) if matches!(self.module.behind(inner), Shape::Option(_)) => {
+                "typing.Optional[aspen.Some]".into()
+            }
+            Shape::Option(inner) => format!("typing.Optional[{}]", self.ty(inner)),
+            Shape::Result(..) => "typing.Union[aspen.Ok, aspen.Err]".into(),
+            Shape::Tuple(parts) => {
+                let parts: Vec<String> = parts.iter().map(|part| self.ty(part)).collect();
+                format!("tuple[{}]", parts.join(", "))
+            }
+            Shape::Named(at) => self.module.types[*at].rust.clone(),
+        }
+    }
+}
+
+fn words(parts: &[Part]) -> String {
+    let words: Vec<String> = parts.iter().map(|part| format!("\"{}\"", part.wit)).collect();
+    words.join(", ")
+}
+
+fn snake(wit: &str, reserved: &[&str]) -> String {
+    let name = wit.replace('-', "_");
+    let is_taken = [KEYWORDS, TYPES, reserved].iter().any(|names| names.contains(&name.as_str()));
+    if is_taken { name + "_" } else { name }
+}
+
+/// Returns the Python type for a primitive.
+fn leaf(ty: &Type) -> &'static str {
+    match ty {
+        Type::Bool => "bool",
+        Type::F32 | Type::F64 => "float",
+        Type::Char | Type::String => "str",
+        _ => "int",
+    }
+}

@@ -1,0 +1,61 @@
+//! `aspen new`: creates a starter function in Rust, TypeScript or Python.
+//!
+//! Guarantees that the project builds and passes its tests unmodified. The SDK is copied into the
+//! project, so it needs only this binary and the language's tools, and its SDK matches the binary
+//! that will run it.
+
+use std::path::{Path, PathBuf};
+
+use snafu::{ResultExt, Snafu, ensure};
+
+use self::template::Template;
+use crate::language::Language;
+
+mod lock;
+mod python;
+mod rust;
+mod template;
+mod typescript;
+
+/// Creates the function `name` in a directory of the same name. Returns the path at which
+/// `aspen build` writes its component.
+pub fn create(name: &str, language: Language) -> Result<PathBuf, ScaffoldError> {
+    let letters = name.bytes().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'-');
+    let words = name.split('-').all(|word| word.starts_with(|c: char| c.is_ascii_lowercase()));
+    let fits = name.len() <= aspen_core::limits::NAME_BYTES_MAX;
+    ensure!(letters && words && fits, InvalidNameSnafu { name });
+    let root = PathBuf::from(name);
+    ensure!(!root.exists(), ExistsSnafu { name });
+    let template = match language {
+        Language::Rust => rust::template(name),
+        Language::Typescript => typescript::template(name),
+        Language::Python => python::template(name),
+    };
+    for (path, text) in &template.own {
+        write(&root.join(path), &text.replace("NAME", name))?;
+    }
+    for (path, text) in template.sdk {
+        write(&root.join(template.sdk_directory).join(path), text)?;
+    }
+    let Template { component, .. } = template;
+    Ok(root.join(component))
+}
+
+/// A project could not be created.
+#[derive(Debug, Snafu)]
+pub enum ScaffoldError {
+    #[snafu(display(
+        "invalid function name {name:?}: use words of a-z and 0-9 that start with a letter, \
+         separated by '-'"
+    ))]
+    InvalidName { name: String },
+    #[snafu(display("{name} already exists"))]
+    Exists { name: String },
+    #[snafu(display("cannot write {}: {source}", path.display()))]
+    Write { path: PathBuf, source: std::io::Error },
+}
+
+fn write(path: &Path, text: &str) -> Result<(), ScaffoldError> {
+    let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+    directory.and_then(|()| std::fs::write(path, text)).context(WriteSnafu { path })
+}

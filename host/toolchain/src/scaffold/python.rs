@@ -1,0 +1,87 @@
+//! A new function in Python: a module, its tests, and the SDK as the package `aspen_guest`.
+
+use super::template::{Template, WIT_WITH_IMPORTS};
+
+/// The package `aspen_guest`.
+const SDK: &[(&str, &str)] = &[
+    ("__init__.py", include_str!("../../../../guest-sdk/python/aspen_guest/__init__.py")),
+    ("_arguments.py", include_str!("../../../../guest-sdk/python/aspen_guest/_arguments.py")),
+    ("_entry.py", include_str!("../../../../guest-sdk/python/aspen_guest/_entry.py")),
+    ("_sandbox.py", include_str!("../../../../guest-sdk/python/aspen_guest/_sandbox.py")),
+    ("_wit.py", include_str!("../../../../guest-sdk/python/aspen_guest/_wit.py")),
+    ("build.py", include_str!("../../../../guest-sdk/python/aspen_guest/build.py")),
+    ("context.py", include_str!("../../../../guest-sdk/python/aspen_guest/context.py")),
+    ("formats.py", include_str!("../../../../guest-sdk/python/aspen_guest/formats.py")),
+    ("keys.py", include_str!("../../../../guest-sdk/python/aspen_guest/keys.py")),
+    ("store.py", include_str!("../../../../guest-sdk/python/aspen_guest/store.py")),
+    ("testing.py", include_str!("../../../../guest-sdk/python/aspen_guest/testing.py")),
+];
+
+const REQUIREMENTS: &str = "# Pure-Python dependencies. `aspen build` installs and bundles them.\n";
+
+/// Points type checkers to the bindings and the packages.
+const PROJECT: &str = r#"[tool.mypy]
+mypy_path = "build/bindings"
+python_executable = ".venv/bin/python"
+
+[tool.pyright]
+extraPaths = ["build/bindings", "build/lib/site-packages"]
+"#;
+
+const CODE: &str = r#""""Named counters. Run the tests with `aspen test`."""
+
+import wit_world
+from aspen_guest import Err, store
+
+
+class WitWorld(wit_world.WitWorld):
+    def add(self, name: str, amount: int) -> int:
+        total = (store.get_u64(name) or 0) + amount
+        if total >= 1 << 64:
+            raise Err("overflow")
+        store.put_u64(name, total)
+        return total
+"#;
+
+const TESTS: &str = r#"import unittest
+
+from aspen_guest import Err
+from aspen_guest.testing import Harness
+
+
+class CounterTest(unittest.TestCase):
+    def setUp(self) -> None:
+        self.shard = Harness()
+
+    def test_counter_adds_up(self) -> None:
+        self.assertEqual(self.shard.call("add", "hits", 2), 2)
+        self.assertEqual(self.shard.call("add", "hits", 3), 5)
+
+    def test_overflow_changes_nothing(self) -> None:
+        self.shard.call("add", "hits", 2)
+        with self.assertRaises(Err):
+            self.shard.call("add", "hits", (1 << 64) - 1)
+        self.assertEqual(self.shard.get_u64("hits"), 2)
+"#;
+
+/// Returns the files of the function `name`.
+pub(super) fn template(name: &str) -> Template {
+    let own = [
+        ("app.py".into(), CODE.into()),
+        ("test_app.py".into(), TESTS.into()),
+        (format!("wit/{name}.wit"), WIT_WITH_IMPORTS.into()),
+        (
+            "wit/deps/aspen-function/aspen.wit".into(),
+            include_str!("../../../../wit/aspen.wit").into(),
+        ),
+        ("requirements.txt".into(), REQUIREMENTS.into()),
+        ("pyproject.toml".into(), PROJECT.into()),
+        (".gitignore".into(), ".venv\n__pycache__\nbuild\n*.wasm\n".into()),
+    ];
+    Template {
+        own: own.into(),
+        sdk_directory: "aspen_guest",
+        sdk: SDK,
+        component: format!("{name}.wasm"),
+    }
+}

@@ -1,0 +1,142 @@
+//! A new function in Rust: a crate, with the SDK as another crate in `aspen/`.
+//!
+//! `lock.rs` pins its dependency versions.
+
+use super::lock::lock;
+use super::template::Template;
+
+/// Lists files of this repository with their paths, which they keep inside `aspen/`.
+macro_rules! files {
+    ($($path:literal,)*) => {
+        &[
+            ("guest-sdk/Cargo.toml", SDK_MANIFEST),
+            $(($path, include_str!(concat!("../../../../", $path)))),*
+        ]
+    };
+}
+
+/// The files of the SDK, by their path inside `aspen/`.
+const SDK: &[(&str, &str)] = files![
+    "wit/aspen.wit",
+    "guest-sdk/src/alloc.rs",
+    "guest-sdk/src/cbor.rs",
+    "guest-sdk/src/cbor/de.rs",
+    "guest-sdk/src/cbor/ser.rs",
+    "guest-sdk/src/cbor/token.rs",
+    "guest-sdk/src/context.rs",
+    "guest-sdk/src/imports.rs",
+    "guest-sdk/src/keys.rs",
+    "guest-sdk/src/lib.rs",
+    "guest-sdk/src/panic.rs",
+    "guest-sdk/src/prefix.rs",
+    "guest-sdk/src/random.rs",
+    "guest-sdk/src/range.rs",
+    "guest-sdk/src/record.rs",
+    "guest-sdk/src/store.rs",
+    "guest-sdk/src/testing.rs",
+    "guest-sdk/src/testing/engine.rs",
+    "guest-sdk/src/testing/faults.rs",
+    "guest-sdk/src/testing/faults/client.rs",
+    "guest-sdk/src/testing/faults/random.rs",
+    "guest-sdk/src/testing/faults/sim.rs",
+    "guest-sdk/src/testing/faults/world.rs",
+    "guest-sdk/src/testing/harness.rs",
+    "guest-sdk/src/testing/host.rs",
+    "guest-sdk/src/testing/limits.rs",
+    "guest-sdk/src/testing/wire.rs",
+    "guest-sdk/src/testing/world.rs",
+    "guest-sdk/src/value.rs",
+];
+
+const SDK_MANIFEST: &str = r#"[package]
+name = "aspen-guest"
+version = "0.1.0"
+edition = "2024"
+license = "MIT OR Apache-2.0"
+publish = false
+
+[dependencies]
+wit-bindgen = "0.61"
+serde = { version = "1", features = ["derive"] }
+serde_json = { version = "1", features = ["float_roundtrip"] }
+"#;
+
+const MANIFEST: &str = r#"[package]
+name = "NAME"
+version = "0.1.0"
+edition = "2024"
+publish = false
+
+[lib]
+crate-type = ["cdylib", "rlib"]
+
+[dependencies]
+aspen-guest = { path = "aspen/guest-sdk" }
+serde = { version = "1", features = ["derive"] }
+
+[workspace]
+exclude = ["aspen"]
+"#;
+
+const WIT: &str = r#"/// A starter function that maintains named counters.
+package example:NAME;
+
+world NAME {
+    /// Adds `amount` to the named counter and returns the new value.
+    export add: func(name: string, amount: u64) -> result<u64, string>;
+}
+"#;
+
+const CODE: &str = r#"//! Named counters. Run the tests with `aspen test`.
+
+use aspen_guest::store;
+
+aspen_guest::function!({ world: "NAME", path: "wit" }, derive_serde);
+
+struct Component;
+
+impl Guest for Component {
+    fn add(name: String, amount: u64) -> Result<u64, String> {
+        let sum = store::get_u64(&name).unwrap_or(0).checked_add(amount).ok_or("overflow")?;
+        store::put_u64(&name, sum);
+        Ok(sum)
+    }
+}
+
+aspen_guest::export!(Component);
+
+#[cfg(test)]
+mod tests {
+    use aspen_guest::testing::Harness;
+
+    use super::*;
+
+    #[test]
+    fn counter_adds_up() {
+        let mut shard = Harness::new();
+        assert_eq!(shard.invoke(Component::add, ("hits".into(), 2)), Ok(2));
+        assert_eq!(shard.invoke(Component::add, ("hits".into(), 3)), Ok(5));
+    }
+
+    #[test]
+    fn overflow_changes_nothing() {
+        let mut shard = Harness::new();
+        assert_eq!(shard.invoke(Component::add, ("hits".into(), 2)), Ok(2));
+        assert!(shard.invoke(Component::add, ("hits".into(), u64::MAX)).is_err());
+        assert_eq!(shard.invoke(Component::add, ("hits".into(), 0)), Ok(2));
+    }
+}
+"#;
+
+/// Returns the files of the crate `name`.
+pub(super) fn template(name: &str) -> Template {
+    let own = [
+        ("Cargo.toml".into(), MANIFEST.into()),
+        ("src/lib.rs".into(), CODE.into()),
+        (format!("wit/{name}.wit"), WIT.into()),
+        (".gitignore".into(), "target\n*.wasm\n".into()),
+        ("Cargo.lock".into(), lock(name, SDK_MANIFEST)),
+    ];
+    let component = format!("{}.wasm", name.replace('-', "_"));
+    Template { own: own.into(), sdk_directory: "aspen", sdk: SDK, component }
+}

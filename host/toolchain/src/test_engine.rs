@@ -1,0 +1,341 @@
+//! The engine behind `aspen test`: runs calls of one component for the SDKs' test harnesses.
+//!
+//! Guarantees the results, fuel, limits and fault messages of a node, because it uses the same
+//! runtime. It is stricter than a cluster about tags: two tags in one call always fault, even if
+//! they would share a shard. The protocol is in `docs/design/aspen-test.md`. Out of scope:
+//! replication, leases, quotas and key scopes.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::unix::net::UnixStream;
+use std::sync::{Mutex, PoisonError};
+
+use aspen_client::wave;
+use aspen_core::function::{
+    CallEnd, CallInput, CallResult, FunctionSignature, Functions, Manifest, Type,
+};
+use aspen_core::ids::{
+    Caller, CallerPrincipal, LeaseId, Name, ProfileId, Revision, ShardId, Timestamp, Version,
+};
+use aspen_core::key::{Key, KeyRange, Value, escape};
+use aspen_core::limits::{READ_BYTES_MAX, TXN_OPS_MAX};
+use aspen_core::placement::{ShardRouter, range_tag, tag};
+use aspen_core::refusal::Refusal;
+use aspen_core::state::{Model, State};
+use aspen_core::transaction::WriteOp;
+use aspen_core::val::{decode_vals, encode_vals};
+use aspen_core::view::{Components, HostError, Record, View};
+use aspen_functions::{Level, Options, PROFILE_VERSION, WasmFunctions};
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+use self::values::{Error, case, from_json, hex, to_json, unhex};
+
+mod values;
+
+/// A compiled component, and the calls that it has run.
+pub struct TestEngine {
+    functions: WasmFunctions,
+    manifest: Manifest,
+    calls: Mutex<Vec<TestCall>>,
+}
+
+/// One call, for the fuel report.
+#[derive(Clone, Debug)]
+pub struct TestCall {
+    pub function: String,
+    /// The arguments as text, truncated to [`ARGUMENTS_SHOWN_MAX`] characters.
+    pub args: String,
+    /// `None` after a fault, which is charged the whole budget.
+    pub fuel: Option<u64>,
+}
+
+/// Keeps a line of the report readable when an argument is a large value.
+pub const ARGUMENTS_SHOWN_MAX: usize = 60;
+
+#[derive(Deserialize)]
+#[serde(tag = "op", rename_all = "lowercase")]
+enum Request {
+    Describe,
+    Call(Box<CallRequest>),
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CallRequest {
+    function: String,
+    args: Vec<Json>,
+    records: Vec<WireRecord>,
+    revision: String,
+    time_ms: String,
+    seed: String,
+    caller: String,
+    principal: Option<Name>,
+    roles: Vec<Name>,
+    cross_shard: bool,
+}
+
+#[derive(Deserialize)]
+struct WireRecord {
+    key: String,
+    value: String,
+    version: String,
+    create_revision: String,
+    mod_revision: String,
+}
+
+impl TestEngine {
+    /// Compiles a component.
+    ///
+    /// # Errors
+    /// If a node would refuse the component.
+    pub fn new(component: &Bytes) -> Result<Self, Box<dyn std::error::Error>> {
+        // The optimization level changes neither results nor fuel, and this one compiles fastest.
+        let functions = WasmFunctions::new(Options { level: Level::None, ..Options::default() })?;
+        let manifest = functions.describe(component)?;
+        functions.compile(&manifest.component, component, &|| false)?;
+        Ok(Self { functions, manifest, calls: Mutex::default() })
+    }
+
+    /// Answers requests until the harness closes the connection. The thread needs a stack of
+    /// [`aspen_functions::STACK_BYTES`].
+    ///
+    /// # Errors
+    /// If the connection fails.
+    pub fn serve(&self, mut stream: &UnixStream) -> io::Result<()> {
+        for line in BufReader::new(stream).lines() {
+            let response = self.answer(&line?);
+            let response = response.unwrap_or_else(|error| json!({ "refused": error.to_string() }));
+            stream.write_all(format!("{response}\n").as_bytes())?;
+        }
+        Ok(())
+    }
+
+    /// Returns the calls so far, in the order in which they finished.
+    pub fn calls(&self) -> Vec<TestCall> {
+        self.calls.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn answer(&self, line: &str) -> Result<Json, Error> {
+        match serde_json::from_str(line)? {
+            Request::Describe => Ok(json!({ "functions": self.manifest.functions })),
+            Request::Call(request) => self.call(&request),
+        }
+    }
+
+    fn call(&self, request: &CallRequest) -> Result<Json, Error> {
+        let name = &request.function;
+        let signature = self.manifest.functions.iter().find(|function| function.name == *name);
+        let signature = signature.ok_or_else(|| format!("the component has no function {name}"))?;
+        let args = arguments(signature, &request.args)?;
+        let model = load(&request.records)?;
+        let before = Revision::new(request.revision.parse()?);
+        let caller = unhex(&request.caller)?.try_into().map_err(|_| "caller must be 32 bytes")?;
+        let mut roles = request.roles.clone();
+        roles.sort();
+        roles.dedup();
+        let principal = request.principal.clone().map(|name| CallerPrincipal { name, roles });
+        let input = CallInput {
+            component: self.manifest.component,
+            function: name,
+            args: &args,
+            shard: ShardId::new(0),
+            router: ShardRouter::new(1)?,
+            revision: (!request.cross_shard).then(|| before.next()),
+            time: Timestamp::new(request.time_ms.parse()?),
+            seed: request.seed.parse()?,
+            caller: Caller::new(caller),
+            principal: principal.as_ref(),
+            profile: ProfileId::new(PROFILE_VERSION),
+        };
+        let view = RuleCheck::new(&model);
+        let mut called = self.functions.call(&view, &input)?;
+        called.writes.iter().for_each(|write| view.record_key(write.key().as_bytes()));
+        let log = called.take_lines();
+        let broken_rule = if request.cross_shard {
+            view.limit_fault(called.writes.len())
+        } else {
+            view.tag_fault()
+        };
+        let (result, fault) = match (broken_rule, &called.end) {
+            (_, CallEnd::Refused(refusal)) => return Err(refusal.to_string().into()),
+            (Some(fault), _) => (Json::Null, Some(fault)),
+            (None, CallEnd::Faulted(fault)) => (Json::Null, Some(fault.explained(&log))),
+            (None, CallEnd::Returned(bytes)) => (result(signature, "ok", bytes)?, None),
+            (None, CallEnd::Aborted(bytes)) => (result(signature, "err", bytes)?, None),
+        };
+        let CallResult { fuel, mut writes, .. } = called;
+        if fault.is_some() {
+            writes.clear();
+        }
+        self.calls.lock().unwrap_or_else(PoisonError::into_inner).push(TestCall {
+            function: name.clone(),
+            args: wave::print_encoded(&args).chars().take(ARGUMENTS_SHOWN_MAX).collect(),
+            fuel: fault.is_none().then_some(fuel.get()),
+        });
+        let revision = if writes.is_empty() { before } else { before.next() };
+        let (written, deleted) = changes(&model, writes, revision)?;
+        Ok(json!({
+            "result": result, "fault": fault, "fuel": fuel.get(), "log": log,
+            "revision": revision.get().to_string(), "written": written, "deleted": deleted,
+        }))
+    }
+}
+
+/// A view that records what a call reads, for the tag rule and the limits of a cross-shard call.
+struct RuleCheck<'a> {
+    model: &'a Model,
+    /// The bytes of each key that was read, with its value.
+    read: RefCell<BTreeMap<Vec<u8>, usize>>,
+    /// The size of the read set: one for each scan, and for each other key that was read.
+    reads: Cell<usize>,
+    /// The first key of each of the first two tags.
+    keys: RefCell<Vec<Vec<u8>>>,
+    /// The first range that was not within one tag.
+    wide: OnceCell<KeyRange>,
+}
+
+impl<'a> RuleCheck<'a> {
+    fn new(model: &'a Model) -> Self {
+        let (read, reads, keys, wide) = Default::default();
+        Self { model, read, reads, keys, wide }
+    }
+
+    /// Records the bytes of a key that was read. Returns true if the key is new.
+    fn count(&self, key: &[u8], record: Option<&Record>) -> bool {
+        let bytes = key.len() + record.map_or(0, |record| record.value.as_bytes().len());
+        self.read.borrow_mut().insert(key.to_vec(), bytes).is_none()
+    }
+
+    /// Returns the reason why a cluster would reject a cross-shard call with these reads.
+    fn limit_fault(&self, writes: usize) -> Option<String> {
+        let (reads, bytes) = (self.reads.get(), self.read.borrow().values().sum::<usize>());
+        let refusal = if reads + writes > TXN_OPS_MAX {
+            Refusal::TooManyReadsAndWrites { reads: reads as u64, writes: writes as u64 }
+        } else if bytes > READ_BYTES_MAX {
+            Refusal::CallReadsTooLarge { bytes: bytes as u64 }
+        } else {
+            return None;
+        };
+        Some(refusal.to_string())
+    }
+
+    fn record_key(&self, key: &[u8]) {
+        let mut keys = self.keys.borrow_mut();
+        if keys.len() < 2 && keys.iter().all(|first| tag(first) != tag(key)) {
+            keys.push(key.to_vec());
+        }
+    }
+
+    fn tag_fault(&self) -> Option<String> {
+        if let Some(range) = self.wide.get() {
+            return Some(format!(
+                "scan of {range:?} may include keys with a different tag; start the range with a \
+                 complete {{tag}}, or use a cross-shard call"
+            ));
+        }
+        let [first, other] = &self.keys.borrow()[..] else { return None };
+        Some(format!(
+            "key {} has a different tag from {}, so they may be on different shards; use the \
+             same {{tag}} for both, or use a cross-shard call",
+            escape(other),
+            escape(first)
+        ))
+    }
+}
+
+impl View for RuleCheck<'_> {
+    fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
+        self.record_key(key.as_bytes());
+        let record = self.model.get(key)?;
+        self.reads.update(|reads| reads + usize::from(self.count(key.as_bytes(), record.as_ref())));
+        Ok(record)
+    }
+
+    fn scan(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8], Record) -> bool,
+    ) -> Result<(), HostError> {
+        if range_tag(range).is_some() {
+            self.record_key(&range.start);
+        } else {
+            self.wide.get_or_init(|| range.clone());
+        }
+        self.reads.update(|reads| reads + 1);
+        self.model.scan(range, reverse, &mut |key, record| {
+            self.count(key, Some(&record));
+            visit(key, record)
+        })
+    }
+
+    fn components(&self) -> &dyn Components {
+        self.model.components()
+    }
+}
+
+fn arguments(signature: &FunctionSignature, args: &[Json]) -> Result<Bytes, Error> {
+    if args.len() != signature.params.len() {
+        return Err(format!("wrong number of arguments ({}) for {signature}", args.len()).into());
+    }
+    let args = signature.params.iter().zip(args).map(|(param, arg)| {
+        from_json(&param.ty, arg).map_err(|error| format!("argument {}: {error}", param.name))
+    });
+    Ok(encode_vals(&args.collect::<Result<Vec<_>, _>>()?)?)
+}
+
+/// Returns the whole result of a function. The runtime has removed an outer `ok` or `err`.
+fn result(signature: &FunctionSignature, outer: &str, bytes: &Bytes) -> Result<Json, Error> {
+    let val = decode_vals(bytes)?.pop();
+    Ok(match signature.result {
+        Some(Type::Result(..)) => case(outer, val.as_ref()),
+        _ => val.as_ref().map_or(Json::Null, to_json),
+    })
+}
+
+fn load(records: &[WireRecord]) -> Result<Model, Error> {
+    let mut model = Model::new();
+    for wire in records {
+        let record = Record {
+            value: Value::new(unhex(&wire.value)?)?,
+            version: Version::new(wire.version.parse()?),
+            create_revision: Revision::new(wire.create_revision.parse()?),
+            mod_revision: Revision::new(wire.mod_revision.parse()?),
+            lease: LeaseId::NONE,
+        };
+        model.set(&Key::new(unhex(&wire.key)?)?, record)?;
+    }
+    Ok(model)
+}
+
+/// Returns the records that a call wrote, and the keys that it deleted.
+fn changes(
+    model: &Model,
+    writes: Vec<WriteOp>,
+    revision: Revision,
+) -> Result<(Vec<Json>, Vec<Json>), Error> {
+    let (mut written, mut deleted) = (vec![], vec![]);
+    for write in writes {
+        match write {
+            WriteOp::Set { key, value, .. } => {
+                let new =
+                    Record::written(model.get(&key)?.as_ref(), value, revision, LeaseId::NONE);
+                written.push(json!({
+                    "key": hex(key.as_bytes()),
+                    "value": hex(new.value.as_bytes()),
+                    "version": new.version.get().to_string(),
+                    "create_revision": new.create_revision.get().to_string(),
+                    "mod_revision": new.mod_revision.get().to_string(),
+                }));
+            }
+            WriteOp::Delete { key } => deleted.push(hex(key.as_bytes())),
+            other => {
+                return Err(format!("unexpected write operation from a function: {other:?}").into());
+            }
+        }
+    }
+    Ok((written, deleted))
+}

@@ -1,0 +1,5 @@
+//! Routing keys to shards, placing replicas, and cross-shard transactions.
+
+mod cross_shard;
+mod placement;
+mod shards;
