@@ -48,7 +48,7 @@ fn class(size: usize) -> (usize, usize) {
 
 /// Grows memory to cover `..end` and returns true on success. Querying the size costs less fuel
 /// than a load.
-fn reach(end: usize) -> bool {
+fn grow_to(end: usize) -> bool {
     let (has, needs) = (wasm32::memory_size::<0>(), end.div_ceil(PAGE_BYTES));
     needs <= has || wasm32::memory_grow::<0>(needs - has) != usize::MAX
 }
@@ -68,7 +68,7 @@ impl Bump {
     /// exhausted.
     fn place(&self, start: usize, size: usize) -> *mut u8 {
         match start.checked_add(size) {
-            Some(end) if reach(end) => {
+            Some(end) if grow_to(end) => {
                 self.next.set(end);
                 start as *mut u8
             }

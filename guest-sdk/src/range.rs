@@ -62,7 +62,7 @@ impl Range {
     }
 
     /// Discards the fetched keys if the call has since written within their range.
-    fn look_at_writes(&mut self) {
+    fn discard_if_stale(&mut self) {
         WRITTEN.with_borrow(|written| {
             for key in &written[self.seen..] {
                 if *key < self.start || !is_before(key, self.end.as_deref()) {
@@ -84,7 +84,7 @@ impl Iterator for Range {
     type Item = Item;
 
     fn next(&mut self) -> Option<Item> {
-        self.look_at_writes();
+        self.discard_if_stale();
         let Self { start, end, front, .. } = self;
         let item = front.next(|limit| imports::scan(start, end.as_deref(), false, limit))?;
         // The other end may already have yielded it.
@@ -99,7 +99,7 @@ impl Iterator for Range {
 
 impl DoubleEndedIterator for Range {
     fn next_back(&mut self) -> Option<Item> {
-        self.look_at_writes();
+        self.discard_if_stale();
         let Self { start, end, back, .. } = self;
         let item = back.next(|limit| imports::scan(start, end.as_deref(), true, limit))?;
         let is_left = item.key >= *start;

@@ -66,7 +66,7 @@ impl Transport for Alone {
 
 impl Store {
     /// Opens the directory of a node; its clock begins at `now`, in milliseconds since 1970.
-    pub async fn open(path: &Path, now: u64, snapshot_every: u64) -> Store {
+    pub async fn open(path: &Path, now: u64, snapshot_interval: u64) -> Store {
         let directory = Directory::open_existing(path).unwrap();
         let mut identity = directory.identity().unwrap();
         identity.clients.push(friend());
@@ -75,7 +75,7 @@ impl Store {
         let timing = Timing {
             heartbeat: Duration::from_millis(100),
             election: Duration::from_millis(300),
-            snapshot_every,
+            snapshot_interval,
             log_keep: 5,
             ..Timing::default()
         };
@@ -91,7 +91,7 @@ impl Store {
             node.leads(shard) && status.applied == status.last
         };
         until("the node is the leader", async || node.router().all().all(has_all)).await;
-        node.founded().await;
+        node.wait_until_ready().await;
         let client = node.client().await.unwrap();
         Store { node, client, clock, _directory: directory }
     }

@@ -70,7 +70,7 @@ fn wit() -> Vec<Phrase> {
 /// Phrases required in every description of the `aspen:function` functions.
 fn host_functions() -> Vec<Phrase> {
     vec![
-        ("values of up to {} keys", vec![n(KEYS_ASKED_MAX)]),
+        ("values of up to {} keys", vec![n(GET_MANY_KEYS_MAX)]),
         (
             "A call writes at most {} keys and {} of keys and values.",
             vec![n(TXN_OPS_MAX), bytes(TXN_BYTES_MAX)],
@@ -222,7 +222,7 @@ fn documents_on_large_components() -> Vec<Phrase> {
         ),
         (
             "| concurrent calls per process | {} | {} |",
-            vec![n(CALLS_AT_ONCE_MAX), n(LARGE_CALLS_AT_ONCE_MAX)],
+            vec![n(CONCURRENT_CALLS_MAX), n(LARGE_CONCURRENT_CALLS_MAX)],
         ),
     ]
 }
@@ -287,7 +287,7 @@ fn on_disk() -> Vec<Phrase> {
         ("logs are limited to a total of {} plus half", vec![bytes(log)]),
         (
             "; {} and {} respectively, if larger",
-            vec![bytes(log / node("LOG_SINCE_PART")), bytes(log / node("LOG_KEPT_PART"))],
+            vec![bytes(log / node("LOG_SINCE_DIVISOR")), bytes(log / node("LOG_KEPT_DIVISOR"))],
         ),
         (
             "another S or {} of free space, and {} of recent writes",
@@ -457,7 +457,7 @@ fn numbers_in_the_harness_match_the_code() {
     check(harness, "VALUE_BYTES_MAX", VALUE_BYTES_MAX);
     check(harness, "WRITES_MAX", TXN_OPS_MAX);
     check(harness, "WRITES_BYTES_MAX", TXN_BYTES_MAX);
-    check(harness, "KEYS_ASKED_MAX", KEYS_ASKED_MAX);
+    check(harness, "GET_MANY_KEYS_MAX", GET_MANY_KEYS_MAX);
     check(harness, "PAGE_ENTRIES_MAX", SCAN_ENTRIES_MAX);
     check(harness, "PAGE_BYTES", SCAN_PAGE_BYTES);
     check(harness, "LOG_LINES_MAX", LOG_LINES_MAX);

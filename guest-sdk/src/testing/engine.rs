@@ -70,14 +70,14 @@ where
     let socket = env::var_os("ASPEN_TEST_SOCKET");
     let socket = socket.ok_or("this test calls the component: run it with `aspen test`")?;
     let stream = UnixStream::connect(socket)?;
-    let described = ask(&stream, &json!({ "op": "describe" }))?;
+    let described = round_trip(&stream, &json!({ "op": "describe" }))?;
     // The name of a function item ends with the method: `<Component as Guest>::add`.
     let method = type_name::<F>().rsplit("::").next().unwrap_or_default();
     let is_it = |it: &&Json| text(&it["name"]).is_ok_and(|name| wire::field_name(name) == method);
     let signature = items(&described["functions"])?.iter().find(is_it);
     let signature = signature.ok_or("the component exports no function of this name")?;
     let args = wire::arguments(items(&signature["params"])?, args)?;
-    let response = ask(&stream, &request(world, &signature["name"], args))?;
+    let response = round_trip(&stream, &request(world, &signature["name"], args))?;
     apply(world, &response)?;
     Ok(match response["fault"].as_str() {
         Some(message) => Err(Fault { message: message.into() }),
@@ -85,7 +85,7 @@ where
     })
 }
 
-fn ask(mut stream: &UnixStream, request: &Json) -> Result<Json, Error> {
+fn round_trip(mut stream: &UnixStream, request: &Json) -> Result<Json, Error> {
     stream.write_all(format!("{request}\n").as_bytes())?;
     let mut line = String::new();
     BufReader::new(stream).read_line(&mut line)?;

@@ -117,7 +117,7 @@ impl Harness {
     }
 
     /// Runs an inspection function, which unlike a client call can access all keys.
-    pub(super) fn look<T>(&mut self, function: impl FnOnce(&mut Self) -> T) -> T {
+    pub(super) fn run_inspection<T>(&mut self, function: impl FnOnce(&mut Self) -> T) -> T {
         let is_cross_shard = mem::replace(&mut self.world.is_cross_shard, true);
         let result = function(self);
         self.world.is_cross_shard = is_cross_shard;

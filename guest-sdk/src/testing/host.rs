@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::panic::resume_unwind;
 
 use super::limits::{
-    KEY_BYTES_MAX, KEYS_ASKED_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, VALUE_BYTES_MAX,
+    GET_MANY_KEYS_MAX, KEY_BYTES_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, VALUE_BYTES_MAX,
 };
 use super::world::World;
 use crate::record::{Page, Versioned};
@@ -58,7 +58,7 @@ pub(crate) fn get(key: &[u8]) -> Option<Versioned> {
 }
 
 pub(crate) fn get_many(keys: &[Vec<u8>]) -> Vec<Option<Versioned>> {
-    assert!(keys.len() <= KEYS_ASKED_MAX, "get_many accepts at most {KEYS_ASKED_MAX} keys");
+    assert!(keys.len() <= GET_MANY_KEYS_MAX, "get_many accepts at most {GET_MANY_KEYS_MAX} keys");
     keys.iter().map(|key| get(key)).collect()
 }
 

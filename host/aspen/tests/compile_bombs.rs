@@ -142,7 +142,7 @@ fn abandoned_upload_leaves_no_process() {
         most.get() > 0 && start.elapsed() > Duration::from_millis(300)
     };
     let error = run(apart, Level::None, &hard(24), &is_given_up).unwrap_err();
-    assert!(matches!(error, CompileError::GivenUp), "{error}");
+    assert!(matches!(error, CompileError::Canceled), "{error}");
     assert_eq!((most.get(), ours()), (1, 0));
     assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
 }

@@ -97,7 +97,7 @@ fn check_base(
             }
             progress(Totals { keys: part.entries, bytes: part.bytes });
         }
-        hash.must_match(files, *shard, content)?;
+        hash.ensure_matches(files, *shard, content)?;
         if let Some(part) = &content.leases {
             let mut reader = PartReader::open(files, part)?;
             while reader.lease()?.is_some() {}

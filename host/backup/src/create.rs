@@ -32,7 +32,7 @@ use super::part::{LeaseEntry, PartFiles, PartWriter};
 use super::throttle::Throttle;
 
 /// Maximum number of shards copied concurrently.
-const SHARDS_AT_ONCE: usize = 16;
+const CONCURRENT_SHARDS: usize = 16;
 
 /// Backs up `client`'s cluster to a directory, or resumes an unfinished backup there. Copies at
 /// most `rate` bytes per second if set; otherwise yields to writers. Calls `progress` with the
@@ -66,11 +66,11 @@ pub(crate) async fn create_with(
     let has_history =
         client.admin().change_logs().await?.iter().all(|(_, log)| log.retention.is_on());
     let (_lock, mut files) = (files.lock()?, files.clone());
-    if let Some(begun) = Manifest::read_begun(&files)? {
+    if let Some(begun) = Manifest::read_pending(&files)? {
         let is_same = begun.cluster == format!("{cluster:032x}");
         ensure!(is_same, OtherClusterSnafu { path: files.directory() });
         files = files.continued(&begun.recipients)?;
-        let is_lost = |part: &Part| part.must_exist(&files).is_err();
+        let is_lost = |part: &Part| part.ensure_exists(&files).is_err();
         if has_history && !begun.content.values().flat_map(ShardContent::parts).any(is_lost) {
             match finish(client, &files, begun, rate, &progress).await {
                 Err(error) if is_history_unavailable(&error) => {}
@@ -111,7 +111,7 @@ async fn copy_catalog(
     }
     listed.rewind(time, *client.router());
     manifest.functions = functions::encrypt(files, listed, "functions.json".into())?;
-    manifest.save_begun(files)
+    manifest.save_pending(files)
 }
 
 /// Copies all shards in one pass over a snapshot read, which needs no change log.
@@ -168,16 +168,16 @@ async fn finish(
     let left = manifest.missing_shards();
     // A queued shard has no view yet, and every write makes its historical read more expensive.
     let throttle =
-        Throttle::new(client, rate.or((left.len() > SHARDS_AT_ONCE).then_some(u64::MAX)));
+        Throttle::new(client, rate.or((left.len() > CONCURRENT_SHARDS).then_some(u64::MAX)));
     let (mut failure, stop) = (None, AtomicBool::new(false));
     let left = left.into_iter().take_while(|_| !stop.load(Ordering::Relaxed));
     let copies = left.map(|shard| copy(client, files, shard, time, &throttle, &stop, progress));
-    let mut copies = iter(copies).buffer_unordered(SHARDS_AT_ONCE);
+    let mut copies = iter(copies).buffer_unordered(CONCURRENT_SHARDS);
     while let Some(copied) = copies.next().await {
         match copied {
             Ok(Some((shard, copied))) => {
                 manifest.add(shard, copied);
-                manifest.save_begun(files)?;
+                manifest.save_pending(files)?;
             }
             Ok(None) => {}
             // The next attempt reuses the file names, so no write may still be in flight.
@@ -216,7 +216,7 @@ async fn begin(client: &Client, files: &Files, cluster: u128) -> Result<Manifest
         let leases = Some(file.finish()?);
         manifest.content.insert(shard.get(), ShardContent { leases, ..ShardContent::default() });
     }
-    manifest.save_begun(files)?;
+    manifest.save_pending(files)?;
     Ok(manifest)
 }
 

@@ -57,7 +57,7 @@ impl Files {
     }
 
     /// Moves a complete file into the stream, if there is one.
-    pub fn pass_on(&self, name: &str) -> Result<(), BackupError> {
+    pub fn move_to_stream(&self, name: &str) -> Result<(), BackupError> {
         let Some(stream) = &self.stream else { return Ok(()) };
         let mut stream = stream.lock().expect("no panic while the lock is held");
         let sent = stream.append_path_with_name(self.directory.join(name), name);
@@ -112,7 +112,7 @@ impl Files {
     }
 
     /// Fails unless [`Self::save`] wrote a file of this name, with any keys.
-    pub fn must_have(&self, name: &str) -> Result<(), BackupError> {
+    pub fn ensure_present(&self, name: &str) -> Result<(), BackupError> {
         let path = self.directory.join(self.present(name));
         ensure!(path.exists(), MissingSnafu { path });
         Ok(())
@@ -167,7 +167,7 @@ impl Files {
         let written = file.write_all(bytes).and_then(|()| file.finish());
         let renamed = written.and_then(|()| std::fs::rename(self.directory.join(partial), &path));
         renamed.context(IoSnafu { what: "write", path })?;
-        self.pass_on(&name)
+        self.move_to_stream(&name)
     }
 
     /// Returns whether [`Self::save`] wrote a file of this name.

@@ -30,7 +30,7 @@ use super::create::{Fallback, create_with, in_background};
 use super::error::*;
 use super::files::Files;
 use super::functions;
-use super::manifest::{Manifest, Part, Totals, is_of_disk};
+use super::manifest::{Manifest, Part, Totals, is_lost_and_found};
 use super::part::{LeaseEntry, PartFiles, PartWriter};
 use super::restore_point::{BASE, bases, find};
 
@@ -52,7 +52,7 @@ pub struct FollowOptions {
     /// The time between two segments.
     pub every: Duration,
     /// The interval between full backups.
-    pub base_every: Duration,
+    pub base_interval: Duration,
     /// The point-in-time recovery window, or `None` to keep everything.
     pub keep: Option<Duration>,
     /// The rate limit for full backups, as in [`super::create()`].
@@ -144,7 +144,8 @@ async fn keep_base(
         let since = progress.since.get();
         let newest = found.ok().filter(|time| since.is_none_or(|since| *time >= since.get()));
         progress.base.set(newest);
-        let is_due = newest.is_none_or(|it| now().saturating_sub(it) >= millis(options.base_every));
+        let is_due =
+            newest.is_none_or(|it| now().saturating_sub(it) >= millis(options.base_interval));
         match since.filter(|_| is_due) {
             Some(since) => match base(client, files, since, options, report).await {
                 Ok(manifest) => progress.base.set(Some(manifest.time)),
@@ -160,14 +161,15 @@ async fn keep_base(
 fn open(files: &Files, cluster: &str) -> Result<(File, Files), BackupError> {
     let (path, changes) = (files.directory(), files.inside(CHANGES));
     let file = files.lock()?;
-    let is_new =
-        path.read_dir().is_ok_and(|mut all| all.all(|it| it.is_ok_and(|it| is_of_disk(&it))));
+    let is_new = path
+        .read_dir()
+        .is_ok_and(|mut all| all.all(|it| it.is_ok_and(|it| is_lost_and_found(&it))));
     ensure!(is_new || changes.directory().exists(), NotFollowedSnafu { path });
     std::fs::create_dir_all(changes.directory()).context(IoSnafu { what: "create", path })?;
     let of_base = |number: u64| {
         let base = files.inside(&format!("{BASE}{number}"));
         let found =
-            Manifest::find(&base).ok().flatten().or_else(|| Manifest::read_begun(&base).ok()?);
+            Manifest::find(&base).ok().flatten().or_else(|| Manifest::read_pending(&base).ok()?);
         found.map(|manifest| (manifest.cluster, manifest.recipients))
     };
     let of_segment = readable(&changes)?.next_back().map(|it| (it.cluster, it.recipients));
@@ -366,7 +368,7 @@ async fn base(
     let is_unfinished =
         unfinished.directory().exists() && matches!(Manifest::find(&unfinished), Ok(None));
     // The chain may have begun again in this run, or in an earlier one.
-    let can_resume = match Manifest::read_begun(&unfinished) {
+    let can_resume = match Manifest::read_pending(&unfinished) {
         Ok(Some(begun)) => {
             begun.time >= since.get() && !begins_after(&files.inside(CHANGES), begun.time)?
         }

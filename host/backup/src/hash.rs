@@ -55,7 +55,7 @@ impl RecordsHash {
     }
 
     /// Fails if the manifest has a different hash for a shard.
-    pub(crate) fn must_match(
+    pub(crate) fn ensure_matches(
         self,
         files: &Files,
         shard: u16,

@@ -19,7 +19,7 @@ pub const FORMAT: u32 = 1;
 const COMPLETE: &str = "manifest.json";
 
 /// The name of the manifest while the backup is in progress.
-const BEGUN: &str = "begun.json";
+const PENDING: &str = "begun.json";
 
 /// Marks a directory whose files are to be discarded by the next backup.
 const ABANDONED: &str = "begun.abandoned";
@@ -107,7 +107,7 @@ impl Manifest {
         let list = || -> std::io::Result<Vec<_>> { path.read_dir()?.collect() };
         let found = std::fs::create_dir_all(path).and_then(|()| list());
         let mut found = found.context(IoSnafu { what: "read", path })?;
-        found.retain(|file| !is_of_disk(file));
+        found.retain(|file| !is_lost_and_found(file));
         let has = |starts: &[&str], file: &std::fs::DirEntry| {
             starts.iter().any(|start| file.file_name().to_string_lossy().starts_with(start))
         };
@@ -116,7 +116,7 @@ impl Manifest {
         ensure!(found.is_empty() || is_begun && found.iter().all(is_ours), NotEmptySnafu { path });
         // The marker comes first, so that no manifest outlives its files.
         files.replace(ABANDONED, &[])?;
-        files.remove(BEGUN)?;
+        files.remove(PENDING)?;
         for file in found.iter().filter(|file| file.file_name() != ABANDONED) {
             if file.path().is_dir() {
                 std::fs::remove_dir_all(file.path())
@@ -144,8 +144,8 @@ impl Manifest {
     }
 
     /// Reads the manifest of an unfinished backup in this directory, if there is one.
-    pub fn read_begun(files: &Files) -> Result<Option<Manifest>, BackupError> {
-        read(files, BEGUN)
+    pub fn read_pending(files: &Files) -> Result<Option<Manifest>, BackupError> {
+        read(files, PENDING)
     }
 
     /// Adds the records of a shard whose leases are already in the manifest.
@@ -155,21 +155,21 @@ impl Manifest {
     }
 
     /// Saves the progress so far.
-    pub fn save_begun(&self, files: &Files) -> Result<(), BackupError> {
-        write(files, BEGUN, self)?;
+    pub fn save_pending(&self, files: &Files) -> Result<(), BackupError> {
+        write(files, PENDING, self)?;
         files.remove(ABANDONED)
     }
 
     /// Marks the backup as complete.
     pub fn complete(&self, files: &Files) -> Result<(), BackupError> {
-        self.save_begun(files)?;
-        let (begun, path) = (files.directory().join(BEGUN), files.directory().join(COMPLETE));
+        self.save_pending(files)?;
+        let (begun, path) = (files.directory().join(PENDING), files.directory().join(COMPLETE));
         let rename = || {
             std::fs::rename(begun, &path)?;
             std::fs::File::open(files.directory())?.sync_all()
         };
         rename().context(IoSnafu { what: "write", path: files.directory().join(COMPLETE) })?;
-        files.pass_on(COMPLETE)
+        files.move_to_stream(COMPLETE)
     }
 
     /// Removes a complete backup.
@@ -208,7 +208,7 @@ impl ShardContent {
 impl Part {
     /// Checks that the file exists with the expected size. Needs no key and does not read the
     /// content.
-    pub fn must_exist(&self, files: &Files) -> Result<(), BackupError> {
+    pub fn ensure_exists(&self, files: &Files) -> Result<(), BackupError> {
         let path = files.directory().join(&self.file);
         let size = path.metadata().ok().context(MissingSnafu { path: &path })?.len();
         let reason = format!("file is {size} bytes; expected {}", self.file_bytes);
@@ -252,7 +252,7 @@ fn checksum(covered: &[u8]) -> String {
 }
 
 /// Returns true for the directory that a new file system has at its root.
-pub fn is_of_disk(file: &std::fs::DirEntry) -> bool {
+pub fn is_lost_and_found(file: &std::fs::DirEntry) -> bool {
     file.file_name() == "lost+found"
 }
 

@@ -205,7 +205,7 @@ impl Reader {
                     }
                 }
             }
-            hash.must_match(&self.restore_point.base, shard.get(), &content)?;
+            hash.ensure_matches(&self.restore_point.base, shard.get(), &content)?;
         }
         let shards: Vec<ShardId> = self.parts.keys().copied().collect();
         shards.into_iter().try_for_each(|shard| self.send(shard))?;

@@ -173,7 +173,7 @@ impl PartWriter {
         let finished = file.finish().and_then(Sink::finish);
         let written = finished.and_then(|()| path.metadata());
         let file_bytes = written.context(IoSnafu { what: "write", path })?.len();
-        files.pass_on(&part.file)?;
+        files.move_to_stream(&part.file)?;
         Ok(Part { sha256: hex(&sha.finalize()), file_bytes, ..part })
     }
 }

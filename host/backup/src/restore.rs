@@ -40,10 +40,10 @@ use super::restore_point::{RestorePoint, find};
 use aspen_protocol::exact_time;
 
 /// Maximum number of parts in flight to the log.
-const PARTS_AT_ONCE: usize = 8;
+const CONCURRENT_PARTS: usize = 8;
 
 /// Number of parts to read ahead. The single-threaded simulator reads all parts first.
-const PARTS_AHEAD: usize = if cfg!(madsim) { 1 << 20 } else { PARTS_AT_ONCE };
+const PARTS_AHEAD: usize = if cfg!(madsim) { 1 << 20 } else { CONCURRENT_PARTS };
 
 /// The length of a suffix such as `-256000`: 256 shards have no more schedules than that.
 const SUFFIX_BYTES_MAX: usize = 7;
@@ -165,7 +165,7 @@ impl Restorable {
             unfold(receiver, |mut receiver| async { Some((receiver.recv().await?, receiver)) });
         let progress = &progress;
         let proposed =
-            parts.map(Ok).try_for_each_concurrent(PARTS_AT_ONCE, |(shard, part)| async move {
+            parts.map(Ok).try_for_each_concurrent(CONCURRENT_PARTS, |(shard, part)| async move {
                 let size = size_of(&part);
                 propose(node, shard, part).await.map(|()| progress(size))
             });

@@ -58,7 +58,7 @@ pub fn all_bases(files: &Files) -> Result<Vec<Result<Base, BackupError>>, Backup
 pub fn bases(files: &Files) -> Result<Vec<Base>, BackupError> {
     let complete = |(files, manifest): Base| {
         let parts = manifest.content.values().flat_map(ShardContent::parts);
-        must_have(&files, parts, &manifest.functions).map(|()| (files, manifest))
+        ensure_present(&files, parts, &manifest.functions).map(|()| (files, manifest))
     };
     let all = all_bases(files)?.into_iter().map(|base| base.and_then(complete));
     let (good, bad): (Vec<_>, Vec<_>) = all.partition(Result::is_ok);
@@ -66,18 +66,18 @@ pub fn bases(files: &Files) -> Result<Vec<Base>, BackupError> {
 }
 
 /// Checks that each file listed in a manifest exists and has the expected size, if known.
-fn must_have<'a>(
+fn ensure_present<'a>(
     files: &Files,
     mut parts: impl Iterator<Item = &'a Part>,
     functions: &Functions,
 ) -> Result<(), BackupError> {
-    parts.try_for_each(|part| part.must_exist(files))?;
+    parts.try_for_each(|part| part.ensure_exists(files))?;
     let components = functions.components.iter().map(|hash| component_file(hash));
-    components.chain(functions.encrypted.clone()).try_for_each(|name| files.must_have(&name))
+    components.chain(functions.encrypted.clone()).try_for_each(|name| files.ensure_present(&name))
 }
 
-fn must_be_whole(changes: &Files, segment: &Segment) -> Result<(), BackupError> {
-    must_have(changes, segment.changes.iter().chain(&segment.leases), &segment.functions)
+fn ensure_complete(changes: &Files, segment: &Segment) -> Result<(), BackupError> {
+    ensure_present(changes, segment.changes.iter().chain(&segment.leases), &segment.functions)
 }
 
 /// Returns the inclusive time ranges that can be restored, oldest first. A missing or truncated
@@ -86,7 +86,7 @@ pub fn ranges(files: &Files) -> Result<Vec<(Timestamp, Timestamp)>, BackupError>
     let changes = files.inside(CHANGES);
     let mut runs: Vec<Segment> = vec![];
     let mut last: Option<Segment> = None;
-    for segment in readable(&changes)?.filter(|it| must_be_whole(&changes, it).is_ok()) {
+    for segment in readable(&changes)?.filter(|it| ensure_complete(&changes, it).is_ok()) {
         match runs.last_mut() {
             Some(run) if last.is_some_and(|last| last.is_before(&segment)) => {
                 run.until = segment.until;
@@ -157,7 +157,7 @@ pub fn find(files: &Files, to: Option<Timestamp>) -> Result<RestorePoint, Backup
             segment.cluster == manifest.cluster,
             CorruptSnafu { path: changes.directory(), reason }
         );
-        must_be_whole(&changes, segment).map_err(|error| with_ranges(files, error))?;
+        ensure_complete(&changes, segment).map_err(|error| with_ranges(files, error))?;
     }
     let functions = match segments.first() {
         Some(segment) => (changes.clone(), segment.functions.clone()),

@@ -20,7 +20,7 @@ const TURN: Duration = Duration::from_millis(200);
 const PAUSE: Duration = Duration::from_secs(3);
 
 /// The time after which a backup stops pausing: half a view's lifetime.
-const YIELDS_FOR: Duration = Duration::from_secs(300);
+const THROTTLE_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// Commits per second above which the cluster is busy. Below this, any machine has capacity for a
 /// backup.
@@ -66,7 +66,9 @@ impl<'a> Throttle<'a> {
             if let Some(early) = due.checked_sub(self.begun.elapsed()) {
                 sleep(early).await;
             }
-        } else if progress.slice_started.elapsed() >= TURN && self.begun.elapsed() < YIELDS_FOR {
+        } else if progress.slice_started.elapsed() >= TURN
+            && self.begun.elapsed() < THROTTLE_TIME_MAX
+        {
             let sample = self
                 .client
                 .watermark(KeyRange::all())

@@ -41,10 +41,10 @@ pub use progress::ConsumerProgress;
 const TAG: &str = "{consumer/";
 
 /// An idle cursor moves after this many takeover times, before the change log drops its position.
-const QUIET_TAKEOVERS: u32 = 6;
+const IDLE_TAKEOVERS: u32 = 6;
 
 /// The maximum time before an idle cursor is advanced.
-const QUIET_MAX: Duration = Duration::from_secs(60);
+const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// The options of a consumer.
 #[derive(Clone, Debug)]
@@ -193,8 +193,7 @@ impl Consumer {
             // Counted from the last move, so that neither a cancelled call nor the commits of other
             // consumers restart the wait.
             let is_idle = ownership.reported == PendingChanges::Done;
-            let quiet =
-                self.options.takeover_timeout.saturating_mul(QUIET_TAKEOVERS).min(QUIET_MAX);
+            let quiet = self.options.takeover_timeout.saturating_mul(IDLE_TAKEOVERS).min(IDLE_MAX);
             let quiet =
                 if is_idle { quiet.saturating_sub(ownership.moved.elapsed()) } else { quiet };
             match timeout(quiet, ownership.watch.recv()).await {

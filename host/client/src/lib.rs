@@ -85,7 +85,7 @@ pub use aspen_core::change::{Cause, Change, ChangeSet, Image};
 pub use aspen_core::digest::Digest;
 pub use aspen_core::entry::DryRun;
 pub use aspen_core::function::{
-    CallEndKind, CallNote, FunctionStatistics, GuestFault, Histogram, Manifest,
+    CallEndKind, CallRecord, FunctionStatistics, GuestFault, Histogram, Manifest,
 };
 pub use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, Fuel, LeaseId, LogIndex, Name, NodeId, Owner, ProfileId,

@@ -7,13 +7,11 @@ mod call;
 mod fault;
 mod functions;
 mod histogram;
-mod called;
 mod statistics;
 mod call_log;
 
 pub use call::{Call, CallScope};
-pub use call_log::{CallLog, CallNote};
-pub use called::{CallEndKind, CallReport};
+pub use call_log::{CallEndKind, CallLog, CallRecord, CallReport};
 pub use fault::{CAUSE, FUEL_CAUSE, GuestFault};
 pub use functions::{CallEnd, CallInput, CallResult, Functions, NoFunctions};
 pub use histogram::Histogram;

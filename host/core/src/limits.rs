@@ -137,7 +137,7 @@ pub const SCHEDULES_MAX: usize = 1000;
 pub const SCHEDULE_ARGS_BYTES_MAX: usize = 4 << 10;
 
 /// Schedule interval in milliseconds: one second to ten 365-day years.
-pub const SCHEDULE_EVERY_MS: std::ops::RangeInclusive<u64> = 1000..=10 * 365 * 24 * 3_600_000;
+pub const SCHEDULE_INTERVAL_MS: std::ops::RangeInclusive<u64> = 1000..=10 * 365 * 24 * 3_600_000;
 
 /// Outcomes that a session remembers: the number of requests that one client may have in flight on
 /// one shard.

@@ -4,11 +4,9 @@
 //! changes as nodes join and leave.
 
 mod router;
-mod address;
 mod map;
 mod change;
 
-pub use address::{is_host_name, key_of};
 pub use change::{PlacementChange, PlacementError};
-pub use map::{PLACEMENT_KEY, PlacedNode, Placement, Replicas};
+pub use map::{PLACEMENT_KEY, PlacedNode, Placement, Replicas, is_host_name, key_of};
 pub use router::{ShardCountError, ShardRouter, range_tag, tag, tag_hash};

@@ -13,7 +13,7 @@ use crate::key::{Key, Pattern};
 use crate::limits::{
     ALIASES_MAX, COMPONENTS_MAX, LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_MAX, LEASE_KEYS_MAX,
     LEASE_TTL_MS_MAX, LEASES_MAX, PREPARED_MAX, QUOTAS_MAX, RANGE_READ_KEYS_MAX, READ_BYTES_MAX,
-    READS_BYTES_MAX, RESULTS_BYTES_MAX, SCHEDULE_EVERY_MS, SCHEDULES_MAX, TXN_BYTES_MAX,
+    READS_BYTES_MAX, RESULTS_BYTES_MAX, SCHEDULE_INTERVAL_MS, SCHEDULES_MAX, TXN_BYTES_MAX,
     TXN_OPS_MAX, TXN_SHARDS_MAX, UPLOADS_MAX, VALS_BYTES_MAX,
 };
 
@@ -220,7 +220,7 @@ impl fmt::Display for Refusal {
             Self::WrongShard { shard } => write!(f, "key belongs to shard {shard}"),
             Self::TooManySchedules => full(f, SCHEDULES_MAX, "schedules"),
             Self::IntervalOutOfRange { every_ms } => {
-                outside(f, "interval is", every_ms, SCHEDULE_EVERY_MS)
+                outside(f, "interval is", every_ms, SCHEDULE_INTERVAL_MS)
             }
             Self::ScheduleWithReads => write!(f, "a scheduled call cannot depend on earlier reads"),
             Self::LeaseUnknown { lease } => {

@@ -59,10 +59,8 @@
 //! Gray, "Notes on Data Base Operating Systems", 1978; for presumed abort, Mohan, Lindsay and
 //! Obermarck, "Transaction Management in the R* Distributed Database Management System", 1986.
 
-mod step;
 mod decision;
 mod locks;
 
-pub use decision::{Branch, CommitReply, Decision, FunctionRun, Vote};
+pub use decision::{Branch, CommitReply, Decide, Decision, Finish, FunctionRun, Prepare, Vote};
 pub use locks::{LockChange, Locks, PendingPrepare};
-pub use step::{Decide, Finish, Prepare};

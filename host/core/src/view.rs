@@ -10,7 +10,6 @@
 //! from its peers.
 
 mod record;
-mod page;
 mod alias;
 mod error;
 mod components;
@@ -20,8 +19,7 @@ use crate::key::{Key, KeyRange};
 pub use alias::{Alias, AliasTarget, Canary};
 pub use components::Components;
 pub use error::HostError;
-pub use page::{At, Item, Page};
-pub use record::Record;
+pub use record::{At, Item, Page, Record};
 
 /// The records of a shard at one revision, with its components.
 pub trait View {

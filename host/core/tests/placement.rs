@@ -37,7 +37,7 @@ fn arrive(placement: &mut Placement) {
         let target: BTreeSet<_> = placement.shards[shard].target.iter().copied().collect();
         placement.arrived(ShardId::new(shard as u16), &target);
     }
-    placement.let_go();
+    placement.remove_drained();
 }
 
 fn spread(counts: &BTreeMap<NodeId, usize>) -> usize {
@@ -196,7 +196,7 @@ fn one_move_of_a_shard_at_a_time() {
     assert_eq!(placement, begun, "retried");
     assert_eq!(placement.shards[0].target, [id(1), id(2), id(4)]);
     let other = placement.change(&to(5), &alive);
-    assert_eq!(other, Err(PlacementError::OnItsWay { shard }));
+    assert_eq!(other, Err(PlacementError::MoveInProgress { shard }));
     arrive(&mut placement);
     placement.change(&to(5), &alive).unwrap();
     assert_eq!(placement.shards[0].changes, 1);

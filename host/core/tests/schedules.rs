@@ -13,7 +13,7 @@ use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::{Call, CallEndKind, GuestFault};
 use aspen_core::ids::{ComponentRef, Name, ShardId, Timestamp, TxnId};
 use aspen_core::limits::{
-    NAME_BYTES_MAX, SCHEDULE_ARGS_BYTES_MAX, SCHEDULE_EVERY_MS, SCHEDULES_MAX,
+    NAME_BYTES_MAX, SCHEDULE_ARGS_BYTES_MAX, SCHEDULE_INTERVAL_MS, SCHEDULES_MAX,
 };
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{FirstRun, NewSchedule, Schedule, ScheduledRun, State};
@@ -198,7 +198,8 @@ fn schedule_outside_of_its_limits_is_refused() {
         change(&mut new.call);
         new
     };
-    for every_ms in [0, SCHEDULE_EVERY_MS.start() - 1, SCHEDULE_EVERY_MS.end() + 1, u64::MAX] {
+    for every_ms in [0, SCHEDULE_INTERVAL_MS.start() - 1, SCHEDULE_INTERVAL_MS.end() + 1, u64::MAX]
+    {
         let new = NewSchedule { every_ms: Some(every_ms), ..good() };
         assert_eq!(refused(shard.schedule(new)), Refusal::IntervalOutOfRange { every_ms });
     }

@@ -29,7 +29,7 @@ pub use self::child::compile_check;
 use self::child::{EXIT_TOO_LARGE, EXIT_UNFIT};
 pub use self::error::CompileError;
 use self::error::{
-    BusySnafu, CrashedSnafu, GivenUpSnafu, StartSnafu, TooLargeSnafu, TooSlowSnafu, UnfitSnafu,
+    BusySnafu, CanceledSnafu, CrashedSnafu, StartSnafu, TooLargeSnafu, TooSlowSnafu, UnfitSnafu,
 };
 use self::process::Process;
 use crate::compile::engine::Level;
@@ -86,7 +86,7 @@ pub struct CompileCheck {
 
 /// A permit to start a subprocess, released on drop.
 #[derive(Debug)]
-pub struct CompileTurn<'a>(#[expect(dead_code, reason = "held, not read")] MutexGuard<'a, ()>);
+pub struct CompilePermit<'a>(#[expect(dead_code, reason = "held, not read")] MutexGuard<'a, ()>);
 
 impl CompileCheck {
     /// Creates a check that runs `program command`, which must pass its remaining arguments to
@@ -108,14 +108,14 @@ impl CompileCheck {
         &self,
         bytes: usize,
         is_given_up: &dyn Fn() -> bool,
-    ) -> Result<CompileTurn<'_>, CompileError> {
+    ) -> Result<CompilePermit<'_>, CompileError> {
         let class = Class::of(bytes);
         let until = Instant::now() + self.of(class).wait_max(class);
         loop {
             match self.turns[class as usize].try_lock() {
-                Ok(turn) => return Ok(CompileTurn(turn)),
-                Err(TryLockError::Poisoned(turn)) => return Ok(CompileTurn(turn.into_inner())),
-                Err(TryLockError::WouldBlock) if is_given_up() => return GivenUpSnafu.fail(),
+                Ok(turn) => return Ok(CompilePermit(turn)),
+                Err(TryLockError::Poisoned(turn)) => return Ok(CompilePermit(turn.into_inner())),
+                Err(TryLockError::WouldBlock) if is_given_up() => return CanceledSnafu.fail(),
                 Err(TryLockError::WouldBlock) if Instant::now() >= until => {
                     return BusySnafu.fail();
                 }
@@ -129,7 +129,7 @@ impl CompileCheck {
     /// (four times for a large component); the client's timeout is longer.
     pub fn run(
         &self,
-        _turn: &CompileTurn<'_>,
+        _turn: &CompilePermit<'_>,
         level: Level,
         component: &[u8],
         keep: Option<&Path>,
@@ -145,7 +145,7 @@ impl CompileCheck {
                 break status;
             }
             if is_given_up() {
-                return GivenUpSnafu.fail();
+                return CanceledSnafu.fail();
             }
             if Instant::now() >= until {
                 return TooSlowSnafu { seconds: this.seconds }.fail();

@@ -148,7 +148,7 @@ impl Functions for WasmFunctions {
         let engine = &self.cache.compilers().of(ready.class).engine;
         let result = run(engine, &ready, function, &args, view, input);
         #[cfg(madsim)]
-        let result = result.map(|result| self.injected.spoil(result, input.profile));
+        let result = result.map(|result| self.injected.apply_to(result, input.profile));
         result
     }
 

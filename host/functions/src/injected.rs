@@ -37,7 +37,7 @@ impl InjectedBugs {
     }
 
     /// Applies the effects of the profile and the injected bugs to a result.
-    pub(crate) fn spoil(&self, mut result: CallResult, profile: ProfileId) -> CallResult {
+    pub(crate) fn apply_to(&self, mut result: CallResult, profile: ProfileId) -> CallResult {
         let mut fuel = result.fuel.get() + u64::from(profile == NEXT_PROFILE);
         if self.leaks_clock.load(Ordering::Relaxed) {
             let since = SystemTime::now().duration_since(UNIX_EPOCH);

@@ -12,7 +12,6 @@ use aspen_core::ids::ProfileId;
 pub(crate) mod class;
 pub(crate) mod engine;
 pub mod limits;
-mod operators;
 pub mod prices;
 
 /// The profile version, incremented whenever an outcome or the instrumented code may change.

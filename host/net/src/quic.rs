@@ -15,7 +15,6 @@
 
 mod close;
 mod endpoint;
-mod handler_slot;
 mod lock;
 
 mod outbox;
@@ -45,9 +44,9 @@ use tokio_real::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
+use accept::HandlerSlot;
 pub use close::CloseCode;
 pub use endpoint::IrohConfig;
-use handler_slot::HandlerSlot;
 use link::Link;
 use links::{LinkEntry, Links};
 use lock::lock;
@@ -167,7 +166,7 @@ impl Transport for IrohTransport {
     }
 
     fn left(&self) -> Vec<PeerAddr> {
-        self.core.links.take_left()
+        self.core.links.take_departed()
     }
 
     fn packets_from(&self, peer: &PeerAddr, purpose: Purpose) -> u64 {

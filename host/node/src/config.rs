@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use crate::config::directory::Identity;
 use crate::error::{NodeError, RaftSnafu};
 use crate::limits::{
-    APPEND_ENTRIES_MAX, DIGEST_CHECK, HEARTBEAT_SHARE, LOG_BYTES_MAX, LOG_KEEP, SNAPSHOT_EVERY,
-    VACUUM_EVERY,
+    APPEND_ENTRIES_MAX, DIGEST_CHECK_INTERVAL, HEARTBEAT_SHARE, LOG_BYTES_MAX, LOG_KEEP,
+    SNAPSHOT_INTERVAL, VACUUM_INTERVAL,
 };
 
 /// A node's timeouts, intervals and snapshot frequency.
@@ -37,7 +37,7 @@ pub struct Timing {
     /// A vote that takes longer to persist and deliver does not count.
     pub election: Duration,
     /// Entries between two snapshots.
-    pub snapshot_every: u64,
+    pub snapshot_interval: u64,
     /// Entries kept behind a snapshot.
     pub log_keep: u64,
     /// The total log size of all shards in bytes, in addition to half their state size.
@@ -53,11 +53,11 @@ impl Default for Timing {
         Self {
             heartbeat: Duration::from_millis(150),
             election: Duration::from_millis(250),
-            snapshot_every: SNAPSHOT_EVERY,
+            snapshot_interval: SNAPSHOT_INTERVAL,
             log_keep: LOG_KEEP,
             log_bytes: LOG_BYTES_MAX,
-            vacuum: VACUUM_EVERY,
-            digest_check: DIGEST_CHECK,
+            vacuum: VACUUM_INTERVAL,
+            digest_check: DIGEST_CHECK_INTERVAL,
         }
     }
 }
@@ -126,7 +126,7 @@ pub fn raft_config(timing: &Timing, shards: u16, cluster: u128) -> Result<Config
         election_timeout_min: election,
         election_timeout_max: 2 * election,
         max_payload_entries: APPEND_ENTRIES_MAX,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(timing.snapshot_every),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(timing.snapshot_interval),
         max_in_snapshot_log_to_keep: timing.log_keep,
         // A restarted leader must not lead its old term without an election.
         enable_leader_restore: Some(false),

@@ -64,7 +64,7 @@ pub use node::{Embedded, open, open_sharded};
 pub use node::{NodeHandler, ShardedRaftNode};
 pub use offline::examination::{ReplicaReport, examine_directory};
 pub use offline::recovery::{
-    DoubtKind, DoubtfulTransaction, LogEnd, Recovered, RecoveredShard, RecoverySource, recover,
+    InDoubtKind, InDoubtTransaction, LogEnd, Recovered, RecoveredShard, RecoverySource, recover,
 };
 pub use offline::replay::{ReplayError, ReplayReport, replay};
 pub use peer::PlacementMap;

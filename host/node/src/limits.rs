@@ -41,7 +41,7 @@ pub const READ_WAIT: Duration = Duration::from_secs(4);
 pub const CHANGES_READ_BYTES: usize = 4 << 20;
 
 /// How often a request waiting for changes checks that its replica is still fresh.
-pub const CHANGES_FRESH_EVERY: Duration = Duration::from_secs(2);
+pub const CHANGES_FRESHNESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long changes accumulate after a batch that no client was waiting for.
 pub const CHANGES_PAUSE: Duration = Duration::from_millis(5);
@@ -51,7 +51,7 @@ pub const CHANGES_PAUSE_EACH: Duration = Duration::from_micros(1);
 
 /// How often a node polls leaders for the freshness of its replicas. A stale read needs no quorum
 /// if it tolerates this age plus two heartbeats.
-pub const FRESH_EVERY: Duration = Duration::from_secs(1);
+pub const FRESHNESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The age at which a node's copy of the access list expires. A partitioned node then stops serving
 /// the listed clients, so a revocation takes effect everywhere within this time. Longer than the
@@ -95,7 +95,7 @@ pub const FINISH_WAIT: Duration = Duration::from_secs(5);
 
 /// How long a request waits on a lock before the node queries the transaction's decision. Longer
 /// than a transaction normally takes.
-pub const LOCK_PATIENCE: Duration = Duration::from_millis(250);
+pub const LOCK_RESOLVE_DELAY: Duration = Duration::from_millis(250);
 
 /// How long a read or write waits for cross-shard transactions that block it.
 pub const LOCKED_WAIT: Duration = Duration::from_secs(4);
@@ -161,15 +161,15 @@ pub const VIEW_UNREAD_MAX: Duration = Duration::from_secs(10);
 pub const VIEW_AGE_MAX: Duration = Duration::from_secs(600);
 
 /// Maximum time apply is paused while all shards pin a view, which usually takes a few
-/// milliseconds. On timeout, the view is retried. Checked every [`RATE_EVERY`], so the pause may be
-/// that much longer.
+/// milliseconds. On timeout, the view is retried. Checked every [`RATE_INTERVAL`], so the pause may
+/// be that much longer.
 pub const GATE_MAX: Duration = Duration::from_secs(1);
 
 /// Timeout for the hold that keeps a shard from coordinating transactions while a view opens.
 pub const HOLD_MAX: Duration = Duration::from_secs(3);
 
 /// How long a view waits for in-flight cross-shard transactions.
-pub const HOLD_PATIENCE: Duration = Duration::from_secs(1);
+pub const HOLD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Timeout for a shard to complete one step of opening a view.
 pub const VIEW_STEP_WAIT: Duration = Duration::from_secs(2);
@@ -181,11 +181,11 @@ pub const VIEW_STEP_PAUSES: [Duration; 3] =
 
 /// How often a leader sweeps for abandoned cross-shard transactions. A transaction found twice is
 /// considered abandoned.
-pub const SWEEP_EVERY: Duration = Duration::from_secs(1);
+pub const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a leader checks for expired leases and due schedules. Either may be late by this
 /// interval plus the entry's latency.
-pub const EXPIRY_CHECK: Duration = Duration::from_millis(100);
+pub const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Per-shard share of the expiry check interval. Above 100 shards, checks become less frequent to
 /// keep idle shards cheap.
@@ -203,11 +203,11 @@ pub const TENANT_AHEAD_MAX: Duration = Duration::from_millis(100);
 /// Maximum offset from the cluster's median clock that is tolerated in entry timestamps. Leases and
 /// schedules may shift by this much after a leader change. Clocks synchronized by NTP differ by
 /// milliseconds.
-pub const CLOCK_OFF_MAX: Duration = Duration::from_secs(1);
+pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
 
 /// How often a node compares clocks with its peers. In between it measures elapsed time locally,
 /// which drifts by less than a millisecond.
-pub const CLOCK_CHECK: Duration = Duration::from_secs(10);
+pub const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Clock check interval until a quorum responds. Allows several tries during the first election.
 pub const CLOCK_RETRY: Duration = Duration::from_millis(100);
@@ -218,7 +218,7 @@ pub const CLOCK_WAIT: Duration = Duration::from_millis(250);
 
 /// Slew divisor used while entry time is ahead of the clocks. A one-hour lead is absorbed in 16
 /// hours, during which leases last a sixteenth longer.
-pub const CLOCK_SLOWER: u64 = 16;
+pub const CLOCK_SLEW_DIVISOR: u64 = 16;
 
 /// The shortest outage that counts as a service gap. Less than a leader failover takes.
 pub const SERVICE_GAP_MIN: Duration = Duration::from_millis(500);
@@ -234,11 +234,11 @@ pub const HANDOVER_WAIT: Duration = Duration::from_millis(1500);
 
 /// How often a node compares its leader count with its peers'. Leadership is unbalanced for this
 /// long after a node rejoins. A check takes microseconds.
-pub const BALANCING_CHECK: Duration = Duration::from_secs(1);
+pub const BALANCING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Pause between a node's leadership transfers. Spreading 256 shards from one node over three takes
 /// 40 s, and clients rarely hit a leaderless shard.
-pub const BALANCING_NEXT: Duration = Duration::from_millis(200);
+pub const BALANCING_PAUSE: Duration = Duration::from_millis(200);
 
 /// Pause after a failed leadership transfer. Outlasts any election that it triggered.
 pub const BALANCING_BACKOFF: Duration = Duration::from_secs(10);
@@ -247,15 +247,15 @@ pub const BALANCING_BACKOFF: Duration = Duration::from_secs(10);
 pub const BALANCING_LAG_MAX: u64 = APPEND_ENTRIES_MAX;
 
 /// How often a node reconciles its replicas with the placement map during a move.
-pub const PLACE_EVERY: Duration = Duration::from_millis(100);
+pub const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reconciliation interval when nothing is moving. Checking 256 shards takes about 100 us.
-pub const PLACE_IDLE: Duration = Duration::from_secs(1);
+pub const RECONCILE_IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Number of passes that check only the system group after a full pass finds no work. If the node
-/// becomes leader of a shard with an unfinished change, it notices within this many [`PLACE_IDLE`]
-/// intervals.
-pub const PLACE_IDLE_PASSES: u32 = 10;
+/// becomes leader of a shard with an unfinished change, it notices within this many
+/// [`RECONCILE_IDLE_INTERVAL`] intervals.
+pub const RECONCILE_IDLE_PASSES: u32 = 10;
 
 /// Maximum shards that a leader copies concurrently. Each copy reads the shard's entire state.
 pub const CONCURRENT_MOVES_MAX: usize = 4;
@@ -308,35 +308,35 @@ pub const PROBE_WAIT: Duration = Duration::from_secs(2);
 pub const HOST_WAIT: Duration = Duration::from_secs(2);
 
 /// Entries between snapshots. A batch counts as one entry.
-pub const SNAPSHOT_EVERY: u64 = 100_000;
+pub const SNAPSHOT_INTERVAL: u64 = 100_000;
 
 /// Entries or batches retained behind a snapshot, so that a node can catch up from the log after a
 /// brief outage.
 pub const LOG_KEEP: u64 = 20_000;
 
 /// Total log size limit for a node, in addition to half the size of its states. A typical cluster's
-/// 8 shards can use what [`LOG_SINCE_PART`] and [`LOG_KEPT_PART`] allow, with half left for writes
-/// that arrive while snapshots are built.
+/// 8 shards can use what [`LOG_SINCE_DIVISOR`] and [`LOG_KEPT_DIVISOR`] allow, with half left for
+/// writes that arrive while snapshots are built.
 pub const LOG_BYTES_MAX: u64 = 1 << 30;
 
 /// Divisor of [`LOG_BYTES_MAX`] that limits a shard's log since its last snapshot to 64 MiB.
 /// Snapshotting a state of that size takes about a second.
-pub const LOG_SINCE_PART: u64 = 16;
+pub const LOG_SINCE_DIVISOR: u64 = 16;
 
 /// Divisor of [`LOG_BYTES_MAX`] that limits the log retained behind a snapshot to 16 MiB. That is
 /// smaller than most snapshots, which a lagging node would otherwise need.
-pub const LOG_KEPT_PART: u64 = 64;
+pub const LOG_KEPT_DIVISOR: u64 = 64;
 
 /// The log limits on each side of a snapshot are at least the state size divided by this, so that a
 /// few writes do not trigger a copy of a large state.
-pub const LOG_STATE_PART: u64 = 4;
+pub const LOG_STATE_DIVISOR: u64 = 4;
 
 /// How often a node checks its log sizes. At 100 MB/s, the logs overshoot their limit by 25 MB.
-pub const LOG_CHECK_EVERY: Duration = Duration::from_millis(250);
+pub const LOG_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How often a node's states reclaim disk space. Each pass flushes applied writes, so that deleted
 /// rows are reclaimed even if no more writes arrive.
-pub const VACUUM_EVERY: Duration = Duration::from_secs(60);
+pub const VACUUM_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Minimum interval between membership refreshes triggered by rejecting an unknown peer.
 pub const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
@@ -358,11 +358,11 @@ pub const CONCURRENT_OPENS_MAX: usize = 4;
 pub const RATE_WINDOW: Duration = Duration::from_secs(5);
 
 /// How often each replica's last applied index is sampled.
-pub const RATE_EVERY: Duration = Duration::from_secs(1);
+pub const RATE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a replica compares digests with the other voters. A diverged replica serves incorrect
 /// data for about this long.
-pub const DIGEST_CHECK: Duration = Duration::from_secs(1);
+pub const DIGEST_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Timeout for fetching another replica's digests.
 pub const DIGEST_WAIT: Duration = Duration::from_secs(2);

@@ -11,7 +11,7 @@ use aspen_core::access::{Grant, Permission, RunMode};
 use aspen_core::entry::Command;
 use aspen_core::function::Call;
 use aspen_core::ids::{ComponentRef, Name, ShardId};
-use aspen_core::key::{KeyRange, Pattern};
+use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::placement::key_of;
 use aspen_core::state::NewSchedule;
 use aspen_core::transaction::{Operation, Read, Transact};
@@ -29,11 +29,6 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         Request::Components | Request::Quotas { .. } | Request::Time { .. } => Ok(()),
         Request::AddSignature { name, .. } => grant.deploy(name),
         Request::Audit { .. } | Request::SetBudget { .. } => grant.must(Permission::Admin),
-        // The audit log, as a range of keys.
-        Request::Scan(ScanRequest { shard: ShardId::SYSTEM, .. })
-        | Request::Changes(ChangesRequest { shard: ShardId::SYSTEM, .. }) => {
-            grant.must(Permission::Admin)
-        }
         // Ids are random, so only the client that opened the view knows its id.
         Request::CloseView { .. } => Ok(()),
         Request::Status
@@ -63,19 +58,13 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         Request::Query(query) | Request::QueryHistorical { query, .. } => {
             run(grant, RunMode::DryRun, &query.call)
         }
-        Request::Get { keys, reads: depends, .. } => {
-            keys.iter().try_for_each(|key| grant.read(key))?;
-            reads(grant, depends)
-        }
-        Request::Scan(scan) => {
-            grant.read_range(&scan.range)?;
-            reads(grant, &scan.reads)
-        }
+        Request::Get { keys, reads, .. } => get(grant, keys, reads),
+        Request::Scan(it) => scan(grant, it),
         Request::OpenView { range, .. } | Request::OpenHistorical { range, .. } => {
             grant.read_range(range)
         }
         Request::Watermark { range, .. } => grant.read_range(range),
-        Request::Changes(changes) => grant.read_range(&changes.range),
+        Request::Changes(it) => changes(grant, it),
         // The response contains the results of other clients' calls.
         Request::ReplayCall { .. } => grant.read_range(&KeyRange::all()),
         Request::Describe { component } => grant.describe(component),
@@ -85,6 +74,28 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
             None => grant.deploy_any(),
         },
     }
+}
+
+fn get(grant: &Grant, keys: &[Key], read_set: &[Read]) -> Result<(), Permission> {
+    keys.iter().try_for_each(|key| grant.read(key))?;
+    reads(grant, read_set)
+}
+
+/// A scan of the system group reads the audit log.
+fn scan(grant: &Grant, scan: &ScanRequest) -> Result<(), Permission> {
+    if scan.shard == ShardId::SYSTEM {
+        return grant.must(Permission::Admin);
+    }
+    grant.read_range(&scan.range)?;
+    reads(grant, &scan.reads)
+}
+
+/// A watch on the system group reads the audit log.
+fn changes(grant: &Grant, changes: &ChangesRequest) -> Result<(), Permission> {
+    if changes.shard == ShardId::SYSTEM {
+        return grant.must(Permission::Admin);
+    }
+    grant.read_range(&changes.range)
 }
 
 fn join(grant: &Grant, address: &str) -> Result<(), Permission> {

@@ -13,11 +13,11 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::Cause;
 use aspen_core::codec::{decode, encode};
 use aspen_core::entry::{Outcome, QueryReply};
-use aspen_core::function::{CallEndKind, CallNote, FunctionStatistics, GuestFault};
+use aspen_core::function::{CallEndKind, CallRecord, FunctionStatistics, GuestFault};
 use aspen_core::ids::{Caller, ComponentRef, Owner};
 use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::refusal::Refusal;
-use aspen_core::state::Schedule;
+use aspen_core::state::{Quota, Schedule};
 
 /// The placeholder for a key that the client may not see.
 pub const HIDDEN: &str = "<hidden>";
@@ -70,24 +70,10 @@ impl<'a> Redactor<'a> {
                 all.retain(|(name, _)| grant.deploy(name).is_ok());
                 all.iter_mut().for_each(|(_, schedule)| self.schedule(schedule));
             }
-            Response::Quotas(all) => {
-                let observes = grant.allows(&Permission::Observe);
-                let has = |may: fn(Pattern) -> Permission, keys: &Pattern| {
-                    grant.allows(&may(keys.clone()))
-                };
-                all.retain(|it| {
-                    observes
-                        || has(Permission::Read, &it.prefix)
-                        || has(Permission::Write, &it.prefix)
-                });
-                // A quota's counting cursor is a key.
-                all.iter_mut()
-                    .filter_map(|it| it.cursor.as_mut())
-                    .for_each(|cursor| cursor.clear());
-            }
+            Response::Quotas(all) => self.quotas(all),
             Response::Metrics(metrics) => self.metrics(metrics),
             Response::Statistics(all) => self.statistics(all),
-            Response::CallLogs(notes) => notes.retain_mut(|note| self.note(note)),
+            Response::CallLogs(records) => records.retain_mut(|record| self.call_record(record)),
             Response::Lease(lease) => {
                 lease.iter_mut().for_each(|it| it.keys.retain(|key| grant.read(key).is_ok()));
                 lease.take_if(|it| it.owner != self.owner && it.keys.is_empty());
@@ -178,15 +164,15 @@ impl<'a> Redactor<'a> {
     }
 
     /// Returns false if the client may not see the call log at all.
-    fn note(&self, note: &mut CallNote) -> bool {
-        if deploys(self.grant, &note.named) {
+    fn call_record(&self, record: &mut CallRecord) -> bool {
+        if deploys(self.grant, &record.named) {
             return true;
         }
-        note.lines.clear();
-        if let CallEndKind::Faulted(fault) = &mut note.ended {
+        record.lines.clear();
+        if let CallEndKind::Faulted(fault) = &mut record.ended {
             self.fault(fault);
         }
-        note.caller == self.caller
+        record.caller == self.caller
     }
 
     fn schedule(&self, schedule: &mut Schedule) {
@@ -204,6 +190,17 @@ impl<'a> Redactor<'a> {
             Some(Err(refusal)) => self.refusal(refusal),
             _ => {}
         }
+    }
+
+    fn quotas(&self, all: &mut Vec<Quota>) {
+        let grant = self.grant;
+        let observes = grant.allows(&Permission::Observe);
+        let has = |may: fn(Pattern) -> Permission, keys: &Pattern| grant.allows(&may(keys.clone()));
+        all.retain(|it| {
+            observes || has(Permission::Read, &it.prefix) || has(Permission::Write, &it.prefix)
+        });
+        // A quota's counting cursor is a key.
+        all.iter_mut().filter_map(|it| it.cursor.as_mut()).for_each(|cursor| cursor.clear());
     }
 
     fn metrics(&self, metrics: &mut NodeMetrics) {

@@ -18,7 +18,7 @@ use std::num::NonZeroU32;
 
 use aspen_core::access::{AccessChange, AccessList, AuditEvent, AuditKind, Signature};
 use aspen_core::entry::{Command, QueryReply};
-use aspen_core::function::{Call, CallNote, FunctionStatistics, Manifest};
+use aspen_core::function::{Call, CallRecord, FunctionStatistics, Manifest};
 use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, LeaseId, LogIndex, Name, NodeId, Owner, ProfileId,
     RequestId, Revision, ShardId, Timestamp, ViewId,
@@ -143,7 +143,7 @@ requests! {
         after: LogIndex,
         /// Only include calls to this alias or component.
         of: Option<ComponentRef>,
-    } -> CallLogs(Vec<CallNote>);
+    } -> CallLogs(Vec<CallRecord>);
 
     /// List per-function statistics. Leader of `shard` only.
     Statistics { shard: ShardId } -> Statistics(Vec<FunctionStatistics>);
@@ -258,9 +258,53 @@ impl Request {
     /// Returns true if the request modifies data or configuration.
     pub fn is_mutation(&self) -> bool {
         use Request::*;
-        matches!(self, Write { .. } | CrossShard { .. } | CrossShardCall { .. })
-            || matches!(self, Place(_) | Join { .. } | SwitchProfile { .. })
-            || matches!(self, ChangeAccess(_) | SetBudget { .. } | AddSignature { .. })
+        match self {
+            Place(_)
+            | Write { .. }
+            | CrossShard { .. }
+            | CrossShardCall { .. }
+            | SwitchProfile { .. }
+            | ChangeAccess(_)
+            | AddSignature { .. }
+            | Join { .. }
+            | SetBudget { .. } => true,
+            Cluster
+            | Status
+            | Get { .. }
+            | Scan(_)
+            | OpenView { .. }
+            | CloseView { .. }
+            | Query(_)
+            | Components
+            | Describe { .. }
+            | History { .. }
+            | CallLogs { .. }
+            | Statistics { .. }
+            | Lease { .. }
+            | Schedules { .. }
+            | Verify { .. }
+            | Verified { .. }
+            | CallLog { .. }
+            | Disk
+            | Changes(_)
+            | ChangeLog { .. }
+            | OpenHistorical { .. }
+            | QueryHistorical { .. }
+            | Watermark { .. }
+            | Leases { .. }
+            | Component { .. }
+            | ReplayCall { .. }
+            | Access
+            | Usage
+            | Metrics
+            | Quotas { .. }
+            | Audit { .. }
+            | Time { .. }
+            | Budgets
+            | CatalogLog { .. }
+            | Policy
+            | Holdings { .. } => false,
+        }
     }
 
     /// Returns the call that the request makes or schedules.

@@ -89,7 +89,7 @@ impl DevCluster {
             first.node().initialize(&members).await?;
         }
         for server in &self.servers {
-            server.node().founded().await;
+            server.node().wait_until_ready().await;
         }
         Ok(())
     }

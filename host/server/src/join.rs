@@ -14,7 +14,7 @@ use aspen_protocol::ClusterInfo;
 use snafu::{ResultExt, ensure};
 
 use crate::listen_config::ListenConfig;
-use crate::member::{keep_ticket, removed, was_removed};
+use crate::member::{removed, update_ticket, was_removed};
 use crate::server::{
     BoundServer, JoinSnafu, MismatchSnafu, Server, ServerError, check_factor, check_shards, found,
     same_shards, write_ticket,
@@ -33,11 +33,11 @@ pub async fn init(
     check_shards(shards)?;
     check_factor(factor)?;
     let directory = Directory::open(dir)?;
-    directory.must_be_free()?;
+    directory.ensure_unused()?;
     let bound = BoundServer::bind(directory, listen_config).await?;
     let is_founded = become_bootstrap_node(&bound, shards, factor);
     let server = serve(unless_failed(bound, is_founded).await?).await?;
-    server.node().founded().await;
+    server.node().wait_until_ready().await;
     Ok(server)
 }
 
@@ -65,7 +65,7 @@ async fn init_restoring(dir: &Path, shards: u16, factor: u8) -> Result<Server, S
     check_factor(factor)?;
     let directory = Directory::open(dir)?;
     directory.clear_half_restored()?;
-    directory.must_be_free()?;
+    directory.ensure_unused()?;
     let bound = BoundServer::bind(directory, ListenConfig::default()).await?.to_be_restored();
     let is_founded = become_bootstrap_node(&bound, shards, factor);
     let server = unless_failed(bound, is_founded).await?.start(Timing::default()).await?;
@@ -74,7 +74,7 @@ async fn init_restoring(dir: &Path, shards: u16, factor: u8) -> Result<Server, S
         server.stop().await;
         return Err(error.into());
     }
-    node.founded().await;
+    node.wait_until_ready().await;
     Ok(server)
 }
 
@@ -128,7 +128,7 @@ pub async fn join_within(
         ensure!(has == wanted, MismatchSnafu { reason });
         return resume(directory, listen_config).await;
     }
-    directory.must_be_free()?;
+    directory.ensure_unused()?;
     let client = Client::connect_with(ticket, options).await?;
     let joined = enter(directory, listen_config, &client, ticket).await;
     client.close().await;
@@ -198,7 +198,7 @@ async fn resume(directory: Directory, listen_config: ListenConfig) -> Result<Ser
         return Err(removed(node));
     }
     // The ticket must be usable as soon as the node is ready, even if it has moved.
-    keep_ticket(&server);
+    update_ticket(&server);
     Ok(server)
 }
 

@@ -49,7 +49,7 @@ pub async fn follow(server: &Server, hints: &[PeerAddr]) -> ServerError {
             eprintln!("node {id} is no longer a member of its cluster; it can be stopped");
             std::future::pending::<()>().await;
         }
-        keep_ticket(server);
+        update_ticket(server);
         let address = own.to_string();
         // A node with no map, or one that predates its join, must also be reachable to receive the
         // map.
@@ -106,7 +106,7 @@ fn ticket_of(dir: &Path) -> Option<Ticket> {
 
 /// Updates the directory's ticket to list the members, this node first. A deleted ticket is not
 /// recreated.
-pub fn keep_ticket(server: &Server) {
+pub fn update_ticket(server: &Server) {
     let (own, dir, map) = (server.address(), server.directory().path(), server.node().map());
     let Some(ticket) = ticket_of(dir) else { return };
     let members = map.placement.nodes.values();

@@ -31,7 +31,7 @@ static COMPILE_CHECK: OnceLock<CompileCheck> = OnceLock::new();
 
 /// Makes servers started after this call test-compile uploads in a child process. Only the binary
 /// that implements the command calls this; servers in tests compile in-process.
-pub fn compile_apart(check: CompileCheck) {
+pub fn compile_in_subprocess(check: CompileCheck) {
     // A second call passes the same check.
     let _ = COMPILE_CHECK.set(check);
 }

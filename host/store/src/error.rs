@@ -156,7 +156,7 @@ impl From<StoreError> for std::io::Error {
 /// Returns true if a failure message indicates a full disk. openraft returns only the text from
 /// SQLite or the operating system. Code 4874 is `SQLITE_IOERR_SHMSIZE`, which means that SQLite's
 /// shared-memory file cannot grow.
-pub fn lacks_space(reason: &str) -> bool {
+pub fn is_disk_full(reason: &str) -> bool {
     [
         "database or disk is full",
         "No space left on device",

@@ -76,7 +76,7 @@ mod tests;
 
 pub use apply::{Raft, SnapshotBuilder, StateConfig, StateMachine};
 pub use buffer::Status;
-pub use error::{Identity, StoreError, lacks_space};
+pub use error::{Identity, StoreError, is_disk_full};
 #[cfg(madsim)]
 pub use files::sim_files;
 pub use files::{directory_of, remove_directory};

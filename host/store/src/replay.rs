@@ -44,7 +44,7 @@ impl Replay {
     pub fn open(from: &Path, config: StateConfig) -> Result<Replay, StoreError> {
         let StateConfig { dir, shard, router, identity, .. } = config;
         let owner = Owner { identity, shard };
-        let opened = recovery::start_over(&dir, &owner, snapshot::current(from).as_ref())?;
+        let opened = recovery::reinitialize(&dir, &owner, snapshot::current(from).as_ref())?;
         Self::of(opened, owner, router)
     }
 

@@ -8,7 +8,6 @@
 mod confirmation;
 mod due;
 mod file;
-mod inbox;
 mod manifest;
 mod receiver;
 mod snapshots;
@@ -16,7 +15,6 @@ mod snapshots;
 pub use confirmation::Confirmation;
 pub use due::SnapshotDue;
 pub use file::{Snapshot, SnapshotFile};
-pub use inbox::SnapshotInbox;
 pub use manifest::{current, read};
 pub use receiver::SnapshotReceiver;
-pub use snapshots::Snapshots;
+pub use snapshots::{SnapshotInbox, Snapshots};

@@ -75,7 +75,7 @@ impl Cluster {
                 self.map.arrived(id, &target);
             }
         }
-        let gone = if self.map.let_go() { "nodes that left are gone" } else { "arrived" };
+        let gone = if self.map.remove_drained() { "nodes that left are gone" } else { "arrived" };
         vec![gone.into()]
     }
 

@@ -59,7 +59,7 @@ fn timing() -> Timing {
     Timing {
         heartbeat: Duration::from_millis(100),
         election: Duration::from_millis(500),
-        snapshot_every: 50,
+        snapshot_interval: 50,
         log_keep: 10,
         log_bytes: 4 << 20,
         vacuum: Duration::from_secs(2),
@@ -195,9 +195,9 @@ impl Plan {
     /// Returns the nodes' timeouts and size limits. With large values, entry limits match
     /// production, so only the byte limit truncates the log.
     pub fn node_timing(&self) -> Timing {
-        let Timing { snapshot_every, log_keep, .. } = Timing::default();
+        let Timing { snapshot_interval, log_keep, .. } = Timing::default();
         match self.has_large_values() {
-            true => Timing { snapshot_every, log_keep, ..self.timing },
+            true => Timing { snapshot_interval, log_keep, ..self.timing },
             false => self.timing,
         }
     }

@@ -111,8 +111,8 @@ fn compare(recovered: &mut Recovered, sent: &BTreeMap<u64, Option<Timestamp>>) {
         }
         let Some(time) = committed else { continue };
         let is_covered = [one, other].iter().all(|shard| shard.is_complete || *time < shard.time);
-        let is_doubted = |doubt: &aspen_node::DoubtfulTransaction| {
-            doubt.kind == aspen_node::DoubtKind::RolledBack && homes.contains(&doubt.shard)
+        let is_doubted = |doubt: &aspen_node::InDoubtTransaction| {
+            doubt.kind == aspen_node::InDoubtKind::RolledBack && homes.contains(&doubt.shard)
         };
         let is_promised = is_covered && !recovered.doubts.iter().any(is_doubted);
         assert!(!is_promised || present == [true; 2], "recovery: transaction {number} is lost");

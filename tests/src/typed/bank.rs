@@ -78,7 +78,8 @@ aspen_client::wit! {
 aspen_client::wit! {
     functions SIGNATURES {
         "open: func(account: string, cents: u64) -> result<_, string>",
-        "transfer: func(from: string, to: string, amount: u64) -> result<record { from-balance: u64, to-balance: u64 }, string>",
+        "transfer: func(from: string, to: string, amount: u64) -> result<record { from-balance: \
+         u64, to-balance: u64 }, string>",
         "balance: func(account: string) -> result<u64, string>",
         "touch: func()",
     }

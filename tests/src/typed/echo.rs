@@ -317,19 +317,38 @@ aspen_client::wit! {
 
 aspen_client::wit! {
     functions SIGNATURES {
-        "numbers: func(numbers: record { a: s8, b: u8, c: s16, d: u16, e: s32, f: u32, g: s64, h: u64 }) -> record { a: s8, b: u8, c: s16, d: u16, e: s32, f: u32, g: s64, h: u64 }",
-        "others: func(others: record { truth: bool, letter: char, text: string, single: f32, double: f64, bytes: list<u8> }) -> record { truth: bool, letter: char, text: string, single: f32, double: f64, bytes: list<u8> }",
-        "colors: func(color: enum { red, green, blue }, others: list<enum { red, green, blue }>) -> list<enum { red, green, blue }>",
-        "rights: func(rights: flags { read, write, grant-all }) -> flags { read, write, grant-all }",
-        "figure: func(figure: variant { dot(record { x: f64, y: f64 }), polygon(list<record { x: f64, y: f64 }>), painted(tuple<enum { red, green, blue }, list<record { x: f64, y: f64 }>>), nothing }) -> variant { dot(record { x: f64, y: f64 }), polygon(list<record { x: f64, y: f64 }>), painted(tuple<enum { red, green, blue }, list<record { x: f64, y: f64 }>>), nothing }",
+        "numbers: func(numbers: record { a: s8, b: u8, c: s16, d: u16, e: s32, f: u32, g: s64, h: \
+         u64 }) -> record { a: s8, b: u8, c: s16, d: u16, e: s32, f: u32, g: s64, h: u64 }",
+        "others: func(others: record { truth: bool, letter: char, text: string, single: f32, \
+         double: f64, bytes: list<u8> }) -> record { truth: bool, letter: char, text: string, \
+         single: f32, double: f64, bytes: list<u8> }",
+        "colors: func(color: enum { red, green, blue }, others: list<enum { red, green, blue }>) \
+         -> list<enum { red, green, blue }>",
+        "rights: func(rights: flags { read, write, grant-all }) -> flags { read, write, grant-all \
+         }",
+        "figure: func(figure: variant { dot(record { x: f64, y: f64 }), polygon(list<record { x: \
+         f64, y: f64 }>), painted(tuple<enum { red, green, blue }, list<record { x: f64, y: f64 \
+         }>>), nothing }) -> variant { dot(record { x: f64, y: f64 }), polygon(list<record { x: \
+         f64, y: f64 }>), painted(tuple<enum { red, green, blue }, list<record { x: f64, y: f64 \
+         }>>), nothing }",
         "points: func(points: list<record { x: f64, y: f64 }>) -> list<record { x: f64, y: f64 }>",
-        "keywords: func(type: record { type: string, self: bool, async: option<enum { red, green, blue }> }, self: variant { some(enum { red, green, blue }), none }) -> tuple<record { type: string, self: bool, async: option<enum { red, green, blue }> }, variant { some(enum { red, green, blue }), none }>",
-        "nested: func(deep: option<option<list<option<string>>>>) -> option<option<list<option<string>>>>",
-        "tuples: func(one: tuple<u8>, two: tuple<s8, tuple<string, bool>>) -> tuple<tuple<u8>, tuple<s8, tuple<string, bool>>>",
-        "results: func(items: list<result<u64, result>>, bare: result<_, string>, ok: result<u8>) -> tuple<list<result<u64, result>>, result<_, string>, result<u8>>",
-        "optional: func(text: option<string>, bytes: option<list<u8>>, call: list<string>) -> tuple<option<string>, option<list<u8>>, list<string>>",
+        "keywords: func(type: record { type: string, self: bool, async: option<enum { red, green, \
+         blue }> }, self: variant { some(enum { red, green, blue }), none }) -> tuple<record { \
+         type: string, self: bool, async: option<enum { red, green, blue }> }, variant { \
+         some(enum { red, green, blue }), none }>",
+        "nested: func(deep: option<option<list<option<string>>>>) -> \
+         option<option<list<option<string>>>>",
+        "tuples: func(one: tuple<u8>, two: tuple<s8, tuple<string, bool>>) -> tuple<tuple<u8>, \
+         tuple<s8, tuple<string, bool>>>",
+        "results: func(items: list<result<u64, result>>, bare: result<_, string>, ok: result<u8>) \
+         -> tuple<list<result<u64, result>>, result<_, string>, result<u8>>",
+        "optional: func(text: option<string>, bytes: option<list<u8>>, call: list<string>) -> \
+         tuple<option<string>, option<list<u8>>, list<string>>",
         "raw: func(bytes: list<u8>) -> list<u8>",
-        "check: func(cents: u64, problem: option<variant { refused, too-much(u64), because(record { truth: bool, letter: char, text: string, single: f32, double: f64, bytes: list<u8> }) }>) -> result<u64, variant { refused, too-much(u64), because(record { truth: bool, letter: char, text: string, single: f32, double: f64, bytes: list<u8> }) }>",
+        "check: func(cents: u64, problem: option<variant { refused, too-much(u64), because(record \
+         { truth: bool, letter: char, text: string, single: f32, double: f64, bytes: list<u8> }) \
+         }>) -> result<u64, variant { refused, too-much(u64), because(record { truth: bool, \
+         letter: char, text: string, single: f32, double: f64, bytes: list<u8> }) }>",
         "bare: func(good: bool) -> result",
         "panic: func()",
     }

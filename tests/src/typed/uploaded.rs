@@ -135,8 +135,11 @@ aspen_client::wit! {
 
 aspen_client::wit! {
     functions SIGNATURES {
-        "place-order: func(items: list<record { name: string, weight: f32 }>, payment: variant { cash, card(record { number: string }) }, flags: flags { express, gift }) -> result<u64, enum { sold-out, closed }>",
-        "first: func() -> option<tuple<record { name: string, weight: f32 }, variant { cash, card(record { number: string }) }>>",
+        "place-order: func(items: list<record { name: string, weight: f32 }>, payment: variant { \
+         cash, card(record { number: string }) }, flags: flags { express, gift }) -> result<u64, \
+         enum { sold-out, closed }>",
+        "first: func() -> option<tuple<record { name: string, weight: f32 }, variant { cash, \
+         card(record { number: string }) }>>",
         "result: func() -> variant { self, string(string) }",
     }
 }

@@ -171,7 +171,7 @@ async fn node_at(dir: &Path, ip: IpAddr, admin: &Secret) -> Server {
     bound.directory().create(&identity).unwrap();
     let server = bound.serve(Timing::default()).await.unwrap();
     server.node().initialize(&[(id, address)]).await.unwrap();
-    server.node().founded().await;
+    server.node().wait_until_ready().await;
     server
 }
 

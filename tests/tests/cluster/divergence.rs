@@ -19,7 +19,7 @@ use aspen_protocol::{Consistency, ErrorReply, ReplicaStatus, Request, Response};
 use aspen_tests::cluster::{Cluster, from_node, pause, to_node};
 
 const TIMING: fn() -> Timing = || Timing {
-    snapshot_every: 60,
+    snapshot_interval: 60,
     log_keep: 5,
     digest_check: Duration::from_millis(100),
     ..Timing::default()

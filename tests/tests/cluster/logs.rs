@@ -1,7 +1,7 @@
 //! Tests call logs and metrics on real clusters. Each call is recorded once, even across leader
 //! changes.
 
-use aspen_client::{CallEndKind, CallNote, Client, Error, GuestFault, LogPosition};
+use aspen_client::{CallEndKind, CallRecord, Client, Error, GuestFault, LogPosition};
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
 use aspen_node::Timing;
@@ -50,8 +50,8 @@ fn must_have_failed(failed: &Error) {
 }
 
 /// Shard, function, lines, and whether it faulted.
-fn short(notes: &[CallNote]) -> Vec<(u16, &str, usize, bool)> {
-    let short = |note: &CallNote| {
+fn short(notes: &[CallRecord]) -> Vec<(u16, &str, usize, bool)> {
+    let short = |note: &CallRecord| {
         assert!(note.lines.iter().all(|line| line == "hello"));
         let (function, lines) = (note.function.clone(), note.lines.len());
         (note.shard.get(), function, lines, matches!(note.ended, CallEndKind::Faulted(_)))

@@ -140,7 +140,7 @@ async fn cluster_all_nodes_restart_and_keep_everything() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_lagging_follower_catches_up_by_snapshot() {
-    let timing = Timing { snapshot_every: 60, log_keep: 5, ..Timing::default() };
+    let timing = Timing { snapshot_interval: 60, log_keep: 5, ..Timing::default() };
     let mut cluster = Cluster::with_timing(3, timing).await;
     let client = cluster.client().await;
     client.put("before", "1").await.unwrap();

@@ -101,7 +101,7 @@ async fn replay_reports_what_a_call_did_on_every_node_and_changes_no_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replay_starts_at_the_snapshot_and_reports_purged_entries() {
-    let timing = Timing { snapshot_every: 40, log_keep: 5, ..Timing::default() };
+    let timing = Timing { snapshot_interval: 40, log_keep: 5, ..Timing::default() };
     let mut cluster = Cluster::with_shards(1, 1, timing).await;
     let client = cluster.client().await;
     client.functions().upload("bank", component("bank")).await.unwrap();

@@ -87,7 +87,7 @@ async fn storage_lost_state_is_rebuilt_from_the_log() {
 /// The log is purged up to its snapshot, which was lost with the state.
 #[tokio::test(flavor = "multi_thread")]
 async fn storage_lost_state_without_a_whole_log_is_fetched_from_another_replica() {
-    let timing = Timing { snapshot_every: 60, log_keep: 5, ..Timing::default() };
+    let timing = Timing { snapshot_interval: 60, log_keep: 5, ..Timing::default() };
     let mut cluster = Cluster::with_timing(3, timing).await;
     let client = cluster.client().await;
     let first = |cluster: &Cluster| {

@@ -15,11 +15,11 @@ async fn cluster_takes_a_new_protocol_version_only_when_all_nodes_know_it() {
 
     // Only a follower is upgraded: the leader alone would find nothing to do.
     let follower = nodes.iter().find(|node| !node.leads(ShardId::new(0))).unwrap();
-    follower.pretend_protocol(PROTOCOL_VERSION + 1);
+    follower.override_protocol(PROTOCOL_VERSION + 1);
     let refused = client.admin().switch_profile(ProfileId::FIRST).await.unwrap_err().to_string();
     assert!(refused.contains("requires a newer version of Aspen on all nodes"), "{refused}");
 
-    nodes.iter().for_each(|node| node.pretend_protocol(PROTOCOL_VERSION + 1));
+    nodes.iter().for_each(|node| node.override_protocol(PROTOCOL_VERSION + 1));
     client.admin().switch_profile(ProfileId::FIRST).await.unwrap();
     let older: PeerAddr = format!("{}@127.0.0.1:1", "07".repeat(32)).parse().unwrap();
     let refused = client.admin().add_node(&older).await.unwrap_err().to_string();

@@ -42,7 +42,7 @@ pub fn responses() -> Vec<Response> {
             time: Timestamp::new(300),
             before: CatalogItem::Retention(Default::default()),
         }]),
-        Response::Access { epoch: 300, list: Box::new(AccessList::founded([key])) },
+        Response::Access { epoch: 300, list: Box::new(AccessList::bootstrap([key])) },
         Response::AccessChanged { epoch: 300, silent: vec![NodeId::new(1)] },
         Response::Usage(vec![usage]),
         Response::Holdings(vec![Default::default()]),

@@ -5,7 +5,7 @@ use aspen_core::entry::{Entry, decode_batch, encode_batch, entry_count};
 use aspen_tests::fuzz::{allocated, mutated};
 use proptest::prelude::*;
 
-use crate::codec::{ASKED_BYTES_MAX, entries};
+use crate::codec::{ALLOC_BYTES_MAX, entries};
 
 fn valid() -> Vec<Vec<u8>> {
     let batched =
@@ -19,7 +19,7 @@ proptest! {
     #[test]
     fn fuzz_mutated_batches(bytes in mutated(valid())) {
         let (asked, unpacked) = allocated(|| decode_batch(&bytes));
-        prop_assert!(asked <= ASKED_BYTES_MAX, "{asked} bytes asked for, {} there", bytes.len());
+        prop_assert!(asked <= ALLOC_BYTES_MAX, "{asked} bytes asked for, {} there", bytes.len());
         prop_assert!(unpacked.ok().is_none_or(|entries| entries.len() == entry_count(&bytes)));
     }
 }

@@ -10,7 +10,9 @@ use aspen_core::change::{Cause, Change, ChangeSet};
 use aspen_core::codec::{decode, encode};
 use aspen_core::digest::Digest;
 use aspen_core::entry::{Command, DryRun, Entry, Outcome, QueryReply, Upload, UploadPart};
-use aspen_core::function::{Call, CallEnd, CallEndKind, CallNote, FunctionStatistics, GuestFault};
+use aspen_core::function::{
+    Call, CallEnd, CallEndKind, CallRecord, FunctionStatistics, GuestFault,
+};
 use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, Fuel, LeaseId, LogIndex, Name, NodeId, ProfileId,
     RequestId, Revision, SessionId, ShardId, Timestamp, TxnId, Version, ViewId,
@@ -46,7 +48,7 @@ use crate::access;
 
 /// Memory that decoding may allocate beyond the value's own size. serde preallocates at most 1 MiB
 /// per list, lists nest four deep, and a growing list is copied a few times.
-pub const ASKED_BYTES_MAX: usize = 8 << 20;
+pub const ALLOC_BYTES_MAX: usize = 8 << 20;
 
 const SHARD: ShardId = ShardId::new(1);
 
@@ -347,7 +349,7 @@ fn responses_about_functions() -> Vec<Response> {
             history: vec![access::pointed()],
             canary: Some(Canary { pointed: access::pointed(), percent: 5 }),
         }),
-        Response::CallLogs(vec![CallNote {
+        Response::CallLogs(vec![CallRecord {
             shard: SHARD,
             index: LogIndex::new(300),
             time: Timestamp::new(300),
@@ -416,7 +418,7 @@ fn check_as<T: Serialize + DeserializeOwned + PartialEq + Debug>(
     bytes: &[u8],
 ) -> Result<(), TestCaseError> {
     let (asked, decoded) = allocated(|| decode::<T>(bytes));
-    prop_assert!(asked <= ASKED_BYTES_MAX, "{asked} bytes asked for, {} there", bytes.len());
+    prop_assert!(asked <= ALLOC_BYTES_MAX, "{asked} bytes asked for, {} there", bytes.len());
     if let Ok(value) = decoded {
         let again = decode::<T>(&encode(&value));
         prop_assert_eq!(again.unwrap(), value);
@@ -435,7 +437,7 @@ fn check(bytes: &[u8]) -> Result<(), TestCaseError> {
 fn check_vals(bytes: &[u8]) -> Result<(), TestCaseError> {
     let bytes = Bytes::copy_from_slice(bytes);
     let (asked, decoded) = allocated(|| decode_vals(&bytes));
-    prop_assert!(asked <= ASKED_BYTES_MAX, "{asked} bytes asked for, {} there", bytes.len());
+    prop_assert!(asked <= ALLOC_BYTES_MAX, "{asked} bytes asked for, {} there", bytes.len());
     if let Ok(vals) = decoded {
         // A float may not equal itself, so compare the encodings.
         let again = encode_vals(&vals).unwrap();

@@ -15,7 +15,7 @@ use aspen_tests::fuzz::{allocated, mutated};
 use proptest::prelude::*;
 
 /// Memory that parsing may allocate for copies of the input and error messages.
-const ASKED_BYTES_MAX: usize = 64 << 10;
+const ALLOC_BYTES_MAX: usize = 64 << 10;
 
 fn ticket() -> Ticket {
     let node = |number: u8| PeerAddr {
@@ -82,7 +82,7 @@ fn seahash(bytes: &[u8]) -> u64 {
 
 fn read_ticket(text: &str) -> Result<Option<Ticket>, TestCaseError> {
     let (asked, read) = allocated(|| text.parse::<Ticket>());
-    prop_assert!(asked <= ASKED_BYTES_MAX, "{asked} bytes asked for");
+    prop_assert!(asked <= ALLOC_BYTES_MAX, "{asked} bytes asked for");
     let Ok(read) = read else { return Ok(None) };
     prop_assert_eq!(read.to_string().parse::<Ticket>(), Ok(read.clone()));
     Ok(Some(read))
@@ -93,7 +93,7 @@ where
     T: FromStr<Err = TokenError> + Display + Debug + PartialEq,
 {
     let (asked, read) = allocated(|| text.parse::<T>());
-    prop_assert!(asked <= ASKED_BYTES_MAX, "{asked} bytes asked for");
+    prop_assert!(asked <= ALLOC_BYTES_MAX, "{asked} bytes asked for");
     let Ok(read) = read else { return Ok(None) };
     let again = read.to_string().parse::<T>();
     prop_assert_eq!(again.as_ref(), Ok(&read));

@@ -255,7 +255,8 @@ fn sites(history: &History, change: Change) -> Vec<Site> {
                 sites.extend(newer.map(|(_, newer)| read((*newer).clone())));
             }
             Change::LoseUpdate => {
-                let sets = |operation: &Operation| matches!(operation, Operation::Set { key: set, .. } if set == key);
+                let sets =
+                    |it: &Operation| matches!(it, Operation::Set { key: set, .. } if set == key);
                 let older = older.filter(|_| reader.operations.iter().any(sets));
                 sites.extend(older.map(|(_, older)| read((*older).clone())));
             }

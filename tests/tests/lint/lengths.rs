@@ -18,12 +18,11 @@ const FUNCTION_LINES_MAX: usize = 70;
 /// The pages that a newcomer reads first, each with its line limit.
 const PAGE_LINES_MAX: [(&str, usize); 2] = [("README.md", 160), ("ARCHITECTURE.md", 320)];
 
-/// The maximum width of a comment line. rustfmt wraps code, but not comments.
+/// The maximum width of a line. rustfmt does not wrap comments, strings or most macros.
 const COLUMNS_MAX: usize = 100;
 
-fn check_comments(source: &Source) -> Vec<String> {
-    let is_wide =
-        |line: &str| line.trim_start().starts_with("//") && line.chars().count() > COLUMNS_MAX;
+fn check_width(source: &Source) -> Vec<String> {
+    let is_wide = |line: &str| line.chars().count() > COLUMNS_MAX;
     let wide = (1..).zip(source.text.lines()).filter(|(_, line)| is_wide(line));
     wide.map(|(number, _)| format!("{}:{number}: over {COLUMNS_MAX} columns", source.path))
         .collect()
@@ -128,10 +127,7 @@ fn long_function_is_found_anywhere() {
 
 #[test]
 fn comments_fit_the_line_width() {
-    let found =
-        |columns| check_comments(&Source { path: "a.rs".into(), text: "/".repeat(columns) });
+    let found = |columns| check_width(&Source { path: "a.rs".into(), text: "/".repeat(columns) });
     assert_eq!([found(100).len(), found(101).len()], [0, 1]);
-    // `aspen function client-gen` writes these files.
-    let handwritten = sources().into_iter().filter(|it| !it.path.starts_with("tests/src/typed/"));
-    assert_none(handwritten.flat_map(|source| check_comments(&source)).collect());
+    assert_none(sources().iter().flat_map(check_width).collect());
 }

@@ -30,7 +30,7 @@ pub enum Kind {
 }
 
 /// Entries between two snapshots while the store is filled: fewer than a shard gets.
-const SNAPSHOT_EVERY: u64 = 25;
+const SNAPSHOT_INTERVAL: u64 = 25;
 
 /// Idle time that a node needs to finish its background sweeps.
 const QUIET: Duration = Duration::from_secs(4);
@@ -76,7 +76,7 @@ pub async fn make(set: &Path) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path();
     aspen_node::open_sharded(path, SHARDS).await.unwrap().close().await;
-    let store = Store::open(path, BASE, SNAPSHOT_EVERY).await;
+    let store = Store::open(path, BASE, SNAPSHOT_INTERVAL).await;
     content::fill(&store).await;
     let said = reading::digests(&store);
     store.close().await;

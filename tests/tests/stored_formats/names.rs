@@ -12,8 +12,8 @@ use aspen_core::entry::{
     Command, DryRun, Entry, Outcome, QueryReply, RestoredPart, Upload, UploadPart,
 };
 use aspen_core::function::{
-    Call, CallEnd, CallEndKind, CallNote, CallScope, Field, FunctionSignature, FunctionStatistics,
-    GuestFault, Histogram, Manifest, Type,
+    Call, CallEnd, CallEndKind, CallRecord, CallScope, Field, FunctionSignature,
+    FunctionStatistics, GuestFault, Histogram, Manifest, Type,
 };
 use aspen_core::ids::{CallerPrincipal, ComponentRef, RequestId, TxnId};
 use aspen_core::key::KeyRange;
@@ -52,7 +52,7 @@ fn lines() -> String {
         ComponentRef RequestId TxnId KeyRange PlacedNode Placement PlacementChange Replicas
         Refusal Alias AliasTarget Canary Record Actual Compare ConflictError Expectation
         Expiry Operation OperationResult Read Relation Transact WriteOp Call CallEnd
-        CallEndKind CallNote Field FunctionSignature FunctionStatistics GuestFault Histogram
+        CallEndKind CallRecord Field FunctionSignature FunctionStatistics GuestFault Histogram
         Manifest Type Branch CommitReply Decide Decision Finish FunctionRun PendingPrepare
         Prepare Vote FirstRun Header LastRun LeaseImage NewSchedule Schedule SessionImage
         StateHash UploadParts Verification ClusterInfo Command ComponentInfo Consistency

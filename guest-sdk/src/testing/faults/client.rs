@@ -51,7 +51,7 @@ impl Client {
         loop {
             attempt += 1;
             turn().await;
-            if let Some(answer) = self.ask(attempt, &function, &mut applied) {
+            if let Some(answer) = self.send_once(attempt, &function, &mut applied) {
                 turn().await;
                 return answer;
             }
@@ -59,7 +59,7 @@ impl Client {
     }
 
     /// Makes one attempt. Returns `None` if there is no response and the client should retry.
-    fn ask<T: Debug + 'static, E: Debug + 'static>(
+    fn send_once<T: Debug + 'static, E: Debug + 'static>(
         &self,
         attempt: u32,
         function: &Rc<impl Fn() -> Result<T, E> + 'static>,
@@ -68,11 +68,11 @@ impl Client {
         let mut world = self.world.borrow_mut();
         let fault = if attempt < ATTEMPTS_MAX { world.draw_fault() } else { Fault::None };
         match fault {
-            Fault::RequestLost => world.say(self.id, "request lost"),
+            Fault::RequestLost => world.record_step(self.id, "request lost"),
             Fault::Crash if applied.is_none() => world.crash_in(self.id, &**function),
-            Fault::Crash => world.say(self.id, "crash and restart"),
+            Fault::Crash => world.record_step(self.id, "crash and restart"),
             Fault::Unknown => {
-                world.say(self.id, "gave up; outcome unknown");
+                world.record_step(self.id, "gave up; outcome unknown");
                 // The request is already applied, still in flight, or lost.
                 if applied.is_none() && world.random.below(2) == 0 {
                     world.late.push(Box::pin(self.clone().apply_late(function.clone())));
@@ -84,7 +84,7 @@ impl Client {
                 if matches!(fault, Fault::None) {
                     return Some(outcome.map_err(CallError::Aborted));
                 }
-                world.say(self.id, "reply lost");
+                world.record_step(self.id, "reply lost");
                 *applied = Some(outcome);
             }
         }

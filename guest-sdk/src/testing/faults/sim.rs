@@ -34,7 +34,7 @@ impl Sim {
     /// Runs a call immediately and without faults, to set up or inspect the shard. The call may use
     /// keys with any tag.
     pub fn call<T, E>(&mut self, function: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
-        self.world.borrow_mut().shard.look(|shard| shard.call(function))
+        self.world.borrow_mut().shard.run_inspection(|shard| shard.call(function))
     }
 
     /// Registers `holds` to run after each applied call. It should read through `store` and panic

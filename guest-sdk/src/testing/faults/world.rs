@@ -71,14 +71,14 @@ impl World {
         if outcome.is_ok() {
             self.shard.commit(writes);
         }
-        self.say(client, &format!("revision {}: {text}", self.shard.revision()));
+        self.record_step(client, &format!("revision {}: {text}", self.shard.revision()));
         self.check();
         outcome
     }
 
     fn check(&mut self) {
         for holds in self.invariants.clone() {
-            let (result, writes) = self.shard.look(|shard| shard.attempt(|| holds()));
+            let (result, writes) = self.shard.run_inspection(|shard| shard.attempt(|| holds()));
             result.unwrap_or_else(|panic| resume_unwind(panic));
             assert!(writes.is_empty(), "an invariant must not write");
         }
@@ -87,7 +87,7 @@ impl World {
     /// Runs a call on a node that crashes in the middle.
     pub(super) fn crash_in<T>(&mut self, client: u8, function: impl Fn() -> T) {
         let host_calls = self.random.below(HOST_CALLS_MAX);
-        self.say(client, &format!("crash after {host_calls} host calls, and restart"));
+        self.record_step(client, &format!("crash after {host_calls} host calls, and restart"));
         self.shard.crash_in(host_calls, function);
     }
 
@@ -112,7 +112,7 @@ impl World {
     }
 
     /// Records a step.
-    pub(super) fn say(&mut self, client: u8, what: &str) {
+    pub(super) fn record_step(&mut self, client: u8, what: &str) {
         let after_ms = self.time_ms - START_MS;
         self.steps.push(format!("{after_ms} ms, client {client}: {what}"));
     }

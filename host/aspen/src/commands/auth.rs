@@ -280,7 +280,7 @@ pub async fn run(client: &Client, options: &Auth, limit: Option<Duration>) -> Re
             change(client, AccessChange::SetRole { role, permissions }).await
         }
         Action::RemoveRole { role } => {
-            must_exist("role", role, full_list(client).await?.roles.contains_key(role))?;
+            ensure_exists("role", role, full_list(client).await?.roles.contains_key(role))?;
             change(client, AccessChange::RemoveRole { role: role.clone() }).await
         }
         Action::Add { principal, roles, limits, ticket, key } => {
@@ -304,13 +304,13 @@ pub async fn run(client: &Client, options: &Auth, limit: Option<Duration>) -> Re
         }
         Action::Remove { principal } => {
             let list = full_list(client).await?;
-            must_exist("principal", principal, list.principals.contains_key(principal))?;
+            ensure_exists("principal", principal, list.principals.contains_key(principal))?;
             change(client, AccessChange::RemovePrincipal { principal: principal.clone() }).await
         }
         Action::Scope { names, keys, everything } => {
             if *everything {
                 let list = full_list(client).await?;
-                must_exist("key scope for", names, list.key_scopes.contains_key(names))?;
+                ensure_exists("key scope for", names, list.key_scopes.contains_key(names))?;
             }
             let (names, keys) = (names.clone(), keys.clone());
             change(client, AccessChange::SetKeyScope { names, keys }).await
@@ -346,7 +346,7 @@ async fn rotate(client: &Client, options: &Rotate, as_json: bool) -> Result<(), 
         |key, overlap_ms| AccessChange::RotateKey { principal: principal.clone(), key, overlap_ms };
     if *finish {
         let present = full_list(client).await?.principals.remove(principal).map(|it| it.key);
-        must_exist("principal", principal, present.is_some())?;
+        ensure_exists("principal", principal, present.is_some())?;
         let silent = change(client, rotation(present.unwrap_or(Caller::LOCAL), 0)).await?;
         let text = format!("key rotation for {principal} is complete");
         return emit(as_json, &text, &json!({ "change": text, "silent": silent }));
@@ -404,7 +404,7 @@ async fn joining_role(client: &Client, node: Option<PeerId>) -> Result<Name, Fai
     Ok(role)
 }
 
-fn must_exist(what: &str, name: &impl Display, exists: bool) -> Result<(), Failure> {
+fn ensure_exists(what: &str, name: &impl Display, exists: bool) -> Result<(), Failure> {
     let message = format!("{what} {name} does not exist");
     if exists { Ok(()) } else { Err(Failure::NotFound { message }) }
 }

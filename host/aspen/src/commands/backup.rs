@@ -226,8 +226,8 @@ async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
     keep_files_private();
     let Follow { directory, every, full_every, keep, metrics_file, copying, json } = options;
     metrics_file.as_deref().map(check_metrics_file).transpose()?;
-    let (every, base_every, keep, rate) = (*every, *full_every, *keep, copying.rate);
-    let follow = FollowOptions { every, base_every, keep, rate };
+    let (every, base_interval, keep, rate) = (*every, *full_every, *keep, copying.rate);
+    let follow = FollowOptions { every, base_interval, keep, rate };
     let bar = Bar::new("copied");
     let emit = |followed: FollowEvent<'_>| match followed {
         FollowEvent::Copied(size) => bar.add(size),

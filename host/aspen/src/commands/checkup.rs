@@ -181,7 +181,7 @@ mod tests {
     fn principals_that_end_within_a_week_are_named() {
         let now = Timestamp::new(1_000_000);
         let admin = Caller::new([1; 32]);
-        let mut list = AccessList::founded([admin]);
+        let mut list = AccessList::bootstrap([admin]);
         list.roles.insert(Name::new("join").unwrap(), vec!["join".parse().unwrap()]);
         for (number, name, role, days) in
             [(2, "soon", "admin", 6), (3, "later", "admin", 8), (4, "n4", "join", 1)]

@@ -6,7 +6,9 @@ use aspen_node::Timing;
 use clap::Args;
 
 use crate::commands::full_disk::{restart_with_retry, space_reclaimed};
-use crate::commands::serving::{compile_apart, keep_files_private, ready, refused, stop_signal};
+use crate::commands::serving::{
+    compile_in_subprocess, keep_files_private, ready, refused, stop_signal,
+};
 use crate::failure::Failure;
 use aspen_server::dev::DevCluster;
 
@@ -30,7 +32,7 @@ pub struct Dev {
 /// Runs the cluster until a signal stops it.
 pub async fn run(options: &Dev) -> Result<(), Failure> {
     keep_files_private();
-    compile_apart();
+    compile_in_subprocess();
     let mut cluster = start(options).await?;
     let first = cluster.servers().first();
     let shards = first.map_or(0, |server| server.node().router().shards());

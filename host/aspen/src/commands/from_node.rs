@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use aspen_client::Timestamp;
 use aspen_core::error_text::text_of;
 use aspen_functions::WasmFunctions;
-use aspen_node::{DoubtKind, LogEnd, Recovered, RecoveredShard, RecoverySource, recover};
+use aspen_node::{InDoubtKind, LogEnd, Recovered, RecoveredShard, RecoverySource, recover};
 use clap::Args;
 use futures::executor::block_on;
 use serde_json::json;
@@ -32,7 +32,7 @@ Examples:
   aspen backup restore rescued --data new";
 
 /// Maximum in-doubt transactions listed individually.
-const DOUBTS_LISTED_MAX: usize = 100;
+const IN_DOUBT_LISTED_MAX: usize = 100;
 
 /// `aspen backup from-node`
 #[derive(Clone, Debug, Args)]
@@ -187,16 +187,16 @@ fn differences(recovered: &Recovered) -> Vec<String> {
     if let Some(time) = earliest.filter(|_| recovered.router.shards() > 1) {
         lines.push(format!("cross-shard transactions since {} may be partial", exact_time(time)));
     }
-    lines.extend(recovered.doubts.iter().take(DOUBTS_LISTED_MAX).map(|doubt| {
+    lines.extend(recovered.doubts.iter().take(IN_DOUBT_LISTED_MAX).map(|doubt| {
         let (txn, shard) = (doubt.txn, doubt.shard);
         match doubt.kind {
-            DoubtKind::Partial => format!("transaction {txn} is missing its writes on {shard}"),
-            DoubtKind::RolledBack => {
+            InDoubtKind::Partial => format!("transaction {txn} is missing its writes on {shard}"),
+            InDoubtKind::RolledBack => {
                 format!("transaction {txn} was rolled back on {shard}, but may have committed")
             }
         }
     }));
-    if let Some(more @ 1..) = recovered.doubts.len().checked_sub(DOUBTS_LISTED_MAX) {
+    if let Some(more @ 1..) = recovered.doubts.len().checked_sub(IN_DOUBT_LISTED_MAX) {
         lines.push(format!("{more} more transactions are partial or in doubt"));
     }
     if recovered.policy.is_none() {

@@ -8,7 +8,7 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use aspen_store::lacks_space;
+use aspen_store::is_disk_full;
 use tokio_real::task::spawn_blocking;
 use tokio_real::time::sleep;
 
@@ -51,7 +51,7 @@ pub async fn restart_with_retry<T>(
 ) -> Result<T, Failure> {
     loop {
         match start().await {
-            Err(failure) if lacks_space(failure.message()) => sleep(POLL_INTERVAL).await,
+            Err(failure) if is_disk_full(failure.message()) => sleep(POLL_INTERVAL).await,
             started => return started,
         }
     }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use aspen_client::{
-    CallEndKind, CallNote, Client, ComponentHash, FunctionStatistics, Histogram, LogPosition, Name,
+    CallEndKind, CallRecord, Client, ComponentHash, FunctionStatistics, Histogram, LogPosition,
+    Name,
 };
 use aspen_core::function::GuestFault;
 use clap::Args;
@@ -73,8 +74,8 @@ pub async fn logs(client: &Client, options: &Logs) -> Result<(), Failure> {
 }
 
 /// Returns a line for each log line, and one for a fault.
-fn call_text(record: &CallNote) -> String {
-    let CallNote { shard, index, time, named, function, ended, lines, .. } = record;
+fn call_text(record: &CallRecord) -> String {
+    let CallRecord { shard, index, time, named, function, ended, lines, .. } = record;
     let before = format!("{} {shard}/{} {named} {function}", print_time(*time), index.get());
     let print_line =
         |lines: &[String]| lines.iter().map(|line| format!("{before}: {line}\n")).collect();
@@ -85,7 +86,7 @@ fn call_text(record: &CallNote) -> String {
     format!("{text}{before} faulted: {}\n", fault.explained(lines))
 }
 
-fn call_json(record: &CallNote) -> Json {
+fn call_json(record: &CallRecord) -> Json {
     let (ended, fault) = match &record.ended {
         CallEndKind::Returned => ("returned", None),
         CallEndKind::Aborted => ("aborted", None),

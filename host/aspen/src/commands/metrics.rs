@@ -58,7 +58,7 @@ pub fn check_metrics_file(file: &Path) -> Result<(), Failure> {
 }
 
 /// Keeps a node's metrics file up to date until the future is dropped.
-pub async fn keep_file(node: &ShardedRaftNode, path: &Path) {
+pub async fn maintain_file(node: &ShardedRaftNode, path: &Path) {
     let _removed = RemoveOnDrop(path);
     loop {
         let text = text_of(vec![node.metrics()], Format::Text);

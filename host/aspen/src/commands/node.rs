@@ -11,9 +11,11 @@ use clap::Args;
 
 use crate::commands::connect::{limits, read_ticket};
 use crate::commands::full_disk::{restart_with_retry, space_reclaimed};
-use crate::commands::metrics::{check_metrics_file, keep_file};
-use crate::commands::replace::{must_be_member, replace_node};
-use crate::commands::serving::{compile_apart, keep_files_private, ready, refused, stop_signal};
+use crate::commands::metrics::{check_metrics_file, maintain_file};
+use crate::commands::replace::{ensure_member, replace_node};
+use crate::commands::serving::{
+    compile_in_subprocess, keep_files_private, ready, refused, stop_signal,
+};
 use crate::commands::values::{duration, node_number};
 use crate::failure::Failure;
 use aspen_server::listen_config::{ListenConfig, advertised};
@@ -64,7 +66,7 @@ pub struct Node {
 /// Runs the node until a signal stops it. Joining may take `timeout`.
 pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failure> {
     keep_files_private();
-    compile_apart();
+    compile_in_subprocess();
     let Node { data, init, join, listen, advertise, shards, replicas, .. } = options;
     if let Some(file) = &options.metrics_file {
         check_metrics_file(file)?;
@@ -74,7 +76,7 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
     if let (Some(node), Some(ticket)) = (options.replace.map(NodeId::new), &ticket)
         && !data.join("node.json").exists()
     {
-        must_be_member(ticket, node, limits(timeout)).await?;
+        ensure_member(ticket, node, limits(timeout)).await?;
     }
     let started = match (init, &ticket) {
         (true, _) => {
@@ -109,7 +111,7 @@ async fn serve_until_stopped(
             error = member::follow(&server, hints) => Some(Err(refused(error))),
             () = &mut stopped => Some(Ok(())),
             () = space_reclaimed(std::slice::from_ref(&server)) => None,
-            () = keep_metrics(&server, metrics_file.as_deref()) => None,
+            () = maintain_metrics(&server, metrics_file.as_deref()) => None,
             () = replace_node(&server, replace.map(NodeId::new), ticket) => None,
         };
         server.stop().await;
@@ -127,9 +129,9 @@ async fn serve_until_stopped(
 }
 
 /// Maintains the metrics file, if configured. Never returns.
-async fn keep_metrics(server: &Server, file: Option<&Path>) {
+async fn maintain_metrics(server: &Server, file: Option<&Path>) {
     match file {
-        Some(file) => keep_file(server.node(), file).await,
+        Some(file) => maintain_file(server.node(), file).await,
         None => std::future::pending().await,
     }
 }

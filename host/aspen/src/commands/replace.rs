@@ -17,11 +17,7 @@ use aspen_server::server::{Server, ServerError};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Fails before joining if the ticket's cluster has no such node.
-pub async fn must_be_member(
-    ticket: &Ticket,
-    node: NodeId,
-    options: Options,
-) -> Result<(), Failure> {
+pub async fn ensure_member(ticket: &Ticket, node: NodeId, options: Options) -> Result<(), Failure> {
     let client = Client::connect_with(ticket, options).await;
     let client = client.map_err(|error| refused(ServerError::from(error)))?;
     let info = client.admin().cluster().await;

@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::commands::backup::{BACKUP_HELP, refused, secret_keys};
 use crate::commands::backup_bar::Bar;
 use crate::commands::import::wait_for_disk_failure;
-use crate::commands::serving::{self, compile_apart, keep_files_private};
+use crate::commands::serving::{self, compile_in_subprocess, keep_files_private};
 use crate::commands::values::past;
 use crate::failure::Failure;
 use crate::print::{bytes_json, emit};
@@ -80,7 +80,7 @@ pub struct Unpause {
 /// Creates a new cluster from a backup.
 pub async fn run(options: &Restore) -> Result<(), Failure> {
     keep_files_private();
-    compile_apart();
+    compile_in_subprocess();
     let Restore { directory, data, to, key_file, shards, replicas, paused, json } = options;
     let files = Files::new(directory, secret_keys(key_file.as_deref())?);
     let mut restore_point = Restorable::find(&files, to.map(Timestamp::new)).map_err(refused)?;

@@ -10,11 +10,11 @@ use aspen_server::server::{self, ServerError};
 
 /// Compiles uploads in a child process of this binary. On Linux, this works even if the binary has
 /// been replaced.
-pub fn compile_apart() {
+pub fn compile_in_subprocess() {
     let linux = PathBuf::from("/proc/self/exe");
     let program = if linux.exists() { Ok(linux) } else { std::env::current_exe() };
     match program {
-        Ok(program) => server::compile_apart(CompileCheck::new(program, "compile-check")),
+        Ok(program) => server::compile_in_subprocess(CompileCheck::new(program, "compile-check")),
         Err(error) => {
             tracing::warn!(%error, "cannot locate the binary; compiling uploads in-process")
         }

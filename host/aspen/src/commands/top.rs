@@ -10,7 +10,7 @@ mod screen;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use aspen_client::{CallNote, Client, ErrorKind, LogPosition};
+use aspen_client::{CallRecord, Client, ErrorKind, LogPosition};
 use clap::Args;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
 use tokio_real::signal::unix::{SignalKind, signal};
@@ -71,7 +71,7 @@ async fn sample(client: &Client) -> Result<Sample, Failure> {
 /// The latest calls that logged or faulted.
 #[derive(Default)]
 struct CallLog {
-    notes: Vec<CallNote>,
+    notes: Vec<CallRecord>,
     position: LogPosition,
     is_denied: bool,
 }

@@ -158,10 +158,10 @@ impl Stream<Feed> {
         before: bool,
     ) -> Result<Self, Error> {
         let from = watch_from(start.as_deref())?;
-        let must_match = matches!(from, WatchFrom::Token(_)) && range != KeyRange::all();
+        let ensure_matches = matches!(from, WatchFrom::Token(_)) && range != KeyRange::all();
         let options = WatchOptions::default().from(from).before(before);
         let watch = connection.client().watch(range.clone(), options).await?;
-        if must_match && *watch.range() != range {
+        if ensure_matches && *watch.range() != range {
             return Err(invalid("the token belongs to a watch on a different range"));
         }
         Ok(Self::feed(connection, FeedSource::Watch(Box::new(watch))))

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use aspen_core::function::{CallNote, FunctionStatistics};
+use aspen_core::function::{CallRecord, FunctionStatistics};
 use aspen_core::ids::{ComponentHash, LogIndex, RequestId, ShardId};
 use aspen_protocol::request;
 use tokio::time::timeout;
@@ -39,7 +39,7 @@ impl Functions<'_> {
         self,
         component: Option<&str>,
         position: &mut LogPosition,
-    ) -> Result<Vec<CallNote>, Error> {
+    ) -> Result<Vec<CallRecord>, Error> {
         let of = component.map(to_component).transpose()?;
         let of_shard = |shard| {
             let after = position.0.get(&shard).copied().unwrap_or_default();

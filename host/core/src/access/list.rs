@@ -153,7 +153,7 @@ debug_is_text!(AccessError);
 
 impl AccessList {
     /// Returns a cluster's initial list, in which previously admitted keys have the `admin` role.
-    pub fn founded(keys: impl IntoIterator<Item = Caller>) -> AccessList {
+    pub fn bootstrap(keys: impl IntoIterator<Item = Caller>) -> AccessList {
         let admin = Name::new("admin").expect("the literal is a valid name");
         let name = |number| match number {
             1 => Name::new("founder"),
@@ -192,7 +192,7 @@ impl AccessList {
     }
 
     /// Returns true if an alias accepts only signed components.
-    pub fn demands_signature(&self, name: &Name) -> bool {
+    pub fn requires_signature(&self, name: &Name) -> bool {
         self.signed_names().any(|names| names.includes(&Pattern::of_name(name.as_str())))
     }
 

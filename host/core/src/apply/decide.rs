@@ -46,7 +46,7 @@ pub fn decide<S: State>(
         return Ok(Refusal::AttemptOver.into());
     }
     if let CommitReply::Function(ran) = answer
-        && is_another_meant(state, ran)?
+        && has_alias_changed(state, ran)?
     {
         abandon(state, context, txn);
         return Ok(Refusal::ComponentChanged.into());
@@ -79,7 +79,7 @@ pub fn decide<S: State>(
 
 /// True if the alias now resolves to a different component than the cross-shard call ran. Checked
 /// while all locks are held, so it is atomic with the function's reads.
-fn is_another_meant(view: &impl View, ran: &FunctionRun) -> Result<bool, HostError> {
+fn has_alias_changed(view: &impl View, ran: &FunctionRun) -> Result<bool, HostError> {
     let is_skipped = is_injected(Bug::OldComponent);
     let meant = resolve(view, &ran.named, &ran.key)?.map(|resolved| resolved.component);
     Ok(!is_skipped && meant != Some(ran.component))

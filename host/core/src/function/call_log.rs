@@ -4,19 +4,25 @@
 //! replica, so a reader can resume at another one. The call log is not replicated: it is in memory,
 //! bounded, and reset on restart. A cross-shard call is recorded at its decision entry, which
 //! describes what it did. Out of scope: queries, which bypass the log.
+//!
+//! [`CallReport`]: diagnostic information about a call.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-use crate::function::called::{CallEndKind, CallReport};
+use crate::function::call::Call;
+use crate::function::fault::GuestFault;
+use crate::function::functions::CallEnd;
 use crate::function::statistics::FunctionStatistics;
-use crate::ids::{Caller, ComponentHash, ComponentRef, LogIndex, RequestId, ShardId, Timestamp};
+use crate::ids::{
+    Caller, ComponentHash, ComponentRef, Fuel, LogIndex, RequestId, ShardId, Timestamp,
+};
 use crate::limits::{CALL_LOG_BYTES_MAX, FUNCTIONS_COUNTED_MAX};
 
 /// A record of a call that logged something or faulted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CallNote {
+pub struct CallRecord {
     /// The shard that ran or decided the call.
     pub shard: ShardId,
     /// The call's entry in that shard's log.
@@ -35,7 +41,7 @@ pub struct CallNote {
     pub lines: Vec<String>,
 }
 
-impl CallNote {
+impl CallRecord {
     /// Returns the approximate size in memory.
     fn size(&self) -> usize {
         let lines = self.lines.iter().map(|line| line.len() + size_of::<String>());
@@ -58,7 +64,7 @@ impl CallNote {
 #[derive(Debug, Default)]
 pub struct CallLog {
     /// Paired with the request id, which scheduled calls do not have.
-    notes: VecDeque<(Option<RequestId>, CallNote)>,
+    notes: VecDeque<(Option<RequestId>, CallRecord)>,
     bytes: usize,
     bytes_by_caller: BTreeMap<Caller, usize>,
     functions: BTreeMap<(ComponentHash, String), FunctionStatistics>,
@@ -69,7 +75,7 @@ impl CallLog {
     pub fn note(
         &mut self,
         request: Option<RequestId>,
-        note: CallNote,
+        note: CallRecord,
         called: &CallReport,
         micros: u64,
     ) {
@@ -99,14 +105,14 @@ impl CallLog {
     }
 
     /// Returns the records after `index`, oldest first. `of` filters by alias or component.
-    pub fn after(&self, index: LogIndex, of: Option<&ComponentRef>) -> Vec<CallNote> {
+    pub fn after(&self, index: LogIndex, of: Option<&ComponentRef>) -> Vec<CallRecord> {
         let begin = self.notes.partition_point(|(_, note)| note.index <= index);
         let all = self.notes.range(begin..).map(|(_, note)| note);
         all.filter(|note| of.is_none_or(|of| note.is_of(of))).cloned().collect()
     }
 
     /// Returns the call record for a request.
-    pub fn of_request(&self, wanted: &RequestId) -> Option<CallNote> {
+    pub fn of_request(&self, wanted: &RequestId) -> Option<CallRecord> {
         let is_wanted = |request: &RequestId| {
             (request.session, request.sequence) == (wanted.session, wanted.sequence)
         };
@@ -122,6 +128,40 @@ impl CallLog {
     }
 }
 
+/// Details of a call that are not part of its outcome.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CallReport {
+    /// The component that the alias pointed to.
+    pub component: ComponentHash,
+    pub ended: CallEndKind,
+    pub fuel: Fuel,
+    /// Log lines, limited in size.
+    pub log: Vec<String>,
+    /// The call and the owner of the schedule, if a schedule made the call.
+    pub scheduled: Option<Box<(Call, Caller)>>,
+}
+
+/// How a call ended, without its result.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CallEndKind {
+    Returned,
+    /// The function returned the error case of its `result`.
+    Aborted,
+    Faulted(GuestFault),
+}
+
+impl CallEndKind {
+    /// Classifies `end`; `None` if the call was not started.
+    pub(crate) fn of(end: &CallEnd) -> Option<CallEndKind> {
+        match end {
+            CallEnd::Returned(_) => Some(CallEndKind::Returned),
+            CallEnd::Aborted(_) => Some(CallEndKind::Aborted),
+            CallEnd::Faulted(fault) => Some(CallEndKind::Faulted(fault.clone())),
+            CallEnd::Refused(_) => None,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -132,7 +172,7 @@ mod tests {
         let component = ComponentHash::of(b"one");
         let log: Vec<String> = lines.iter().map(|line| line.to_string()).collect();
         let called = CallReport { component, ended, fuel: Fuel::new(10), log, scheduled: None };
-        let note = CallNote {
+        let note = CallRecord {
             shard: ShardId::new(0),
             index: LogIndex::new(index),
             time: Timestamp::new(index),

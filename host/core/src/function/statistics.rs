@@ -6,7 +6,7 @@ use std::mem::discriminant;
 
 use serde::{Deserialize, Serialize};
 
-use crate::function::called::{CallEndKind, CallReport};
+use crate::function::call_log::{CallEndKind, CallReport};
 use crate::function::fault::GuestFault;
 use crate::function::histogram::Histogram;
 use crate::ids::ComponentHash;

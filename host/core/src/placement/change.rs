@@ -15,7 +15,7 @@ use snafu::{OptionExt, Snafu, ensure};
 
 use crate::ids::{NodeId, ShardId};
 use crate::limits::{NODES_MAX, REPLICATION_FACTORS};
-use crate::placement::address::key_of;
+use crate::placement::map::key_of;
 use crate::placement::map::{PlacedNode, Placement, Replicas};
 
 /// A change to the placement map.
@@ -94,7 +94,7 @@ pub enum PlacementError {
     FewerReplicas { node: NodeId, replicas: usize },
     /// The shard already has a move in progress.
     #[snafu(display("{shard} is already being moved: wait for the move to complete"))]
-    OnItsWay { shard: ShardId },
+    MoveInProgress { shard: ShardId },
     /// The node has a replica already.
     #[snafu(display("{shard} already has a replica on {node}"))]
     Already { shard: ShardId, node: NodeId },
@@ -251,7 +251,7 @@ impl Placement {
             // This is a retry of an interrupted move, or the replica is already there.
             return Ok(());
         }
-        ensure!(replicas.is_settled(), OnItsWaySnafu { shard });
+        ensure!(replicas.is_settled(), MoveInProgressSnafu { shard });
         ensure!(!target.contains(&to), AlreadySnafu { shard, node: to });
         let counts = self.counts();
         let fullest = || target.iter().copied().max_by_key(|node| (counts.get(node), *node));

@@ -98,7 +98,7 @@ impl Quota {
     }
 
     /// Returns the quota with the next keys counted.
-    pub(crate) fn count_on(&self, view: &dyn View) -> Result<Quota, HostError> {
+    pub(crate) fn count_next(&self, view: &dyn View) -> Result<Quota, HostError> {
         let Some(start) = self.cursor.clone() else { return Ok(self.clone()) };
         let (mut found, mut cursor) = (Amount::default(), None);
         view.scan(&KeyRange { start, ..self.prefix.prefix_range() }, false, &mut |key, record| {

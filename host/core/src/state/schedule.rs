@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::encode;
 use crate::function::{Call, CallEndKind, CallScope};
 use crate::ids::{Caller, ComponentHash, Name, Owner, Timestamp};
-use crate::limits::{NAME_BYTES_MAX, SCHEDULE_ARGS_BYTES_MAX, SCHEDULE_EVERY_MS, SCHEDULES_MAX};
+use crate::limits::{NAME_BYTES_MAX, SCHEDULE_ARGS_BYTES_MAX, SCHEDULE_INTERVAL_MS, SCHEDULES_MAX};
 use crate::refusal::Refusal;
 
 /// Added to a paused schedule's due time so that entry time never reaches it.
@@ -35,7 +35,7 @@ pub struct NewSchedule {
     pub call: Call,
     /// The time of the first call.
     pub first: FirstRun,
-    /// Milliseconds between two calls, within [`SCHEDULE_EVERY_MS`]; `None`: one call.
+    /// Milliseconds between two calls, within [`SCHEDULE_INTERVAL_MS`]; `None`: one call.
     pub every_ms: Option<u64>,
 }
 
@@ -56,7 +56,7 @@ impl NewSchedule {
             return Err(Refusal::ArgumentsTooLarge { bytes: self.call.args.len() as u64 });
         }
         match self.every_ms {
-            Some(every_ms) if !SCHEDULE_EVERY_MS.contains(&every_ms) => {
+            Some(every_ms) if !SCHEDULE_INTERVAL_MS.contains(&every_ms) => {
                 Err(Refusal::IntervalOutOfRange { every_ms })
             }
             _ if !self.call.reads.is_empty() => Err(Refusal::ScheduleWithReads),

@@ -65,7 +65,7 @@ impl Alias {
     /// Resolves the target for a call with this key.
     pub fn target(&self, name: &Name, key: &Key) -> &AliasTarget {
         match &self.canary {
-            Some(canary) if canary_place(name, key) < canary.percent => &canary.pointed,
+            Some(canary) if canary_bucket(name, key) < canary.percent => &canary.pointed,
             _ => self.now(),
         }
     }
@@ -88,7 +88,7 @@ impl Alias {
 
 /// Maps a key's tag to one of 100 canary buckets for this alias. The bucket is independent of other
 /// aliases and of the shard.
-fn canary_place(name: &Name, key: &Key) -> u8 {
+fn canary_bucket(name: &Name, key: &Key) -> u8 {
     let of_name = seahash::hash(name.as_str().as_bytes());
     // The other seeds are those of SeaHash's reference implementation.
     let (b, c, d) = (0xb480_a793_d8e6_c86c, 0x6fe2_e5aa_f078_ebc9, 0x14f9_94a4_c525_9381);

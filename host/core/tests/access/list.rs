@@ -24,7 +24,7 @@ fn role(role: &str, permissions: &[&str]) -> AccessChange {
 
 #[test]
 fn list_starts_with_existing_keys_and_keeps_an_administrator() {
-    let mut list = AccessList::founded([caller(1), caller(2)]);
+    let mut list = AccessList::bootstrap([caller(1), caller(2)]);
     let now = Timestamp::new(1_000);
     let mut change = |change: AccessChange, by: u8| list.change(&change, caller(by), now);
     assert_eq!(change(role("till", &["call:shop"]), 1), Ok(true));
@@ -45,7 +45,7 @@ fn list_starts_with_existing_keys_and_keeps_an_administrator() {
 
 #[test]
 fn access_list_changes_are_atomic() {
-    let mut list = AccessList::founded([caller(1)]);
+    let mut list = AccessList::bootstrap([caller(1)]);
     let before = list.clone();
     let mut refused = |change: AccessChange, want: &str| {
         let error = list.change(&change, caller(1), Timestamp::new(1)).unwrap_err().to_string();
@@ -78,7 +78,7 @@ fn access_list_changes_are_atomic() {
 
 #[test]
 fn principal_has_the_permissions_of_its_roles_until_its_time_is_over() {
-    let mut list = AccessList::founded([caller(1)]);
+    let mut list = AccessList::bootstrap([caller(1)]);
     let now = Timestamp::new(1_000);
     for change in [role("a", &["read:a/*"]), role("b", &["write:b/*", "read:a/*"])] {
         list.change(&change, caller(1), now).unwrap();
@@ -120,7 +120,7 @@ fn principal_has_the_permissions_of_its_roles_until_its_time_is_over() {
 
 #[test]
 fn key_scope_of_a_name_is_that_of_all_its_patterns() {
-    let mut list = AccessList::founded([caller(1)]);
+    let mut list = AccessList::bootstrap([caller(1)]);
     let patterns =
         |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<Pattern>>();
     let mut set = |names: &str, keys: &[&str]| {
@@ -139,7 +139,7 @@ fn key_scope_of_a_name_is_that_of_all_its_patterns() {
 
 #[test]
 fn rotation_keeps_the_old_key_for_the_overlap() {
-    let (mut list, now) = (AccessList::founded([caller(1), caller(2)]), Timestamp::new(1_000));
+    let (mut list, now) = (AccessList::bootstrap([caller(1), caller(2)]), Timestamp::new(1_000));
     let rotate = |list: &mut AccessList, key, overlap_ms, by| {
         let change =
             AccessChange::RotateKey { principal: name("founder-2"), key: caller(key), overlap_ms };

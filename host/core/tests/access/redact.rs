@@ -3,7 +3,7 @@
 use aspen_core::change::{Cause, ChangeSet};
 use aspen_core::codec::encode;
 use aspen_core::entry::{Command, DryRun, Outcome, QueryReply};
-use aspen_core::function::{CallEndKind, CallNote, FunctionStatistics, GuestFault};
+use aspen_core::function::{CallEndKind, CallRecord, FunctionStatistics, GuestFault};
 use aspen_core::ids::{Fuel, LeaseId, LogIndex, Owner, Revision, Timestamp, Version};
 use aspen_core::refusal::{QuotaUnit, Refusal};
 use aspen_core::transaction::{Actual, ConflictError, Expectation, WriteOp};
@@ -49,7 +49,7 @@ fn naming(text: &str) -> Vec<Response> {
         Response::Error(ErrorReply::ValueNotKept { key: key(text) }),
         Response::Statistics(functions.clone()),
         Response::Metrics(Box::new(NodeMetrics { functions, ..NodeMetrics::default() })),
-        Response::CallLogs(vec![CallNote { ended, lines: vec![], ..note(1, "shop") }]),
+        Response::CallLogs(vec![CallRecord { ended, lines: vec![], ..note(1, "shop") }]),
     ]);
     all
 }
@@ -77,8 +77,8 @@ fn deployer_sees_the_faults_and_the_log_of_its_function() {
     assert!(!format!("{:?}", redacted(&["deploy:other", "query"], reply)).contains("secret"));
 }
 
-fn note(by: u8, component: &str) -> CallNote {
-    CallNote {
+fn note(by: u8, component: &str) -> CallRecord {
+    CallRecord {
         shard: SHARD,
         index: LogIndex::new(1),
         time: Timestamp::new(1),
@@ -95,7 +95,7 @@ fn note(by: u8, component: &str) -> CallNote {
 fn response_contains_only_what_the_client_may_see() {
     let see = |response| redacted(&["dry-run:shop", "deploy:till", "read:a*"], response);
     let notes = vec![note(1, "other"), note(2, "other"), note(2, "till")];
-    let kept = vec![CallNote { lines: vec![], ..note(1, "other") }, note(2, "till")];
+    let kept = vec![CallRecord { lines: vec![], ..note(1, "other") }, note(2, "till")];
     assert_eq!(see(Response::CallLogs(notes)), Response::CallLogs(kept));
 
     let lease = |keys: &[&str]| {

@@ -21,7 +21,7 @@ pub(crate) struct CallSlot<'a>(&'a CallSlots);
 impl CallSlots {
     /// The slots of a class, all of them free.
     pub(crate) fn new(class: Class) -> CallSlots {
-        let count = class.limits().calls_at_once;
+        let count = class.limits().concurrent_calls;
         CallSlots { count, taken: Mutex::default(), freed: Condvar::new() }
     }
 

@@ -24,8 +24,8 @@ pub(super) fn lower(val: &Val, ty: &Type) -> Option<GuestVal> {
         (Val::U32(number), Type::U32) => GuestVal::U32(*number),
         (Val::S64(number), Type::S64) => GuestVal::S64(*number),
         (Val::U64(number), Type::U64) => GuestVal::U64(*number),
-        (Val::F32(bits), Type::F32) => GuestVal::Float32(f32::from_bits(same_nan_32(*bits))),
-        (Val::F64(bits), Type::F64) => GuestVal::Float64(f64::from_bits(same_nan_64(*bits))),
+        (Val::F32(bits), Type::F32) => GuestVal::Float32(f32::from_bits(canonical_nan_32(*bits))),
+        (Val::F64(bits), Type::F64) => GuestVal::Float64(f64::from_bits(canonical_nan_64(*bits))),
         (Val::Char(char), Type::Char) => GuestVal::Char(*char),
         (Val::String(text), Type::String) => GuestVal::String(text.clone()),
         (Val::Bytes(bytes), Type::List(_)) if ty.is_bytes() => {
@@ -97,8 +97,8 @@ pub(super) fn lift(val: GuestVal, ty: &Type) -> Option<Val> {
         (GuestVal::U32(number), _) => Val::U32(number),
         (GuestVal::S64(number), _) => Val::S64(number),
         (GuestVal::U64(number), _) => Val::U64(number),
-        (GuestVal::Float32(float), _) => Val::F32(same_nan_32(float.to_bits())),
-        (GuestVal::Float64(float), _) => Val::F64(same_nan_64(float.to_bits())),
+        (GuestVal::Float32(float), _) => Val::F32(canonical_nan_32(float.to_bits())),
+        (GuestVal::Float64(float), _) => Val::F64(canonical_nan_64(float.to_bits())),
         (GuestVal::Char(char), _) => Val::Char(char),
         (GuestVal::String(text), _) => Val::String(text),
         (GuestVal::List(vals), ty) if ty.is_bytes() => {
@@ -139,11 +139,11 @@ pub(super) fn lift(val: GuestVal, ty: &Type) -> Option<Val> {
     })
 }
 
-fn same_nan_32(bits: u32) -> u32 {
+fn canonical_nan_32(bits: u32) -> u32 {
     if f32::from_bits(bits).is_nan() { NAN_32 } else { bits }
 }
 
-fn same_nan_64(bits: u64) -> u64 {
+fn canonical_nan_64(bits: u64) -> u64 {
     if f64::from_bits(bits).is_nan() { NAN_64 } else { bits }
 }
 

@@ -32,7 +32,7 @@ impl Origins {
     }
 
     /// Adds an alias or export, which assigns a new index to an existing item.
-    fn name_again(&mut self, kind: ComponentExternalKind, is_imported: bool) {
+    fn add_index(&mut self, kind: ComponentExternalKind, is_imported: bool) {
         match kind {
             ComponentExternalKind::Func => self.functions.push(is_imported),
             ComponentExternalKind::Instance => self.instances.push(is_imported),
@@ -80,7 +80,7 @@ impl Origins {
             let alias = alias.context(InvalidSnafu)?;
             if let ComponentAlias::InstanceExport { kind, instance_index, .. } = alias {
                 let is_imported = at(&self.instances, instance_index);
-                self.name_again(kind, is_imported);
+                self.add_index(kind, is_imported);
             }
         }
         Ok(())
@@ -120,7 +120,7 @@ impl Origins {
             if export.kind == ComponentExternalKind::Func && is_imported {
                 self.exported_import = Some(name.clone());
             }
-            self.name_again(export.kind, is_imported);
+            self.add_index(export.kind, is_imported);
             names.push(name);
         }
         Ok(())

@@ -17,7 +17,7 @@ pub(crate) enum Toolchain {
 }
 
 /// Producer names. Interpreters are listed first because they are written in C and Rust.
-const MARKS: [(&str, Toolchain); 6] = [
+const PRODUCERS: [(&str, Toolchain); 6] = [
     ("ComponentizeJS", Toolchain::JavaScript),
     ("componentize-py", Toolchain::Python),
     ("TinyGo", Toolchain::Go),
@@ -31,7 +31,7 @@ impl Toolchain {
     pub(crate) fn of(component: &[u8]) -> Toolchain {
         let payloads = Parser::new(0).parse_all(component).map_while(Result::ok);
         let names: Vec<&str> = payloads.flat_map(|payload| names(&payload)).collect();
-        let mut marks = MARKS.iter();
+        let mut marks = PRODUCERS.iter();
         let found = marks.find(|(mark, _)| names.iter().any(|name| name.starts_with(mark)));
         found.map_or(Toolchain::Other, |(_, toolchain)| *toolchain)
     }

@@ -35,7 +35,7 @@ pub(super) const EXIT_TOO_LARGE: u8 = 4;
 pub fn compile_check(level: &str, seconds: u64, mib: u64, keep: Option<&Path>) -> ExitCode {
     let checked = limit(seconds, mib).and_then(|()| read());
     let Ok(component) = checked else { return ExitCode::FAILURE };
-    if end_with_the_pipe().is_err() {
+    if exit_on_stdin_close().is_err() {
         return ExitCode::FAILURE;
     }
     let level = if level == "speed" { Level::Speed } else { Level::None };
@@ -84,7 +84,7 @@ fn read() -> io::Result<Vec<u8>> {
 }
 
 /// Exits the process when its standard input closes.
-fn end_with_the_pipe() -> io::Result<()> {
+fn exit_on_stdin_close() -> io::Result<()> {
     let watch = || {
         // Nothing follows the component: the read returns when the pipe is closed.
         let _ = io::stdin().lock().read(&mut [0]);

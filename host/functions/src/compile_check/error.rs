@@ -39,7 +39,7 @@ pub enum CompileError {
     Busy,
     /// The request was canceled.
     #[snafu(display("upload was canceled"))]
-    GivenUp,
+    Canceled,
     /// The process cannot be started; a retry may succeed.
     #[snafu(display("cannot start the compiler process: {source}"))]
     Start {

@@ -15,7 +15,7 @@ use super::call_data::CallData;
 use super::call_stop::CallStop;
 use super::scan;
 use crate::interface::{CONTEXT, STORE, TYPES};
-use crate::profile::limits::KEYS_ASKED_MAX;
+use crate::profile::limits::GET_MANY_KEYS_MAX;
 use crate::profile::prices::{BYTE_FUEL, HOST_CALL_FUEL, SCAN_ENTRY_FUEL, SCAN_FUEL, VALUE_FUEL};
 
 /// Returns a linker with all of these functions.
@@ -124,8 +124,8 @@ fn get_many(
 ) -> wasmtime::Result<(Vec<Option<Versioned>>,)> {
     // This is the price of the call itself. Each key then costs as much as a `get` of it.
     charge(&mut ctx, HOST_CALL_FUEL, 0)?;
-    if names.len() > KEYS_ASKED_MAX {
-        let cause = format!("get-many has {} keys; the limit is {KEYS_ASKED_MAX}", names.len());
+    if names.len() > GET_MANY_KEYS_MAX {
+        let cause = format!("get-many has {} keys; the limit is {GET_MANY_KEYS_MAX}", names.len());
         return Err(CallStop::Length(cause).into());
     }
     let mut keys = Vec::with_capacity(names.len());

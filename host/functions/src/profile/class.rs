@@ -11,8 +11,8 @@ use aspen_core::limits::{
 };
 
 use super::limits::{
-    BODY_BYTES_MAX, CALLS_AT_ONCE_MAX, CANONICALS_MAX, CORE_INSTANCES_MAX, FUNCTIONS_MAX,
-    GLOBALS_MAX, LARGE_BODY_BYTES_MAX, LARGE_CALLS_AT_ONCE_MAX, LARGE_CORE_INSTANCES_MAX,
+    BODY_BYTES_MAX, CANONICALS_MAX, CONCURRENT_CALLS_MAX, CORE_INSTANCES_MAX, FUNCTIONS_MAX,
+    GLOBALS_MAX, LARGE_BODY_BYTES_MAX, LARGE_CONCURRENT_CALLS_MAX, LARGE_CORE_INSTANCES_MAX,
     LARGE_FUNCTIONS_MAX, LARGE_GLOBALS_MAX, LARGE_IMPORTS_MAX, LARGE_LEAST_SLOTS, LARGE_NESTED_MAX,
     LARGE_NESTING_MAX, LARGE_SHARED_SLOTS, LARGE_TABLES_MAX, LOCALS_MAX, NESTING_MAX, TABLES_MAX,
 };
@@ -53,7 +53,7 @@ pub(crate) struct Limits {
     pub memory_bytes: usize,
     pub fuel: u64,
     /// Concurrent calls in this process.
-    pub calls_at_once: usize,
+    pub concurrent_calls: usize,
 }
 
 static SMALL: Limits = Limits {
@@ -70,7 +70,7 @@ static SMALL: Limits = Limits {
     nested: 0,
     memory_bytes: GUEST_MEMORY_BYTES_MAX,
     fuel: CALL_FUEL_MAX,
-    calls_at_once: CALLS_AT_ONCE_MAX,
+    concurrent_calls: CONCURRENT_CALLS_MAX,
 };
 
 /// Measured on real components: JavaScript (componentize-js 0.23) is 12 MB with 12,700 functions
@@ -90,7 +90,7 @@ static LARGE: Limits = Limits {
     nested: LARGE_NESTED_MAX,
     memory_bytes: LARGE_GUEST_MEMORY_BYTES_MAX,
     fuel: LARGE_CALL_FUEL_MAX,
-    calls_at_once: LARGE_CALLS_AT_ONCE_MAX,
+    concurrent_calls: LARGE_CONCURRENT_CALLS_MAX,
 };
 
 impl Class {

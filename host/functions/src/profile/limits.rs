@@ -83,7 +83,7 @@ pub const LARGE_SHARED_SLOTS: u64 =
 pub const COPY_OUT_MAX: usize = GUEST_MEMORY_BYTES_MAX;
 
 /// Keys in one `get-many`: as many as a call may write.
-pub const KEYS_ASKED_MAX: usize = TXN_OPS_MAX;
+pub const GET_MANY_KEYS_MAX: usize = TXN_OPS_MAX;
 
 /// Size of a guest memory page.
 pub const WASM_PAGE_BYTES: usize = 64 << 10;
@@ -95,9 +95,9 @@ pub const LOG_LINES_MAX: usize = 64;
 pub const LOG_LINE_BYTES_MAX: usize = 256;
 
 /// Concurrent calls per process; further calls wait. Bounds the pool to 32 x 16 MiB.
-pub const CALLS_AT_ONCE_MAX: usize = 32;
+pub const CONCURRENT_CALLS_MAX: usize = 32;
 
 /// Concurrent calls to large components per process: 8 x 64 MiB.
-pub const LARGE_CALLS_AT_ONCE_MAX: usize = 8;
+pub const LARGE_CONCURRENT_CALLS_MAX: usize = 8;
 
 const _: () = assert!(LARGE_CORE_INSTANCES_MAX as u64 * LARGE_LEAST_SLOTS < STACK_SLOTS);

@@ -4,9 +4,15 @@
 //! and client connections are counted separately, so neither can exhaust the other's slots, and
 //! each tenant has a share of the client slots. An unauthorized peer is rejected as soon as its key
 //! is known. Senders with unvalidated addresses get at most half of the handshake slots.
+//!
+//! The handler slot, which is empty before the transport starts serving and after it closes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
+use std::{
+    fmt,
+    sync::{Arc, Mutex},
+};
 
 use aspen_core::ids::Owner;
 use iroh::{
@@ -24,7 +30,6 @@ use tracing::debug;
 
 use super::{
     close::CloseCode,
-    handler_slot::HandlerSlot,
     lock::lock,
     serve::{self, InFlight},
     silent_dials::SilentDials,
@@ -234,5 +239,34 @@ impl Rejection {
 impl From<FrameError> for Rejection {
     fn from(error: FrameError) -> Self {
         Self(CloseCode::Malformed, error.to_string())
+    }
+}
+
+/// The handler of a transport. `close` empties the slot, because a handler often holds the
+/// transport.
+#[derive(Default)]
+pub(super) struct HandlerSlot(Mutex<Option<Arc<dyn Handler>>>);
+
+impl HandlerSlot {
+    /// Returns the handler, or `None` if the transport is not serving.
+    pub fn get(&self) -> Option<Arc<dyn Handler>> {
+        lock(&self.0).clone()
+    }
+
+    /// Installs the handler. Installing a second one is a bug.
+    pub fn set(&self, handler: Arc<dyn Handler>) {
+        let before = lock(&self.0).replace(handler);
+        assert!(before.is_none(), "a handler is already installed");
+    }
+
+    /// Takes the handler out and drops it.
+    pub fn empty(&self) {
+        drop(lock(&self.0).take());
+    }
+}
+
+impl fmt::Debug for HandlerSlot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.get().is_some() { "serving" } else { "not serving" })
     }
 }

@@ -51,7 +51,7 @@ pub(super) fn cause_of(connection: &Connection) -> Cause {
 }
 
 /// Returns true if the peer closed the connection because its transport is shutting down.
-pub(super) fn is_goodbye(cause: &Cause) -> bool {
+pub(super) fn is_graceful_close(cause: &Cause) -> bool {
     // The code is 0 if iroh closed the connection before the serving task did.
     let codes = [VarInt::from_u32(0), CloseCode::Closing.to_varint()];
     match cause.downcast_ref::<ConnectionError>() {

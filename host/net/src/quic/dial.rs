@@ -47,8 +47,8 @@ pub(super) async fn run(endpoint: Endpoint, to: PeerAddr, purpose: Purpose, entr
             let link = Arc::new(Link::new(to, opened.connection.clone()));
             entry.report(Ok(link.clone()));
             link.clone().run(opened).await;
-            if link.was_left() {
-                entry.record_left();
+            if link.was_closed_by_peer() {
+                entry.record_departure();
             }
         }
         Err(error) => entry.report(Err(error)),

@@ -25,7 +25,7 @@ use tokio_real::{
 };
 
 use super::{
-    close::{CloseCode, ConnectionEnd, cause_of, is_goodbye},
+    close::{CloseCode, ConnectionEnd, cause_of, is_graceful_close},
     lock::lock,
     outbox::{Outbox, QueuedFrame, WriteEnd},
 };
@@ -115,8 +115,8 @@ impl Link {
     }
 
     /// Returns true if the peer closed the link gracefully.
-    pub fn was_left(&self) -> bool {
-        matches!(&lock(&self.calls).end, Some(LinkEnd::Lost(cause)) if is_goodbye(cause))
+    pub fn was_closed_by_peer(&self) -> bool {
+        matches!(&lock(&self.calls).end, Some(LinkEnd::Lost(cause)) if is_graceful_close(cause))
     }
 
     /// Sends a request and waits for the reply until `deadline`. `after` is the total timeout.

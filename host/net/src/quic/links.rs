@@ -71,7 +71,7 @@ impl Links {
     }
 
     /// Returns the peers that have left since the last call.
-    pub fn take_left(&self) -> Vec<PeerAddr> {
+    pub fn take_departed(&self) -> Vec<PeerAddr> {
         mem::take(&mut *lock(&self.left)).into_iter().collect()
     }
 }
@@ -104,7 +104,7 @@ impl LinkEntry {
     }
 
     /// Records that the peer closed the link gracefully.
-    pub fn record_left(&self) {
+    pub fn record_departure(&self) {
         lock(&self.links.left).insert(self.key.0);
     }
 }

@@ -57,7 +57,9 @@ pub async fn change(
     let (by, now) = (Caller::new(*from.as_bytes()), Timestamp::new(node.clock().now_ms()));
     if access.grants.epoch() == 0 {
         // A rejected change must not create the list.
-        AccessList::founded(initial_admins(node, from)).change(change, by, now).map_err(refusal)?;
+        AccessList::bootstrap(initial_admins(node, from))
+            .change(change, by, now)
+            .map_err(refusal)?;
     }
     begin_list(access, from).await?;
     let is_wider = AtomicBool::new(false);
@@ -98,7 +100,7 @@ async fn begin_list(access: &AccessControl, from: PeerId) -> Result<(), ErrorRep
         let found = |list: &mut AccessList| {
             let is_new = *list == AccessList::default();
             if is_new {
-                *list = AccessList::founded(initial_admins(&access.node, from));
+                *list = AccessList::bootstrap(initial_admins(&access.node, from));
             }
             Ok(is_new)
         };

@@ -30,7 +30,7 @@ pub async fn add_signature(
         let reason = format!("the signature is not valid for this component and alias {name}");
         return Err(ErrorReply::Invalid { reason });
     }
-    if demands_signature(access, name) {
+    if requires_signature(access, name) {
         check_publisher(access, name, std::slice::from_ref(signature))?;
         let add = |kept: &mut Vec<Signature>| {
             kept.retain(|other| other != signature);
@@ -47,7 +47,7 @@ pub async fn add_signature(
 pub async fn check_signature(access: &AccessControl, command: &Command) -> Result<(), ErrorReply> {
     let (name, component) = match command {
         // The guard avoids computing the hash for other aliases.
-        Command::Upload(Upload { name, bytes }) if demands_signature(access, name) => {
+        Command::Upload(Upload { name, bytes }) if requires_signature(access, name) => {
             (name, ComponentHash::of(bytes))
         }
         Command::FinishUpload { name, component }
@@ -55,7 +55,7 @@ pub async fn check_signature(access: &AccessControl, command: &Command) -> Resul
         | Command::Canary { name, canary: Some((component, _)), .. } => (name, *component),
         _ => return Ok(()),
     };
-    if !demands_signature(access, name) {
+    if !requires_signature(access, name) {
         return Ok(());
     }
     let mut kept = system::latest::<Vec<Signature>>(&access.node, &key_of(name)).await?.value;
@@ -63,8 +63,8 @@ pub async fn check_signature(access: &AccessControl, command: &Command) -> Resul
     check_publisher(access, name, &kept)
 }
 
-fn demands_signature(access: &AccessControl, name: &Name) -> bool {
-    access.grants.read(|list| list.demands_signature(name))
+fn requires_signature(access: &AccessControl, name: &Name) -> bool {
+    access.grants.read(|list| list.requires_signature(name))
 }
 
 /// Fails unless one of the signatures is from a principal currently allowed to sign the alias.

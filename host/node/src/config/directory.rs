@@ -195,7 +195,7 @@ impl Directory {
     }
 
     /// Checks that the directory contains neither a node nor the remains of one.
-    pub fn must_be_free(&self) -> Result<(), DirectoryError> {
+    pub fn ensure_unused(&self) -> Result<(), DirectoryError> {
         let is_half_restored = self.identity().is_ok_and(|identity| identity.is_restoring);
         ensure!(!is_half_restored, HalfRestoredSnafu { path: &self.path });
         ensure!(!self.is_occupied(), OccupiedSnafu { path: &self.path });
@@ -226,7 +226,7 @@ impl Directory {
     /// Initializes the directory for a new node. The key must be written first, because peers
     /// cannot recognize a node without it.
     pub fn create(&self, identity: &Identity) -> Result<(), DirectoryError> {
-        self.must_be_free()?;
+        self.ensure_unused()?;
         self.save(identity)
     }
 

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use crate::cross_shard::attempts::Attempts;
-use crate::limits::{FINISH_WAIT, LOCK_PATIENCE};
+use crate::limits::{FINISH_WAIT, LOCK_RESOLVE_DELAY};
 use crate::peer::{LeaderReply, LeaderRequest};
 use crate::replica::{Replica, ReplicaError};
 use crate::replication::{LocalNode, send_to_leader};
@@ -47,7 +47,7 @@ pub async fn wait_for(
 /// Waits for a transaction to release its locks on this replica, with `until` as the deadline.
 /// Resolves the locks if the wait is too long.
 pub async fn unlocked(node: &LocalNode, replica: &Replica, txn: TxnId, until: Instant) {
-    let patient = Instant::now() + LOCK_PATIENCE;
+    let patient = Instant::now() + LOCK_RESOLVE_DELAY;
     let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
     loop {
         let inspect = move |locks: &aspen_core::two_phase::Locks| {

@@ -16,7 +16,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use crate::cross_shard::attempts::Attempts;
 use crate::cross_shard::driver::propose_on;
 use crate::cross_shard::locks::resolve;
-use crate::limits::{FINISH_WAIT, SWEEP_EVERY};
+use crate::limits::{FINISH_WAIT, SWEEP_INTERVAL};
 use crate::replica::{Replica, ReplicaError};
 use crate::replication::LocalNode;
 
@@ -27,7 +27,7 @@ type Sightings = BTreeSet<(ShardId, TxnId)>;
 pub async fn sweep(node: Weak<LocalNode>, attempts: Arc<Attempts>) {
     let mut before = Sightings::new();
     loop {
-        tokio::time::sleep(SWEEP_EVERY).await;
+        tokio::time::sleep(SWEEP_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
         // An unresponsive shard must not delay the others.
         let mut sweeps = FuturesUnordered::new();

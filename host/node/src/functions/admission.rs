@@ -21,7 +21,7 @@ use aspen_protocol::ErrorReply;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use crate::functions::admission::rules::{Admission, Arrival, QueuePlace, Rules};
+use crate::functions::admission::rules::{Admission, Arrival, QueuePosition, Rules};
 use crate::limits::HEAVY_WAIT;
 
 /// Per-node admission control.
@@ -45,7 +45,7 @@ pub struct AdmissionControl {
 
 struct Inner {
     rules: Rules,
-    waiting: BTreeMap<QueuePlace, oneshot::Sender<Option<Pass>>>,
+    waiting: BTreeMap<QueuePosition, oneshot::Sender<Option<Pass>>>,
 }
 
 /// A permit for a heavy call. Dropping it releases the call's slot.
@@ -62,7 +62,7 @@ impl Drop for Pass {
 }
 
 /// Cancels a queued call when dropped.
-struct WaitGuard<'a>(&'a AdmissionControl, QueuePlace);
+struct WaitGuard<'a>(&'a AdmissionControl, QueuePosition);
 
 impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {

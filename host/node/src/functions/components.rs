@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Outcome};
-use aspen_core::function::{CallNote, FunctionStatistics, Manifest};
+use aspen_core::function::{CallRecord, FunctionStatistics, Manifest};
 use aspen_core::ids::{Caller, ComponentHash, ComponentRef, Name, NodeId, ShardId};
 use aspen_core::limits::UPLOAD_PART_BYTES_MAX;
 use aspen_core::view::{Alias, AliasTarget, HostError};
@@ -134,7 +134,7 @@ pub async fn switch_profile(
 }
 
 /// Returns the retained call logs of a shard.
-pub async fn call_logs(node: &LocalNode, request: CallLogs) -> Result<Vec<CallNote>, ErrorReply> {
+pub async fn call_logs(node: &LocalNode, request: CallLogs) -> Result<Vec<CallRecord>, ErrorReply> {
     Ok(synced_leader(node, request.shard).await?.reader.notes(request.after, request.of.as_ref()))
 }
 
@@ -142,8 +142,8 @@ pub async fn call_logs(node: &LocalNode, request: CallLogs) -> Result<Vec<CallNo
 pub async fn call_log(
     node: &LocalNode,
     CallLog { shard, request }: CallLog,
-) -> Result<Vec<CallNote>, ErrorReply> {
-    Ok(synced_leader(node, shard).await?.reader.note_of(&request).into_iter().collect())
+) -> Result<Vec<CallRecord>, ErrorReply> {
+    Ok(synced_leader(node, shard).await?.reader.call_record(&request).into_iter().collect())
 }
 
 /// Returns a shard's per-function statistics.

@@ -72,7 +72,7 @@ pub async fn run(
     let mut known = ReadAhead::new(component, code);
     let seed = rand::random();
     // The commit must not be earlier than the call's time.
-    let mut clock = CallClock { time: replica.fix_now(), covered: BTreeMap::new() };
+    let mut clock = CallClock { time: replica.close_timestamp(), covered: BTreeMap::new() };
     // Each round adds a read, and `ReadAhead` refuses more reads than a transaction may have.
     loop {
         let (functions, own, time) = (node.functions().clone(), call.clone(), clock.time);

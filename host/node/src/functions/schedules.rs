@@ -29,14 +29,14 @@ use crate::access::{KnownClient, Meter, budgets};
 use crate::cross_shard::{locked_by, unlocked};
 use crate::functions::admission::Executor;
 use crate::functions::runner::FunctionRunner;
-use crate::limits::{EXPIRY_CHECK, EXPIRY_CHECK_SHARE, LOCKED_WAIT};
+use crate::limits::{EXPIRY_CHECK_INTERVAL, EXPIRY_CHECK_SHARE, LOCKED_WAIT};
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, ShardJobs, synced_leader};
 
 /// Polls every shard until the node is dropped.
 pub async fn tick(runner: Weak<FunctionRunner>) {
     let mut jobs = ShardJobs::default();
-    let mut next = Instant::now() + EXPIRY_CHECK;
+    let mut next = Instant::now() + EXPIRY_CHECK_INTERVAL;
     loop {
         tokio::select! {
             biased;
@@ -46,7 +46,7 @@ pub async fn tick(runner: Weak<FunctionRunner>) {
         let Some(runner) = runner.upgrade() else { return };
         let node = &runner.node;
         let shards = node.router().all().count() as u32;
-        next = Instant::now() + EXPIRY_CHECK.max(EXPIRY_CHECK_SHARE * shards);
+        next = Instant::now() + EXPIRY_CHECK_INTERVAL.max(EXPIRY_CHECK_SHARE * shards);
         for replica in node.replicas().filter(|replica| node.serves(replica.id)) {
             let has_work = replica.must_resume() || is_due(&replica);
             if has_work && !jobs.is_busy(replica.id) {
@@ -170,7 +170,7 @@ fn initial_name(runner: &FunctionRunner, key: Caller) -> Option<Name> {
         return None;
     }
     let keys = runner.node.opener().identity.clients.iter().map(|key| Caller::new(*key.as_bytes()));
-    AccessList::founded(keys.collect::<BTreeSet<_>>()).find(key).cloned()
+    AccessList::bootstrap(keys.collect::<BTreeSet<_>>()).find(key).cloned()
 }
 
 /// Returns the schedules of a shard.

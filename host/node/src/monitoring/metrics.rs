@@ -15,7 +15,7 @@ use aspen_protocol::{
 use tokio::time::{Instant, sleep};
 
 use crate::access::Grants;
-use crate::limits::{CLIENTS_MEASURED_MAX, RATE_EVERY};
+use crate::limits::{CLIENTS_MEASURED_MAX, RATE_INTERVAL};
 use crate::monitoring::recorder::RequestRecorder;
 use crate::monitoring::status::disk_use;
 use crate::reads::WatchLag;
@@ -132,13 +132,13 @@ pub fn end_of(result: &Result<Response, ErrorReply>) -> Option<OutcomeKind> {
     }
 }
 
-/// Samples each replica's applied index and closes its expired views, every [`RATE_EVERY`] until
+/// Samples each replica's applied index and closes its expired views, every [`RATE_INTERVAL`] until
 /// the node is dropped.
 ///
 /// Guarantees that the timer never waits for a shard, because a view can block apply.
 pub async fn sample_rates(node: Weak<LocalNode>) {
     loop {
-        sleep(RATE_EVERY).await;
+        sleep(RATE_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
         for replica in node.replicas() {
             replica.views.expire();

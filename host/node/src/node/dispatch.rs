@@ -6,7 +6,8 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
-use aspen_protocol::{ErrorReply, Incoming, NodeMetrics, Response};
+use aspen_protocol::{ErrorReply, Incoming, NodeMetrics, Response, request};
+use bytes::Bytes;
 
 use crate::access::{AccessControl, Sender, audit, budgets};
 use crate::cross_shard::{Attempts, transact};
@@ -47,10 +48,7 @@ pub async fn dispatch(
     let from = sender.origin.id;
     Ok(match request {
         Write(it, reply) => reply(writes::write(runner, sender, it, waits).await?),
-        CrossShard(it, reply) => {
-            let requester = sender.requester(it.request);
-            reply(Box::pin(transact(node, attempts, requester, it.shard, &it.transact)).await?)
-        }
+        CrossShard(it, reply) => reply(Box::pin(run_transaction(features, sender, it)).await?),
         Get(it, reply) => reply(reads::get(node, it).await?),
         Scan(it, reply) => reply(reads::scan(node, it).await?),
         OpenView(it, reply) => reply(Box::pin(reads::open_view(node, it, sender.viewer())).await?),
@@ -68,10 +66,7 @@ pub async fn dispatch(
         CatalogLog(it, reply) => reply(reads::catalog_log(node, it.shard, it.after).await?),
         Lease(it, reply) => reply(Box::pin(reads::lease(node, it.shard, it.lease)).await?),
         Leases(it, reply) => reply(Box::pin(reads::leases(node, it.shard, it.after)).await?),
-        CrossShardCall(it, reply) => {
-            let requester = sender.requester(it.request);
-            reply(Box::pin(call_cross_shard(runner, attempts, requester, it.shard, it.call)).await?)
-        }
+        CrossShardCall(it, reply) => reply(Box::pin(run_call(features, sender, it)).await?),
         Query(it, reply) => reply(Box::pin(functions::query(runner, from, it)).await?),
         QueryHistorical(it, reply) => reply(Box::pin(query_historical(runner, sender, it)).await?),
         ReplayCall(it, reply) => reply(Box::pin(functions::replay_call(runner, sender, it)).await?),
@@ -103,4 +98,22 @@ pub async fn dispatch(
         Disk(_, reply) => reply(monitoring::disk_use(node)),
         Metrics(_, reply) => reply(Box::new(features.metrics())),
     })
+}
+
+async fn run_transaction(
+    features: &Features,
+    sender: &Sender<'_>,
+    it: request::CrossShard,
+) -> Result<Bytes, ErrorReply> {
+    let requester = sender.requester(it.request);
+    transact(&features.node, &features.attempts, requester, it.shard, &it.transact).await
+}
+
+async fn run_call(
+    features: &Features,
+    sender: &Sender<'_>,
+    it: request::CrossShardCall,
+) -> Result<Bytes, ErrorReply> {
+    let requester = sender.requester(it.request);
+    call_cross_shard(&features.runner, &features.attempts, requester, it.shard, it.call).await
 }

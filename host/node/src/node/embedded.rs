@@ -66,7 +66,7 @@ async fn start(directory: Directory) -> Result<Embedded, NodeError> {
     let node = ShardedRaftNode::start(config, log, Arc::new(NoNetwork(address)), functions).await?;
     let begun = async {
         node.initialize(&[(node_id, address)]).await?;
-        node.founded().await;
+        node.wait_until_ready().await;
         node.client().await.context(NotReadySnafu)
     };
     match begun.await {

@@ -16,7 +16,7 @@ use aspen_core::placement::{Placement, ShardRouter};
 use aspen_functions::WasmFunctions;
 use aspen_net::{BoxFuture, Handler, Origin, PeerAddr, PeerId, Purpose, Transport};
 use aspen_protocol::{ErrorReply, NodeMetrics, PROTOCOL_VERSION, ReplicaStatus};
-use aspen_store::{Log, lacks_space};
+use aspen_store::{Log, is_disk_full};
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
@@ -147,7 +147,7 @@ impl ShardedRaftNode {
 
     /// Makes this node report another protocol version, for tests of the version gate.
     #[doc(hidden)]
-    pub fn pretend_protocol(&self, version: u32) {
+    pub fn override_protocol(&self, version: u32) {
         self.features.protocol.store(version, Ordering::Relaxed);
     }
 
@@ -158,7 +158,7 @@ impl ShardedRaftNode {
     }
 
     /// Waits up to several seconds for a new cluster to serve the shards on this node.
-    pub async fn founded(&self) {
+    pub async fn wait_until_ready(&self) {
         // After a timeout, requests wait instead.
         let _ = placement::is_served(&self.features.node, BOOTSTRAP_WAIT).await;
     }
@@ -230,7 +230,7 @@ impl ShardedRaftNode {
     /// restarting the node with free disk space.
     pub fn disk_failure(&self) -> Option<String> {
         let failed = self.features.node.replicas().filter_map(|replica| replica.reader.failed());
-        let mut full = failed.filter(|reason| lacks_space(reason));
+        let mut full = failed.filter(|reason| is_disk_full(reason));
         self.features.node.opener().log.failed().or_else(|| full.next())
     }
 

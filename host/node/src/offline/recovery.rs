@@ -35,7 +35,7 @@ use crate::error::{NodeError, RaftSnafu, SourcesSnafu};
 use source::for_each_entry;
 
 pub use source::{LogEnd, RecoverySource};
-pub use transactions::{DoubtKind, DoubtfulTransaction};
+pub use transactions::{InDoubtKind, InDoubtTransaction};
 
 /// The recovered state of a cluster.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ pub struct Recovered {
     /// The access policy; `None` if no replica of the system group could be read.
     pub policy: Option<Policy>,
     /// The cross-shard transactions whose outcome may differ from what their clients saw.
-    pub doubts: Vec<DoubtfulTransaction>,
+    pub doubts: Vec<InDoubtTransaction>,
     /// The replicas that could not be read, each with the reason.
     pub unreadable: Vec<(NodeId, ShardId, String)>,
 }

@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use snafu::Snafu;
 
 use crate::limits::{
-    CLOCK_WAIT, DIGEST_WAIT, FRESH_EVERY, HOST_WAIT, PEER_QUERY_WAIT, SNAPSHOT_CHUNK_WAIT,
+    CLOCK_WAIT, DIGEST_WAIT, FRESHNESS_INTERVAL, HOST_WAIT, PEER_QUERY_WAIT, SNAPSHOT_CHUNK_WAIT,
 };
 use crate::peer::leader_message::{LeaderReply, LeaderRequest};
 use crate::peer::message::{
@@ -75,7 +75,7 @@ impl PeerReplica {
 
     /// Returns the freshness of the shards the peer leads, or `None` if it does not respond.
     pub async fn confirmed(&self) -> Option<Vec<ConfirmedShard>> {
-        self.send(Purpose::Raft, PeerMessage::Confirmed, FRESH_EVERY).await.ok()
+        self.send(Purpose::Raft, PeerMessage::Confirmed, FRESHNESS_INTERVAL).await.ok()
     }
 
     /// Returns whether the peer has fully switched to the access list at `epoch`, or `None` if it

@@ -31,7 +31,7 @@ static ALLOCATOR: Counting = Counting;
 
 /// Allocation limit for decoding: one capped serde preallocation per nesting level, plus copies of
 /// growing lists.
-const ASKED_BYTES_MAX: usize = 8 << 20;
+const ALLOC_BYTES_MAX: usize = 8 << 20;
 
 fn log_id(index: u64) -> LogId {
     let leader_id = openraft::impls::leader_id_adv::LeaderId { term: 3, node_id: 1 };
@@ -137,7 +137,7 @@ fn answers() -> Vec<Vec<u8>> {
 /// Checks these properties for `bytes` decoded as `T`. Most Raft types cannot be compared.
 fn check<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<(), TestCaseError> {
     let (asked, decoded) = allocated(|| decode::<T>(bytes));
-    prop_assert!(asked <= ASKED_BYTES_MAX, "{asked} bytes asked for, {} there", bytes.len());
+    prop_assert!(asked <= ALLOC_BYTES_MAX, "{asked} bytes asked for, {} there", bytes.len());
     if let Ok(value) = decoded {
         let once = encode(&value);
         let again = decode::<T>(&once);

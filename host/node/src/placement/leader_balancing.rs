@@ -11,7 +11,7 @@
 //! transfer, which the next check reverses. The process converges because every transfer between
 //! nodes that differ by two or more reduces the imbalance.
 //!
-//! Guarantees at most one transfer at a time, at least [`BALANCING_NEXT`] apart, never during a
+//! Guarantees at most one transfer at a time, at least [`BALANCING_PAUSE`] apart, never during a
 //! membership change, and never to an unresponsive or lagging node. After a failed transfer, the
 //! node pauses while Raft holds an election. Out of scope: load. All shards count equally.
 
@@ -21,12 +21,12 @@ use std::time::Duration;
 
 use aspen_core::ids::{NodeId, ShardId};
 
-use crate::limits::{BALANCING_BACKOFF, BALANCING_CHECK, BALANCING_NEXT, HANDOVER_WAIT};
+use crate::limits::{BALANCING_BACKOFF, BALANCING_INTERVAL, BALANCING_PAUSE, HANDOVER_WAIT};
 use crate::replication::LocalNode;
 
 /// Balances leadership until the node is dropped.
 pub async fn balance_leaders(node: Weak<LocalNode>) {
-    let mut pause = BALANCING_CHECK;
+    let mut pause = BALANCING_INTERVAL;
     loop {
         tokio::time::sleep(pause).await;
         let Some(node) = node.upgrade() else { return };
@@ -45,21 +45,21 @@ async fn transfer_one(node: &LocalNode) -> Duration {
     let offers = led.flat_map(|led| led.successors().into_iter().map(move |to| (led.id, to)));
     let offers: Vec<(ShardId, NodeId)> = offers.collect();
     if choose(node.id(), &leads, offers.iter().copied()).is_none() {
-        return BALANCING_CHECK;
+        return BALANCING_INTERVAL;
     }
     // Query the peers, since they may lead shards that have no local replica.
     let map = node.map();
     for to in offers.iter().map(|(_, to)| *to).collect::<BTreeSet<_>>() {
         let Some(address) = map.placement.address(to) else { continue };
         let asked = node.opener().net(ShardId::SYSTEM).peer(address).lead_count().await;
-        let Some(count) = asked else { return BALANCING_CHECK };
+        let Some(count) = asked else { return BALANCING_INTERVAL };
         leads.insert(to, count);
     }
     let chosen = choose(node.id(), &leads, offers.into_iter());
-    let Some((shard, to)) = chosen else { return BALANCING_CHECK };
-    let Some(replica) = node.replica(shard) else { return BALANCING_CHECK };
+    let Some((shard, to)) = chosen else { return BALANCING_INTERVAL };
+    let Some(replica) = node.replica(shard) else { return BALANCING_INTERVAL };
     if replica.transfer_leadership(to, HANDOVER_WAIT).await {
-        BALANCING_NEXT
+        BALANCING_PAUSE
     } else {
         BALANCING_BACKOFF
     }

@@ -26,7 +26,9 @@ use std::sync::{Arc, Weak};
 use aspen_core::ids::ShardId;
 use tokio::time::sleep;
 
-use crate::limits::{CONCURRENT_MOVES_MAX, PLACE_EVERY, PLACE_IDLE, PLACE_IDLE_PASSES};
+use crate::limits::{
+    CONCURRENT_MOVES_MAX, RECONCILE_IDLE_INTERVAL, RECONCILE_IDLE_PASSES, RECONCILE_INTERVAL,
+};
 use crate::peer::PlacementMap;
 use crate::placement::bootstrap::create_group;
 use crate::placement::host::{clear, open};
@@ -84,8 +86,11 @@ pub async fn reconcile(node: Weak<LocalNode>) {
     loop {
         // A step started since the last pass may need a follow-up, as in a new cluster.
         let is_still = jobs.is_empty() && idle.is_some();
-        let pause =
-            if is_still && maps.borrow().placement.is_settled() { PLACE_IDLE } else { PLACE_EVERY };
+        let pause = if is_still && maps.borrow().placement.is_settled() {
+            RECONCILE_IDLE_INTERVAL
+        } else {
+            RECONCILE_INTERVAL
+        };
         tokio::select! {
             biased;
             Some((_, ())) = jobs.next() => continue,
@@ -99,7 +104,7 @@ pub async fn reconcile(node: Weak<LocalNode>) {
         }
         let is_settled = map.placement.is_settled();
         let is_idle = |(epoch, passes): &(u64, u32)| {
-            is_settled && *epoch == map.epoch && *passes < PLACE_IDLE_PASSES
+            is_settled && *epoch == map.epoch && *passes < RECONCILE_IDLE_PASSES
         };
         let skipped = idle.filter(is_idle);
         let of_all = node.router().shards() * u16::from(skipped.is_none());
@@ -186,6 +191,6 @@ impl Step {
 /// Waits until this node is no longer the shard's leader.
 async fn leadership_lost(node: &LocalNode, shard: ShardId) {
     while node.leads(shard) {
-        sleep(PLACE_EVERY).await;
+        sleep(RECONCILE_INTERVAL).await;
     }
 }

@@ -59,7 +59,7 @@ pub async fn reconfigure(
     }
     let note = |placement: &mut Placement| {
         Ok(match replica.id {
-            ShardId::SYSTEM => placement.let_go(),
+            ShardId::SYSTEM => placement.remove_drained(),
             id => placement.arrived(id, &wanted.voters),
         })
     };

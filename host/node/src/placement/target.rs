@@ -71,7 +71,7 @@ impl TargetMembers {
     pub fn is_unrecorded(&self, map: &PlacementMap, shard: ShardId) -> bool {
         match map.placement.replicas(shard) {
             Some(replicas) => !replicas.now.iter().eq(&self.voters),
-            None => map.placement.clone().let_go(),
+            None => map.placement.clone().remove_drained(),
         }
     }
 }

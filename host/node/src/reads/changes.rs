@@ -23,7 +23,7 @@ use aspen_core::view::View;
 use aspen_protocol::{ChangesFrom, ChangesPage, ChangesRequest, Consistency, ErrorReply};
 use tokio::time::Instant;
 
-use crate::limits::{CHANGES_FRESH_EVERY, CHANGES_READ_BYTES};
+use crate::limits::{CHANGES_FRESHNESS_INTERVAL, CHANGES_READ_BYTES};
 use crate::reads::validation::read_validated;
 use crate::replica::{Replica, WaitEnd, failed};
 use crate::replication::{LocalNode, local_replica, synced_leader};
@@ -91,7 +91,7 @@ async fn wait(
     until: Instant,
 ) -> Result<WaitEnd, ErrorReply> {
     loop {
-        let look = until.min(Instant::now() + CHANGES_FRESH_EVERY);
+        let look = until.min(Instant::now() + CHANGES_FRESHNESS_INTERVAL);
         let waited = replica.watchers.wait(&replica.reader, &request.range, after, look).await;
         if waited.is_woken || Instant::now() >= until {
             return Ok(waited);

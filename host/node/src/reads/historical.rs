@@ -23,7 +23,7 @@ use openraft::async_runtime::AsyncRuntime;
 use tokio::time::{Instant, sleep};
 
 use crate::cross_shard::unlocked;
-use crate::limits::{CLOCK_OFF_MAX, LOCKED_WAIT};
+use crate::limits::{CLOCK_SKEW_MAX, LOCKED_WAIT};
 use crate::peer::Viewer;
 use crate::reads::views::too_many_views;
 use crate::replica::{Replica, failed};
@@ -87,7 +87,7 @@ async fn wait_until_applied(
     time: Timestamp,
 ) -> Result<(), ErrorReply> {
     // The client's clock may be slightly ahead.
-    if time.since(replica.now()) > CLOCK_OFF_MAX.as_millis() as u64 {
+    if time.since(replica.now()) > CLOCK_SKEW_MAX.as_millis() as u64 {
         return Err(ErrorReply::Invalid { reason: "the timestamp is in the future".into() });
     }
     let time = if is_injected(Bug::EqualTime) { time.before(1) } else { time };

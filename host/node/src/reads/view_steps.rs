@@ -16,7 +16,7 @@ use aspen_core::key::KeyRange;
 use tokio::time::Instant;
 
 use crate::cross_shard::{Attempts, unlocked};
-use crate::limits::{HOLD_MAX, HOLD_PATIENCE, LOCKED_WAIT};
+use crate::limits::{HOLD_MAX, HOLD_TIMEOUT, LOCKED_WAIT};
 use crate::peer::{ViewReply, ViewStep, Viewer};
 use crate::replica::{Replica, ReplicaError};
 use crate::replication::LocalNode;
@@ -31,7 +31,7 @@ pub async fn run_view_step(
     match step {
         ViewStep::Hold(view) => {
             let now = Instant::now();
-            let hold = attempts.hold(replica.id, view, now + HOLD_MAX, now + HOLD_PATIENCE);
+            let hold = attempts.hold(replica.id, view, now + HOLD_MAX, now + HOLD_TIMEOUT);
             hold.await;
             Ok(ViewReply::Done)
         }

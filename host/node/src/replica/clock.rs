@@ -8,7 +8,7 @@
 //! ```
 //!
 //! [`NodeClock`] guarantees that a faulty clock on one node cannot shift a shard's time by more
-//! than [`CLOCK_OFF_MAX`], as long as a majority of nodes have accurate clocks. A single node has
+//! than [`CLOCK_SKEW_MAX`], as long as a majority of nodes have accurate clocks. A single node has
 //! nothing to compare against. [`ShardClock`] guarantees that time still advances in a shard whose
 //! entries are ahead of all clocks: it runs one sixteenth slower until the clocks catch up.
 //!
@@ -24,7 +24,7 @@ use aspen_core::ids::Timestamp;
 use tokio::time::Instant;
 
 use crate::config::Clock;
-use crate::limits::{CLIENT_AHEAD_MAX, CLOCK_OFF_MAX, CLOCK_SLOWER};
+use crate::limits::{CLIENT_AHEAD_MAX, CLOCK_SKEW_MAX, CLOCK_SLEW_DIVISOR};
 
 /// The clock of a node.
 pub struct NodeClock {
@@ -47,7 +47,7 @@ impl NodeClock {
 
     /// Returns the timestamp for new entries, in milliseconds since the Unix epoch.
     pub fn now_ms(&self) -> u64 {
-        let (own, off) = (self.machine_ms(), CLOCK_OFF_MAX.as_millis() as u64);
+        let (own, off) = (self.machine_ms(), CLOCK_SKEW_MAX.as_millis() as u64);
         match self.median_ms() {
             Some(median) if !is_injected(Bug::UnboundedStamp) => {
                 own.clamp(median.saturating_sub(off), median.saturating_add(off))
@@ -80,7 +80,7 @@ impl NodeClock {
     /// skew allowed for entries. The offset is negative if the clock is behind.
     pub fn off_ms(&self) -> Option<i64> {
         let off = self.machine_ms() as i64 - self.median_ms()? as i64;
-        (off.unsigned_abs() > CLOCK_OFF_MAX.as_millis() as u64).then_some(off)
+        (off.unsigned_abs() > CLOCK_SKEW_MAX.as_millis() as u64).then_some(off)
     }
 
     fn median_ms(&self) -> Option<u64> {
@@ -112,7 +112,7 @@ impl ShardClock {
         let mut seen = self.seen.lock().expect("lock poisoned");
         let continues = |(time, at): (Timestamp, Instant)| {
             let passed = self.node.machine.passed_ms(at);
-            time.after(passed - passed / CLOCK_SLOWER)
+            time.after(passed - passed / CLOCK_SLEW_DIVISOR)
         };
         let mut now = seen.map_or(last, continues);
         // An entry stamped by this clock is never ahead of it, although it is observed after a
@@ -169,11 +169,11 @@ mod tests {
     fn node_with_a_wrong_clock_follows_the_majority() {
         for ahead in [HOUR, -HOUR] {
             let (machine, clock, right) = node(ahead);
-            assert!(clock.now_ms().abs_diff(right) < 2 * CLOCK_OFF_MAX.as_millis() as u64);
+            assert!(clock.now_ms().abs_diff(right) < 2 * CLOCK_SKEW_MAX.as_millis() as u64);
             assert!(clock.off_ms().unwrap().abs_diff(ahead) < 1_000);
             // A jump between two comparisons is bounded as well.
             machine.set_ahead(-2 * ahead);
-            assert!(clock.now_ms().abs_diff(right) < 2 * CLOCK_OFF_MAX.as_millis() as u64);
+            assert!(clock.now_ms().abs_diff(right) < 2 * CLOCK_SKEW_MAX.as_millis() as u64);
             machine.set_ahead(0);
             assert_eq!(clock.off_ms(), None);
         }

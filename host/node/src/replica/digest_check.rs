@@ -161,7 +161,7 @@ async fn meet(
     many: usize,
     few: usize,
 ) -> Option<Comparison> {
-    let peers = ask(asked, vec![newest]).await;
+    let peers = request_digests(asked, vec![newest]).await;
     let mut reach: Vec<u64> =
         peers.iter().filter_map(|peer| Some(peer.digests.window?.1)).collect();
     reach.sort_unstable_by(|a, b| b.cmp(a));
@@ -174,7 +174,7 @@ async fn meet(
         return Some(Comparison { common, nearest, peers });
     }
     let again = peers.into_iter().map(|peer| (peer.id, peer.connection)).collect();
-    Some(Comparison { common, nearest, peers: ask(again, vec![common, nearest]).await })
+    Some(Comparison { common, nearest, peers: request_digests(again, vec![common, nearest]).await })
 }
 
 fn warning(
@@ -203,7 +203,7 @@ impl PeerDigests {
 }
 
 /// Requests digests from all peers concurrently and returns the responses.
-async fn ask(peers: Vec<(NodeId, PeerReplica)>, at: Vec<u64>) -> Vec<PeerDigests> {
+async fn request_digests(peers: Vec<(NodeId, PeerReplica)>, at: Vec<u64>) -> Vec<PeerDigests> {
     let asked = peers.into_iter().map(async |(id, connection)| {
         let digests = connection.digests(at.clone()).await?;
         Some(PeerDigests { id, connection, asked: at.clone(), digests })

@@ -6,7 +6,7 @@
 use openraft::LogIdOptionExt;
 use openraft::async_runtime::WatchReceiver;
 
-use crate::limits::LOG_STATE_PART;
+use crate::limits::LOG_STATE_DIVISOR;
 use crate::replica::parts::Replica;
 
 /// The sizes of a replica's log and state, in bytes.
@@ -25,7 +25,7 @@ pub struct LogBytes {
 impl LogBytes {
     /// Returns the log allowance on each side of the snapshot, based on the state size.
     pub fn of_state(&self) -> u64 {
-        self.state / LOG_STATE_PART
+        self.state / LOG_STATE_DIVISOR
     }
 
     /// Returns the combined limit for these logs: `bytes_max` plus their state-based allowances.

@@ -29,7 +29,7 @@ impl Replica {
 
     /// Returns [`Self::now`] and makes it a lower bound for later entries, even if the system clock
     /// steps backward.
-    pub fn fix_now(&self) -> Timestamp {
+    pub fn close_timestamp(&self) -> Timestamp {
         let now = self.now();
         self.clock.now(now);
         now

@@ -11,14 +11,14 @@ use aspen_core::ids::ShardId;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{CLOCK_CHECK, CLOCK_RETRY};
+use crate::limits::{CLOCK_CHECK_INTERVAL, CLOCK_RETRY};
 use crate::replication::local_node::LocalNode;
 
 /// Compares clocks until the node is dropped.
 pub async fn compare_clocks(node: Weak<LocalNode>) {
     while let Some(node) = node.upgrade() {
         compare(&node).await;
-        let pause = if node.clock().is_known() { CLOCK_CHECK } else { CLOCK_RETRY };
+        let pause = if node.clock().is_known() { CLOCK_CHECK_INTERVAL } else { CLOCK_RETRY };
         drop(node);
         sleep(pause).await;
     }

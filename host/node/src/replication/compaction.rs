@@ -22,14 +22,14 @@ use std::time::Duration;
 use aspen_core::bug::{Bug, is_injected};
 use tokio::time::sleep;
 
-use crate::limits::{LOG_CHECK_EVERY, LOG_KEPT_PART, LOG_SINCE_PART};
+use crate::limits::{LOG_CHECK_INTERVAL, LOG_KEPT_DIVISOR, LOG_SINCE_DIVISOR};
 use crate::replica::{LogBytes, Replica};
 use crate::replication::local_node::LocalNode;
 
-/// Purges oversized logs every [`LOG_CHECK_EVERY`] until the node is dropped.
+/// Purges oversized logs every [`LOG_CHECK_INTERVAL`] until the node is dropped.
 pub async fn limit_log_sizes(node: Weak<LocalNode>) {
     loop {
-        sleep(LOG_CHECK_EVERY).await;
+        sleep(LOG_CHECK_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
         if is_injected(Bug::CutByCount) {
             continue;
@@ -40,7 +40,7 @@ pub async fn limit_log_sizes(node: Weak<LocalNode>) {
         for (replica, cut) in replicas.iter().zip(cuts(&logs, node.opener().log_bytes_max)) {
             if cut.snapshot {
                 if cut.keep == 0 {
-                    replica.reader.need_snapshot(2 * LOG_CHECK_EVERY);
+                    replica.reader.need_snapshot(2 * LOG_CHECK_INTERVAL);
                 }
                 replica.begin_snapshot().await;
             }
@@ -65,8 +65,8 @@ struct PurgePlan {
 /// Returns a purge plan for each log, in order, to stay within `bytes_max`.
 fn cuts(logs: &[LogBytes], bytes_max: u64) -> Vec<PurgePlan> {
     let usual = |log: &LogBytes| PurgePlan {
-        snapshot: log.since_snapshot > log.of_state().max(bytes_max / LOG_SINCE_PART),
-        keep: log.of_state().max(bytes_max / LOG_KEPT_PART),
+        snapshot: log.since_snapshot > log.of_state().max(bytes_max / LOG_SINCE_DIVISOR),
+        keep: log.of_state().max(bytes_max / LOG_KEPT_DIVISOR),
     };
     let mut cuts: Vec<PurgePlan> = logs.iter().map(usual).collect();
     let all: u64 = logs.iter().map(|log| log.all).sum();

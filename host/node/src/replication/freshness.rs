@@ -6,9 +6,10 @@
 //! n2 has applied entry 41: its replica of s0 is current as of 80 ms before the request
 //! ```
 //!
-//! Guarantees that even a replica serving no reads is at most a few [`FRESH_EVERY`] intervals stale
-//! while its leader has a quorum, so it can serve stale reads after quorum is lost. One request per
-//! node covers all the shards it leads. Transit time is measured only on the requester's clock.
+//! Guarantees that even a replica serving no reads is at most a few [`FRESHNESS_INTERVAL`]
+//! intervals stale while its leader has a quorum, so it can serve stale reads after quorum is lost.
+//! One request per node covers all the shards it leads. Transit time is measured only on the
+//! requester's clock.
 
 use std::collections::BTreeSet;
 use std::sync::Weak;
@@ -18,31 +19,31 @@ use aspen_core::ids::ShardId;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::limits::FRESH_EVERY;
+use crate::limits::FRESHNESS_INTERVAL;
 use crate::peer::ConfirmedShard;
 use crate::replication::local_node::LocalNode;
 
-/// Polls all replicas' leaders every [`FRESH_EVERY`] until the node is dropped.
+/// Polls all replicas' leaders every [`FRESHNESS_INTERVAL`] until the node is dropped.
 pub async fn track_freshness(node: Weak<LocalNode>) {
     loop {
-        sleep(FRESH_EVERY).await;
+        sleep(FRESHNESS_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
         // Include the system group, because serving clients requires a fresh access list.
         let leaders = node.replicas().filter_map(|replica| replica.leader_address());
         let others = leaders.filter(|(leader, _)| *leader != node.id());
         let others: BTreeSet<String> = others.map(|(_, address)| address).collect();
-        join_all(others.iter().map(|leader| ask(&node, leader))).await;
+        join_all(others.iter().map(|leader| poll_leader(&node, leader))).await;
     }
 }
 
-async fn ask(node: &LocalNode, leader: &str) {
+async fn poll_leader(node: &LocalNode, leader: &str) {
     let asked = Instant::now();
     let leader = node.opener().net(ShardId::SYSTEM).peer(leader);
     let shards = leader.confirmed().await.unwrap_or_default();
     let noted = shards.iter().filter_map(|reported| {
         let replica = node.replica(reported.shard)?;
         let as_of = asked.checked_sub(Duration::from_millis(reported.ago_ms))?;
-        Some(async move { replica.mark_fresh(reported.index, as_of, FRESH_EVERY).await })
+        Some(async move { replica.mark_fresh(reported.index, as_of, FRESHNESS_INTERVAL).await })
     });
     join_all(noted).await;
 }

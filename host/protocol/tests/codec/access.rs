@@ -47,7 +47,7 @@ fn access_is_pinned() {
     let key_scope = AccessChange::SetKeyScope { names: "n".parse().unwrap(), keys: patterns() };
     check(change(key_scope), "012004016e0102612a");
     check(GuestFault::OutOfScope { keys: "a*".parse().unwrap() }, "010c02612a");
-    let mut list = AccessList::founded([by]);
+    let mut list = AccessList::bootstrap([by]);
     list.key_scopes.insert("n".parse().unwrap(), patterns());
     list.events.push(AccessEvent { time: Timestamp::new(300), by: "b".into(), what: "w".into() });
     let list = Box::new(list);

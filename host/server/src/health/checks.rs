@@ -11,7 +11,7 @@ use aspen_client::ConsumerProgress;
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_node::WAITS_FOR_SNAPSHOT;
 use aspen_protocol::ReplicaStatus;
-use aspen_store::lacks_space;
+use aspen_store::is_disk_full;
 
 use super::diagnosis::{Diagnosis, names};
 use aspen_protocol::exact_time;
@@ -114,7 +114,7 @@ fn replica_failed(diagnosis: &Diagnosis<'_>) -> Vec<String> {
             if reason.starts_with(WAITS_FOR_SNAPSHOT) {
                 return format!("{shards} on {node}: {reason}: recovery is automatic");
             }
-            let remedy = if lacks_space(&reason) {
+            let remedy = if is_disk_full(&reason) {
                 format!("free up disk space on {node}; it will restart automatically")
             } else {
                 format!("restart {node}")

@@ -18,7 +18,7 @@ use super::diagnosis::Diagnosis;
 const SETTLE_WAIT: Duration = Duration::from_secs(4);
 
 /// The time between two samples.
-const SAMPLE_EVERY: Duration = Duration::from_millis(200);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The cluster's responses.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ impl Observation {
                 return Ok(Observation { info, answers, stalled, consumers, now });
             }
             lagging = Some(found);
-            sleep(SAMPLE_EVERY).await;
+            sleep(SAMPLE_INTERVAL).await;
         }
     }
 

@@ -40,7 +40,7 @@ const ROW_BYTES_MAX: usize = PAGE_BYTES - 18;
 const END_BYTES_MAX: usize = PAGE_BYTES / 2 - 64;
 
 /// A run may waste up to its size divided by this, which reduces the number of pieces.
-const GAP_PART: usize = 16;
+const GAP_DIVISOR: usize = 16;
 
 /// The entries of all shards, open for writing.
 pub struct EntryRows<'a> {
@@ -125,7 +125,7 @@ fn piece_bytes(rest: usize) -> Option<usize> {
         return Some(RUN_BYTES_MAX - PIECE_OVERHEAD_BYTES);
     }
     let gap = run - PIECE_OVERHEAD_BYTES - rest;
-    if gap <= run / GAP_PART || run == PAGE_BYTES {
+    if gap <= run / GAP_DIVISOR || run == PAGE_BYTES {
         Some(rest)
     } else {
         Some(run / 2 - PIECE_OVERHEAD_BYTES)

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use aspen_core::digest::Digest;
-use aspen_core::function::{CallNote, FunctionStatistics, Histogram};
+use aspen_core::function::{CallRecord, FunctionStatistics, Histogram};
 use aspen_core::ids::{ComponentRef, LogIndex, RequestId, ShardId, Timestamp};
 use aspen_core::state::{Header, Resident, State, Verification};
 use aspen_core::view::{HostError, View};
@@ -193,7 +193,7 @@ impl StateReader {
 
     /// Returns the logs and faults of calls after index `after` that this replica has applied since
     /// it was opened, optionally filtered by alias or component.
-    pub fn notes(&self, after: LogIndex, of: Option<&ComponentRef>) -> Vec<CallNote> {
+    pub fn notes(&self, after: LogIndex, of: Option<&ComponentRef>) -> Vec<CallRecord> {
         // The caller resumes after the last index, so it must not get a partial batch.
         let applied = LogIndex::new(self.applied());
         let mut notes = self.shared.calls.notes(after, of);
@@ -202,8 +202,8 @@ impl StateReader {
     }
 
     /// Returns the call log record for a request, if this replica has it.
-    pub fn note_of(&self, request: &RequestId) -> Option<CallNote> {
-        self.shared.calls.note_of(request)
+    pub fn call_record(&self, request: &RequestId) -> Option<CallRecord> {
+        self.shared.calls.call_record(request)
     }
 
     /// Returns per-function statistics since this replica was opened.

@@ -86,17 +86,17 @@ pub fn recorded_divergence(dir: &Path) -> Result<Option<Divergence>, StoreError>
     Ok(read(dir)?.map(|mark| mark.divergence))
 }
 
-/// Retires the tainted files: the state, using `set_aside`, and any snapshot newer than the last
+/// Retires the tainted files: the state, using `quarantine`, and any snapshot newer than the last
 /// known good entry.
 pub fn discard_diverged(
     dir: &Path,
     shard: ShardId,
     snapshots: &Snapshots,
-    set_aside: impl FnOnce() -> Result<(), StoreError>,
+    quarantine: impl FnOnce() -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
     let Some(mut mark) = read(dir)?.filter(|mark| !mark.cleansed) else { return Ok(()) };
     tracing::warn!("{shard} {}; discarding its state", mark.divergence);
-    set_aside()?;
+    quarantine()?;
     let is_good = |index| mark.divergence.agreed.is_some_and(|agreed| index <= agreed);
     if snapshots.last().is_some_and(|last| !is_good(last.index)) {
         snapshots.discard()?;
@@ -106,7 +106,7 @@ pub fn discard_diverged(
 }
 
 /// Deletes the marker once the rebuilt state is durable.
-pub fn unmark(dir: &Path) -> Result<(), StoreError> {
+pub fn remove_marker(dir: &Path) -> Result<(), StoreError> {
     let path = dir.join(MARK);
     if path.exists() {
         files::remove(&path)?;

@@ -48,7 +48,7 @@ pub fn install(
 }
 
 /// Creates a state in the empty directory `dir`, from `snapshot` if one is given.
-pub fn start_over(
+pub fn reinitialize(
     dir: &Path,
     owner: &Owner,
     snapshot: Option<&Snapshot>,

@@ -38,13 +38,13 @@ pub fn recover(
     snapshots: &Snapshots,
 ) -> Result<OpenState, StoreError> {
     divergence::discard_diverged(dir, owner.shard, snapshots, || match newest(dir)? {
-        Some(file) => set_aside(&file),
+        Some(file) => quarantine(&file),
         None => Ok(()),
     })?;
     let mark = dir.join(OPEN_MARKER);
     let unclean = mark.exists();
     let opened = match newest(dir)? {
-        Some(file) => open_or_set_aside(file, owner, unclean)?,
+        Some(file) => open_or_quarantine(file, owner, unclean)?,
         None => Err(StateFile::new(dir, 0)),
     };
     let mut opened = match restore_if_behind(opened, owner, purged, snapshots)? {
@@ -62,7 +62,7 @@ pub fn recover(
     fs::write(&mark, []).context(FileSnafu { what: "creating", path: &mark })?;
     files::sync_directory(&mark)?;
     // An empty state also counts as rebuilt, since the log is complete.
-    divergence::unmark(dir)?;
+    divergence::remove_marker(dir)?;
     Ok(opened)
 }
 
@@ -72,7 +72,7 @@ pub fn mark_closed(dir: &Path) -> Result<(), StoreError> {
 }
 
 /// Opens `file`, or moves it aside if it is corrupt and returns it as the error.
-fn open_or_set_aside(
+fn open_or_quarantine(
     file: StateFile,
     owner: &Owner,
     unclean: bool,
@@ -87,7 +87,7 @@ fn open_or_set_aside(
         }
         Err(error) if error.is_corruption() => {
             tracing::warn!("state {} is corrupt: {error}; moving it aside", file.path.display());
-            set_aside(&file)?;
+            quarantine(&file)?;
             Ok(Err(file))
         }
         Err(error) => {
@@ -124,7 +124,7 @@ fn restore_if_behind(
 }
 
 /// Keeps a corrupt file for inspection, replacing any previous one.
-fn set_aside(file: &StateFile) -> Result<(), StoreError> {
+fn quarantine(file: &StateFile) -> Result<(), StoreError> {
     let dir = file.dir();
     for name in files::names(dir)? {
         if name.contains(".corrupt") {

@@ -6,7 +6,7 @@ use std::mem;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-use aspen_core::function::{Call, CallLog, CallNote, CallReport, FunctionStatistics};
+use aspen_core::function::{Call, CallLog, CallRecord, CallReport, FunctionStatistics};
 use aspen_core::ids::{Caller, ComponentRef, Fuel, LogIndex, RequestId, ShardId, Timestamp};
 
 use crate::sync::lock;
@@ -68,7 +68,7 @@ impl CallRecorder {
         }
         let CallOrigin { index, time, caller, request } = at;
         let (named, function) = of;
-        let note = CallNote {
+        let note = CallRecord {
             shard,
             index,
             time,
@@ -83,12 +83,12 @@ impl CallRecorder {
     }
 
     /// Returns the call records after an entry, optionally filtered by alias or component.
-    pub fn notes(&self, after: LogIndex, of: Option<&ComponentRef>) -> Vec<CallNote> {
+    pub fn notes(&self, after: LogIndex, of: Option<&ComponentRef>) -> Vec<CallRecord> {
         lock(&self.notes).after(after, of)
     }
 
     /// Returns the call record for a request.
-    pub fn note_of(&self, request: &RequestId) -> Option<CallNote> {
+    pub fn call_record(&self, request: &RequestId) -> Option<CallRecord> {
         lock(&self.notes).of_request(request)
     }
 

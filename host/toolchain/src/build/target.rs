@@ -37,7 +37,7 @@ impl TargetDirectory {
     }
 
     /// Uses the directory for the workspace in `root` from now on.
-    pub(super) fn take_for(&self, root: &Path) -> io::Result<()> {
+    pub(super) fn claim_for(&self, root: &Path) -> io::Result<()> {
         fs::write(self.path.join(FILE), renamed(root, "."))
     }
 

@@ -92,7 +92,7 @@ impl Toolchain {
     ) -> Result<PathBuf, BuildError> {
         if !target.is_of(root) {
             self.forget_other(dir, target, crates)?;
-            target.take_for(root).context(FileSnafu { path: &target.path })?;
+            target.claim_for(root).context(FileSnafu { path: &target.path })?;
         }
         let mut cargo = self.cargo(dir);
         cargo.args(["rustc", "--lib", "--crate-type", "cdylib", "--release", "--target", TARGET]);

@@ -220,9 +220,22 @@ impl Writer<'_> {
     fn signatures(&mut self) {
         self.lines(0, &["", "aspen_client::wit! {", "    functions SIGNATURES {"]);
         for function in &self.module.functions {
-            self.line(8, &format!("\"{}\",", self.module.signature(function)));
+            self.string_item(8, &self.module.signature(function));
         }
         self.lines(0, &["    }", "}"]);
+    }
+
+    /// Writes a string literal and a comma, with line continuations to stay within [`COLUMNS`].
+    fn string_item(&mut self, indent: usize, text: &str) {
+        let mut line = String::from("\"");
+        for word in text.split_inclusive(' ') {
+            if indent + line.len() + word.len() + "\",".len() > COLUMNS {
+                self.line(indent, &format!("{line}\\"));
+                line = String::from(" ");
+            }
+            line.push_str(word);
+        }
+        self.line(indent, &format!("{line}\","));
     }
 
     /// Returns an owned type.

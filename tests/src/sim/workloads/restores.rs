@@ -122,9 +122,9 @@ async fn compare_catalog(client: &Client) {
 
 /// Runs a continuous backup and then kills it. Returns true if the directory has a restore point.
 async fn follow(client: &Client, files: &Files, for_ms: u64) -> bool {
-    let (every, base_every) =
+    let (every, base_interval) =
         (Duration::from_millis(200), Duration::from_secs(rand::random_range(1..8)));
-    let options = FollowOptions { every, base_every, keep: None, rate: None };
+    let options = FollowOptions { every, base_interval, keep: None, rate: None };
     let _ = timeout(
         Duration::from_millis(for_ms),
         backup::follow(client, files, options, std::future::pending(), |_| ()),

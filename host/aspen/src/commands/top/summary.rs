@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use aspen_core::function::{CallEndKind, CallNote, FunctionStatistics, Histogram};
+use aspen_core::function::{CallEndKind, CallRecord, FunctionStatistics, Histogram};
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_protocol::{
     ClientUsage, ClusterInfo, NodeMetrics, NodeStatus, ReplicaStatus, RequestKind,
@@ -21,7 +21,7 @@ pub struct Sample {
     pub info: ClusterInfo,
     pub nodes: Vec<NodeMetrics>,
     /// The latest calls that logged or faulted, the oldest first.
-    pub notes: Vec<CallNote>,
+    pub notes: Vec<CallRecord>,
 }
 
 /// Everything that the screen can show.

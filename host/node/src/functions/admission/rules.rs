@@ -67,7 +67,7 @@ pub struct Arrival<'a> {
 }
 
 /// A call's position in the queue: its round and a unique sequence number.
-pub type QueuePlace = (u64, u64);
+pub type QueuePosition = (u64, u64);
 
 /// The admission decision for an incoming call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ pub enum Admission {
     /// The call runs and must be followed by [`Rules::leave`].
     Inside,
     /// The call waits until [`Rules::admit`] returns its position.
-    Waits(QueuePlace),
+    Waits(QueuePosition),
     /// The queue is full.
     Full,
 }
@@ -88,7 +88,7 @@ pub struct Rules {
     /// One gate for each shard's apply loop, and one for the background threads.
     gates: BTreeMap<Option<ShardId>, Gate>,
     costs: Costs,
-    waiting: BTreeMap<QueuePlace, WaitingCall>,
+    waiting: BTreeMap<QueuePosition, WaitingCall>,
     /// For each caller with queued calls: the round of its last call and the number queued.
     callers: BTreeMap<Caller, (u64, usize)>,
     /// The number of queued calls per owner.
@@ -141,9 +141,9 @@ impl Rules {
 
     /// Dequeues eligible calls and returns their positions. A call returned with an executor holds
     /// a slot and must be followed by [`Rules::leave`].
-    pub fn admit(&mut self, now: Instant) -> Vec<(QueuePlace, Option<Executor>)> {
+    pub fn admit(&mut self, now: Instant) -> Vec<(QueuePosition, Option<Executor>)> {
         let mut admitted = vec![];
-        let places: Vec<QueuePlace> = self.waiting.keys().copied().collect();
+        let places: Vec<QueuePosition> = self.waiting.keys().copied().collect();
         for place in places {
             let WaitingCall { executor, component, function, .. } = &self.waiting[&place];
             let executor = *executor;
@@ -169,7 +169,7 @@ impl Rules {
     }
 
     /// Dequeues a call because it was admitted or its client disconnected.
-    pub fn cancel(&mut self, place: QueuePlace) {
+    pub fn cancel(&mut self, place: QueuePosition) {
         let Some(WaitingCall { caller, owner, .. }) = self.waiting.remove(&place) else { return };
         self.held.remove(owner, 1);
         if let Some((_, waiting)) = self.callers.get_mut(&caller) {

@@ -26,16 +26,16 @@ use crate::offline::recovery::source::{for_each_entry, proposals};
 
 /// A cross-shard transaction whose recovered outcome may differ from what its client saw.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct DoubtfulTransaction {
+pub struct InDoubtTransaction {
     pub txn: TxnId,
     /// The shard that is missing its part of the transaction.
     pub shard: ShardId,
-    pub kind: DoubtKind,
+    pub kind: InDoubtKind,
 }
 
-/// The reason why a [`DoubtfulTransaction`] is reported.
+/// The reason why a [`InDoubtTransaction`] is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum DoubtKind {
+pub enum InDoubtKind {
     /// It committed on another shard.
     Partial,
     /// No decision was found. A lost node may have committed it.
@@ -49,7 +49,7 @@ struct Evidence {
     forgotten: BTreeSet<TxnId>,
     /// A commit, and the shards that applied it.
     finished: BTreeMap<TxnId, (Finish, BTreeSet<ShardId>)>,
-    doubts: BTreeSet<DoubtfulTransaction>,
+    doubts: BTreeSet<InDoubtTransaction>,
 }
 
 /// How far a shard was recovered.
@@ -64,7 +64,7 @@ struct Extent {
 pub(super) async fn resolve(
     shards: &mut [RecoveredShard],
     functions: &dyn Functions,
-) -> io::Result<Vec<DoubtfulTransaction>> {
+) -> io::Result<Vec<InDoubtTransaction>> {
     let (mut prepares, mut extents) = (vec![], BTreeMap::new());
     for (at, RecoveredShard { shard, time, is_complete, state, .. }) in shards.iter().enumerate() {
         let prepared = state.resident().locks.all_prepared();
@@ -92,7 +92,11 @@ pub(super) async fn resolve(
         let decision = coordinator.and_then(|it| it.state.resident().locks.decision(&txn));
         let known = evidence.finish(txn, shard, prepare_id, decision);
         if known.is_none() && !(extent(shard).is_complete && extent(txn.coordinator).is_complete) {
-            evidence.doubts.insert(DoubtfulTransaction { txn, shard, kind: DoubtKind::RolledBack });
+            evidence.doubts.insert(InDoubtTransaction {
+                txn,
+                shard,
+                kind: InDoubtKind::RolledBack,
+            });
         }
         let known = known.filter(|_| !is_injected(Bug::AbortOnRecovery));
         let finish = known.unwrap_or_else(|| Decision::Abort.finish(txn, shard, prepare_id));
@@ -130,8 +134,8 @@ impl Evidence {
             Command::Finish(finish @ Finish { txn, branch: Some(_), time: Some(time), .. }) => {
                 let Extent { time: reached, is_complete, .. } = extent(txn.coordinator);
                 if !is_complete && reached < time && !pending.contains(&(txn, txn.coordinator)) {
-                    let (shard, kind) = (txn.coordinator, DoubtKind::Partial);
-                    self.doubts.insert(DoubtfulTransaction { txn, shard, kind });
+                    let (shard, kind) = (txn.coordinator, InDoubtKind::Partial);
+                    self.doubts.insert(InDoubtTransaction { txn, shard, kind });
                 }
                 if is_pending(&txn) {
                     self.finished.entry(txn).or_insert((finish, BTreeSet::new())).1.insert(shard);
@@ -150,10 +154,10 @@ impl Evidence {
     ) {
         let Decision::Commit { prepare_ids, .. } = decision else { return };
         for (shard, _) in prepare_ids.iter().filter(|(of, id)| extent(*of).last_prepare_id < *id) {
-            self.doubts.insert(DoubtfulTransaction {
+            self.doubts.insert(InDoubtTransaction {
                 txn,
                 shard: *shard,
-                kind: DoubtKind::Partial,
+                kind: InDoubtKind::Partial,
             });
         }
     }

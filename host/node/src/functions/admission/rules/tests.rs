@@ -56,13 +56,13 @@ impl Node {
         self.rules.record_other_work(now, executor);
     }
 
-    fn admit(&mut self) -> Vec<(QueuePlace, Option<Executor>)> {
+    fn admit(&mut self) -> Vec<(QueuePosition, Option<Executor>)> {
         let now = self.at();
         self.rules.admit(now)
     }
 }
 
-fn waits(admission: Admission) -> QueuePlace {
+fn waits(admission: Admission) -> QueuePosition {
     let Admission::Waits(place) = admission else { panic!("{admission:?}") };
     place
 }
@@ -144,7 +144,7 @@ fn gate_opens_when_it_says() {
 fn light_functions_pass_whatever_heavy_ones_do() {
     let mut node = Node::new(1);
     assert_eq!(node.arrive(1, SHARD, "light"), Admission::Inside, "it is not known yet");
-    let waiting: Vec<QueuePlace> = (0..200)
+    let waiting: Vec<QueuePosition> = (0..200)
         .filter_map(|_| match node.arrive(1, SHARD, "light") {
             Admission::Waits(place) => Some(place),
             _ => None,
@@ -184,7 +184,7 @@ fn callers_take_turns() {
     let mut node = Node::new(1);
     node.other(SHARD);
     assert_eq!(node.arrive(1, SHARD, "heavy"), Admission::Inside);
-    let many: Vec<QueuePlace> = (0..50).map(|_| waits(node.arrive(1, SHARD, "heavy"))).collect();
+    let many: Vec<QueuePosition> = (0..50).map(|_| waits(node.arrive(1, SHARD, "heavy"))).collect();
     let mut order = vec![];
     // The second caller sends one call at a time; each waits behind one call from the first.
     let mut second = waits(node.arrive(2, SHARD, "heavy"));
