@@ -1,7 +1,7 @@
 //! A standalone node, as opened by `aspen_node::open_sharded`, with a test-controlled clock.
 //!
 //! Time does not advance while the clock is behind the entries, so expected output can contain
-//! timestamps. Call `clock.stand(false)` to change this. Guarantees that [`Store::open`] returns
+//! timestamps. Call `clock.set_frozen(false)` to change this. Guarantees that [`Store::open`] returns
 //! only after the whole log is applied. Out of scope: creating the data directory.
 
 use std::path::Path;
@@ -80,7 +80,7 @@ impl Store {
             ..Timing::default()
         };
         let clock = Clock::system();
-        clock.stand(true);
+        clock.set_frozen(true);
         set(&clock, now);
         let transport = Arc::new(Alone(identity.address));
         let states = path.to_path_buf();

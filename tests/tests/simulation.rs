@@ -293,21 +293,21 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::NamelessLease => "--workload leases --shards 4",
         Bug::UnboundedStamp => "--workload leases",
         // Requires a replica move and a member that is unaware of it.
-        Bug::ForgetPromise | Bug::DeleteUnasked => "--scenario comeback",
+        Bug::ForgetPromise | Bug::DeleteReplicaEarly => "--scenario comeback",
         Bug::HoldVoters => "--scenario shapes",
         Bug::ClaimFreshness => "--workload stale --fault partition --fault leaderisolated",
         // Small values do not fill the disk.
         Bug::CutByCount => "--workload large",
         Bug::LoseChanges | Bug::RepeatRevision | Bug::PruneEarly => "--workload watches",
-        Bug::UncheckedCursor | Bug::CursorApart => "--workload consumers",
+        Bug::UncheckedCursor | Bug::NonAtomicCursor => "--workload consumers",
         Bug::OwnTimes
         | Bug::IgnoreVotes
         | Bug::SlowFinish
         | Bug::TimelessConflict
         | Bug::EqualTime
-        | Bug::UnconfirmedMark
-        | Bug::MarkBeforeFinish
-        | Bug::MarkOvertakes => POINTS_IN_TIME,
+        | Bug::UnconfirmedWatermark
+        | Bug::EarlyWatermark
+        | Bug::ReorderedWatermark => POINTS_IN_TIME,
         // Requires a read of old history on a rebuilt replica.
         Bug::SnapshotGap => "--workload pointintime --shards 3 --fault replicalost",
         Bug::OldPermissions => "--scenario removal",
@@ -319,7 +319,7 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::ClientMovesClock | Bug::OwnerlessLease | Bug::OrphanSchedule => HOSTILE,
         Bug::UnsharedViews | Bug::RawErrors => HOSTILE,
         Bug::AbortOnRecovery => "--scenario recovery",
-        Bug::GrowBesideSilent => "--scenario replace",
+        Bug::UnsafeAddVoter => "--scenario replace",
         Bug::IgnoreRollback => "--scenario rollback",
         _ => "",
     }

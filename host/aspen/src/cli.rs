@@ -386,7 +386,7 @@ impl Command {
     }
 
     async fn run_with(&self, client: &Client, timeout: Option<Duration>) -> Result<(), Failure> {
-        let offline = || Err(Failure::Usage { message: "this command runs offline".into() });
+        let offline = || Err(Failure::usage("this command runs offline".into()));
         match self {
             Command::Put(options) => keys::put(client, options).await,
             Command::Get(options) => keys::get(client, options).await,

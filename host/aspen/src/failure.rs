@@ -8,46 +8,13 @@ use aspen_protocol::ErrorReply;
 use aspen_toolchain::client_gen::error::ClientGenError;
 use aspen_toolchain::scaffold::ScaffoldError;
 
-/// A command's failure, by its exit code.
+/// A command's failure.
 #[derive(Debug)]
-pub enum Failure {
-    /// Refused, by the cluster or by this program: exit code 1.
-    Refused {
-        /// The message for the user; empty if the output already explains the failure.
-        message: String,
-    },
-    /// Wrong usage: exit code 2.
-    Usage {
-        /// The message for the user.
-        message: String,
-    },
-    /// The cluster was not reached: exit code 3.
-    NotReached {
-        /// The message for the user.
-        message: String,
-    },
-    /// A key, name, function or other thing does not exist: exit code 4.
-    NotFound {
-        /// The message for the user.
-        message: String,
-    },
-    /// An expectation does not hold, and nothing was written: exit code 5.
-    Conflict {
-        /// The message for the user.
-        message: String,
-    },
-    /// The function returned its error case: exit code 6.
-    Returned {
-        /// The message for the user.
-        message: String,
-    },
-    /// The function failed: exit code 7.
-    Faulted {
-        /// The message for the user.
-        message: String,
-    },
-    /// Any other kind of error.
-    Other { kind: ErrorKind, message: String },
+pub struct Failure {
+    /// Determines the exit code.
+    pub kind: ErrorKind,
+    /// The message for the user; empty if the output already explains the failure.
+    pub message: String,
 }
 
 /// The exit codes, for the help of `aspen`.
@@ -76,45 +43,31 @@ pub fn exit_code(kind: ErrorKind) -> u8 {
 }
 
 impl Failure {
-    /// Creates a failure of the given kind.
     pub fn new(kind: ErrorKind, message: String) -> Self {
-        match kind {
-            ErrorKind::FailedPrecondition => Failure::Refused { message },
-            ErrorKind::InvalidArgument => Failure::Usage { message },
-            ErrorKind::Unavailable => Failure::NotReached { message },
-            ErrorKind::NotFound => Failure::NotFound { message },
-            ErrorKind::Conflict => Failure::Conflict { message },
-            ErrorKind::FunctionError => Failure::Returned { message },
-            ErrorKind::FunctionFault => Failure::Faulted { message },
-            kind => Failure::Other { kind, message },
-        }
+        Self { kind, message }
+    }
+
+    /// Reports an invalid argument or invalid input.
+    pub fn usage(message: String) -> Self {
+        Self::new(ErrorKind::InvalidArgument, message)
+    }
+
+    pub fn not_found(message: String) -> Self {
+        Self::new(ErrorKind::NotFound, message)
+    }
+
+    pub fn unavailable(message: String) -> Self {
+        Self::new(ErrorKind::Unavailable, message)
+    }
+
+    /// Reports a failure that has no specific exit code, such as a local I/O error.
+    pub fn other(message: String) -> Self {
+        Self::new(ErrorKind::FailedPrecondition, message)
     }
 
     /// Returns the exit code.
     pub fn code(&self) -> u8 {
-        exit_code(match self {
-            Failure::Refused { .. } => ErrorKind::FailedPrecondition,
-            Failure::Usage { .. } => ErrorKind::InvalidArgument,
-            Failure::NotReached { .. } => ErrorKind::Unavailable,
-            Failure::NotFound { .. } => ErrorKind::NotFound,
-            Failure::Conflict { .. } => ErrorKind::Conflict,
-            Failure::Returned { .. } => ErrorKind::FunctionError,
-            Failure::Faulted { .. } => ErrorKind::FunctionFault,
-            Failure::Other { kind, .. } => *kind,
-        })
-    }
-
-    /// Returns the text for the user.
-    pub fn message(&self) -> &str {
-        let (Failure::Refused { message }
-        | Failure::Usage { message }
-        | Failure::NotReached { message }
-        | Failure::NotFound { message }
-        | Failure::Conflict { message }
-        | Failure::Returned { message }
-        | Failure::Faulted { message }
-        | Failure::Other { message, .. }) = self;
-        message
+        exit_code(self.kind)
     }
 }
 
@@ -131,7 +84,7 @@ impl From<Error> for Failure {
 
 impl From<ClientGenError> for Failure {
     fn from(error: ClientGenError) -> Self {
-        Failure::Usage { message: error.to_string() }
+        Failure::usage(error.to_string())
     }
 }
 
@@ -139,8 +92,8 @@ impl From<ScaffoldError> for Failure {
     fn from(error: ScaffoldError) -> Self {
         let message = error.to_string();
         match error {
-            ScaffoldError::InvalidName { .. } => Failure::Usage { message },
-            _ => Failure::Refused { message },
+            ScaffoldError::InvalidName { .. } => Failure::usage(message),
+            _ => Failure::other(message),
         }
     }
 }

@@ -54,15 +54,13 @@ fn main() -> ExitCode {
             runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
             done
         }
-        Err(error) => {
-            Err(Failure::Refused { message: format!("cannot start the async runtime: {error}") })
-        }
+        Err(error) => Err(Failure::other(format!("cannot start the async runtime: {error}"))),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            if !failure.message().is_empty() {
-                eprintln!("aspen: {}", failure.message());
+            if !failure.message.is_empty() {
+                eprintln!("aspen: {}", failure.message);
             }
             ExitCode::from(failure.code())
         }

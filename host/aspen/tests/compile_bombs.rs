@@ -120,7 +120,7 @@ fn valid_component_passes_and_invalid_one_reports_the_cause() {
     run(apart(), Level::None, &component(""), &|| false).unwrap();
     run(apart(), Level::Speed, &component(""), &|| false).unwrap();
     let error = run(apart(), Level::None, b"\0asm\x0d\0\x01\0\xff", &|| false).unwrap_err();
-    assert!(matches!(error, CompileError::Unfit { .. }), "{error}");
+    assert!(matches!(error, CompileError::Uncompilable { .. }), "{error}");
     let nowhere = CompileCheck::new("/does/not/exist", "compile-check");
     let error = run(nowhere, Level::None, &component(""), &|| false).unwrap_err();
     assert!(matches!(error, CompileError::Start { .. }), "{error}");

@@ -234,7 +234,7 @@ impl Consumer {
             if is_checked { effects.expect(&self.cursor, ownership.version) } else { effects };
         let outcome = async {
             let mut effects = effects;
-            if is_injected(Bug::CursorApart) {
+            if is_injected(Bug::NonAtomicCursor) {
                 effects.commit().await?;
                 effects = self.client.transaction().expect(&self.cursor, ownership.version);
             }

@@ -27,7 +27,7 @@ pub enum Bug {
     /// Transactions and reads ignore cross-shard locks.
     IgnoreLocks,
     /// A node deletes a replica as soon as a move is planned, while its group still depends on it.
-    DeleteUnasked,
+    DeleteReplicaEarly,
     /// A multi-shard view is pinned without pausing the shards.
     OpenGate,
     /// A one-time schedule is not removed after it runs.
@@ -75,11 +75,11 @@ pub enum Bug {
     /// A timestamp is considered closed as soon as the shard reaches that millisecond.
     EqualTime,
     /// A leader closes a timestamp using its own clock, without confirming its leadership.
-    UnconfirmedMark,
+    UnconfirmedWatermark,
     /// A timestamp is closed while prepared transactions may still commit before it.
-    MarkBeforeFinish,
+    EarlyWatermark,
     /// A watermark overtakes earlier changes.
-    MarkOvertakes,
+    ReorderedWatermark,
     /// A watch token lags, so a resumed watch redelivers revisions.
     RepeatRevision,
     /// A replica deletes changes that are not behind the horizon yet.
@@ -87,7 +87,7 @@ pub enum Bug {
     /// A replica installs a snapshot without the preceding changes, but keeps its old horizon.
     SnapshotGap,
     /// A consumer stores its cursor after the effects, in another transaction.
-    CursorApart,
+    NonAtomicCursor,
     /// Callers in a batch receive each other's outcomes.
     MixedBatch,
     /// A cross-shard call is given the next revision of its coordinator's shard.
@@ -97,7 +97,7 @@ pub enum Bug {
     /// Quorum-loss recovery rolls back prepares whose transaction has committed.
     AbortOnRecovery,
     /// A group adds a voter while an existing voter is unresponsive.
-    GrowBesideSilent,
+    UnsafeAddVoter,
     /// A leader does not repair a follower whose log went backwards.
     IgnoreRollback,
     /// A restore takes schedules and quotas from the end of a segment.
@@ -129,7 +129,7 @@ impl Bug {
         Bug::PurgeEarly,
         Bug::StaleRead,
         Bug::IgnoreLocks,
-        Bug::DeleteUnasked,
+        Bug::DeleteReplicaEarly,
         Bug::OpenGate,
         Bug::RunAgain,
         Bug::OldComponent,
@@ -153,18 +153,18 @@ impl Bug {
         Bug::SlowFinish,
         Bug::TimelessConflict,
         Bug::EqualTime,
-        Bug::UnconfirmedMark,
-        Bug::MarkBeforeFinish,
-        Bug::MarkOvertakes,
+        Bug::UnconfirmedWatermark,
+        Bug::EarlyWatermark,
+        Bug::ReorderedWatermark,
         Bug::RepeatRevision,
         Bug::PruneEarly,
         Bug::SnapshotGap,
-        Bug::CursorApart,
+        Bug::NonAtomicCursor,
         Bug::MixedBatch,
         Bug::GuessedRevision,
         Bug::EarlyCallTime,
         Bug::AbortOnRecovery,
-        Bug::GrowBesideSilent,
+        Bug::UnsafeAddVoter,
         Bug::IgnoreRollback,
         Bug::LateCatalog,
         Bug::TrustChecksums,
@@ -188,7 +188,7 @@ impl Bug {
             Bug::PurgeEarly => "purge-early",
             Bug::StaleRead => "stale-read",
             Bug::IgnoreLocks => "ignore-locks",
-            Bug::DeleteUnasked => "delete-unasked",
+            Bug::DeleteReplicaEarly => "delete-replica-early",
             Bug::OpenGate => "open-gate",
             Bug::RunAgain => "run-again",
             Bug::OldComponent => "old-component",
@@ -212,18 +212,18 @@ impl Bug {
             Bug::SlowFinish => "slow-finish",
             Bug::TimelessConflict => "timeless-conflict",
             Bug::EqualTime => "equal-time",
-            Bug::UnconfirmedMark => "unconfirmed-mark",
-            Bug::MarkBeforeFinish => "mark-before-finish",
-            Bug::MarkOvertakes => "mark-overtakes",
+            Bug::UnconfirmedWatermark => "unconfirmed-watermark",
+            Bug::EarlyWatermark => "early-watermark",
+            Bug::ReorderedWatermark => "reordered-watermark",
             Bug::RepeatRevision => "repeat-revision",
             Bug::PruneEarly => "prune-early",
             Bug::SnapshotGap => "snapshot-gap",
-            Bug::CursorApart => "cursor-apart",
+            Bug::NonAtomicCursor => "non-atomic-cursor",
             Bug::MixedBatch => "mixed-pack",
             Bug::GuessedRevision => "guessed-revision",
             Bug::EarlyCallTime => "early-call-time",
             Bug::AbortOnRecovery => "abort-on-recovery",
-            Bug::GrowBesideSilent => "grow-beside-silent",
+            Bug::UnsafeAddVoter => "unsafe-add-voter",
             Bug::IgnoreRollback => "ignore-rollback",
             Bug::LateCatalog => "late-catalog",
             Bug::TrustChecksums => "trust-checksums",

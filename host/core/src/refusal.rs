@@ -128,7 +128,7 @@ pub enum Refusal {
     /// The keys and values that a cross-shard call reads are too large.
     CallReadsTooLarge { bytes: u64 },
     /// Another principal granted the lease.
-    LeaseOfAnother { lease: LeaseId },
+    LeaseNotOwned { lease: LeaseId },
     /// The caller has exhausted its share of a resource, or only the reserve is left.
     OverShare { resource: Resource },
     /// The leases that a tenant's transaction revokes have too many keys together.
@@ -249,7 +249,7 @@ impl fmt::Display for Refusal {
             | Self::LeaseAcrossShards
             | Self::RangeAcrossShards
             | Self::GetAfterWrite { .. } => self.fmt_cross_shard(f),
-            Self::LeaseOfAnother { .. }
+            Self::LeaseNotOwned { .. }
             | Self::OverShare { .. }
             | Self::RevokesTooMany
             | Self::AuthorRevoked => self.fmt_tenant(f),
@@ -287,7 +287,7 @@ impl Refusal {
     /// Formats a tenant-specific refusal.
     fn fmt_tenant(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::LeaseOfAnother { lease } => {
+            Self::LeaseNotOwned { lease } => {
                 write!(f, "access denied: lease {lease} belongs to another principal")
             }
             Self::OverShare { resource } => write!(f, "tenant limit exceeded: {resource}"),

@@ -29,7 +29,8 @@ pub use self::child::compile_check;
 use self::child::{EXIT_TOO_LARGE, EXIT_UNFIT};
 pub use self::error::CompileError;
 use self::error::{
-    BusySnafu, CanceledSnafu, CrashedSnafu, StartSnafu, TooLargeSnafu, TooSlowSnafu, UnfitSnafu,
+    BusySnafu, CanceledSnafu, CrashedSnafu, StartSnafu, TooLargeSnafu, TooSlowSnafu,
+    UncompilableSnafu,
 };
 use self::process::Process;
 use crate::compile::engine::Level;
@@ -195,7 +196,7 @@ impl CompileCheck {
         }
         match (status.code(), status.signal()) {
             (Some(code), _) if code == i32::from(EXIT_UNFIT) => {
-                UnfitSnafu { reason: process.reason() }.fail()
+                UncompilableSnafu { reason: process.reason() }.fail()
             }
             (Some(code), _) if code == i32::from(EXIT_TOO_LARGE) => {
                 TooLargeSnafu { mib: self.mib }.fail()

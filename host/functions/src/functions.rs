@@ -123,7 +123,7 @@ impl WasmFunctions {
             Some(_) => Ok(()),
             None => {
                 let reason = "its imports or code are incompatible with this version".into();
-                Err(CompileError::Unfit { reason })
+                Err(CompileError::Uncompilable { reason })
             }
         }
     }

@@ -76,7 +76,7 @@ pub struct NodeConfig {
 #[derive(Clone, Debug, Default)]
 pub struct Clock {
     ahead_ms: Arc<AtomicI64>,
-    stands: Arc<AtomicBool>,
+    is_frozen: Arc<AtomicBool>,
 }
 
 impl Clock {
@@ -96,13 +96,17 @@ impl Clock {
     }
 
     /// Freezes entry timestamps while the clock is behind them, for output that contains times.
-    pub fn stand(&self, stands: bool) {
-        self.stands.store(stands, Ordering::Relaxed);
+    pub fn set_frozen(&self, is_frozen: bool) {
+        self.is_frozen.store(is_frozen, Ordering::Relaxed);
     }
 
     /// Returns the milliseconds since `earlier`, independent of wall-clock time.
     pub(crate) fn passed_ms(&self, earlier: Instant) -> u64 {
-        if self.stands.load(Ordering::Relaxed) { 0 } else { earlier.elapsed().as_millis() as u64 }
+        if self.is_frozen.load(Ordering::Relaxed) {
+            0
+        } else {
+            earlier.elapsed().as_millis() as u64
+        }
     }
 
     /// Returns the milliseconds since 1970.

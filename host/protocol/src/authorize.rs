@@ -28,7 +28,7 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         }
         Request::Components | Request::Quotas { .. } | Request::Time { .. } => Ok(()),
         Request::AddSignature { name, .. } => grant.deploy(name),
-        Request::Audit { .. } | Request::SetBudget { .. } => grant.must(Permission::Admin),
+        Request::Audit { .. } | Request::SetBudget { .. } => grant.require(Permission::Admin),
         // Ids are random, so only the client that opened the view knows its id.
         Request::CloseView { .. } => Ok(()),
         Request::Status
@@ -36,21 +36,21 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         | Request::Statistics { .. }
         | Request::Usage
         | Request::Budgets
-        | Request::Metrics => grant.must(Permission::Observe),
+        | Request::Metrics => grant.require(Permission::Observe),
         Request::ChangeLog { .. } => {
-            either(grant.must(Permission::Observe), grant.must(Permission::Backup))
+            either(grant.require(Permission::Observe), grant.require(Permission::Backup))
         }
         Request::Leases { .. }
         | Request::Component { .. }
         | Request::CatalogLog { .. }
-        | Request::Policy => grant.must(Permission::Backup),
-        Request::Schedules { .. } => either(grant.deploy_any(), grant.must(Permission::Backup)),
+        | Request::Policy => grant.require(Permission::Backup),
+        Request::Schedules { .. } => either(grant.deploy_any(), grant.require(Permission::Backup)),
         Request::Join { address, proof: Some(_), .. } => join(grant, address),
-        Request::Join { .. } | Request::Holdings { .. } => grant.must(Permission::Admin),
+        Request::Join { .. } | Request::Holdings { .. } => grant.require(Permission::Admin),
         Request::Place(_) | Request::SwitchProfile { .. } | Request::ChangeAccess(_) => {
-            grant.must(Permission::Admin)
+            grant.require(Permission::Admin)
         }
-        Request::Verify { .. } | Request::Verified { .. } => grant.must(Permission::Admin),
+        Request::Verify { .. } | Request::Verified { .. } => grant.require(Permission::Admin),
         Request::Write { command, .. } => write(grant, command),
         Request::CrossShard { transact: it, .. } => transact(grant, it),
         Request::CrossShardCall { call, .. } => run(grant, RunMode::Call, call),
@@ -84,7 +84,7 @@ fn get(grant: &Grant, keys: &[Key], read_set: &[Read]) -> Result<(), Permission>
 /// A scan of the system group reads the audit log.
 fn scan(grant: &Grant, scan: &ScanRequest) -> Result<(), Permission> {
     if scan.shard == ShardId::SYSTEM {
-        return grant.must(Permission::Admin);
+        return grant.require(Permission::Admin);
     }
     grant.read_range(&scan.range)?;
     reads(grant, &scan.reads)
@@ -93,14 +93,14 @@ fn scan(grant: &Grant, scan: &ScanRequest) -> Result<(), Permission> {
 /// A watch on the system group reads the audit log.
 fn changes(grant: &Grant, changes: &ChangesRequest) -> Result<(), Permission> {
     if changes.shard == ShardId::SYSTEM {
-        return grant.must(Permission::Admin);
+        return grant.require(Permission::Admin);
     }
     grant.read_range(&changes.range)
 }
 
 fn join(grant: &Grant, address: &str) -> Result<(), Permission> {
     let key = key_of(address).map(|key| Pattern::of_name(&key.to_ascii_lowercase()));
-    grant.must(Permission::Join(key.unwrap_or_else(Pattern::all)))
+    grant.require(Permission::Join(key.unwrap_or_else(Pattern::all)))
 }
 
 /// Fails with the first permission if the grant has neither.
@@ -122,17 +122,19 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
         Command::Retain(_)
         | Command::SetQuota { .. }
         | Command::Unpause
-        | Command::Release { .. } => grant.must(Permission::Admin),
+        | Command::Release { .. } => grant.require(Permission::Admin),
         // Clients cannot send these; see `Command::is_for_clients`.
         Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => {
-            grant.must(Permission::Admin)
+            grant.require(Permission::Admin)
         }
-        Command::Noop | Command::Conclude(_) | Command::Forget(_) => grant.must(Permission::Admin),
+        Command::Noop | Command::Conclude(_) | Command::Forget(_) => {
+            grant.require(Permission::Admin)
+        }
         Command::Tick | Command::SwitchProfile(_) | Command::Verify => {
-            grant.must(Permission::Admin)
+            grant.require(Permission::Admin)
         }
         Command::Resume { .. } | Command::Restore(_) | Command::RunSchedule(_) => {
-            grant.must(Permission::Admin)
+            grant.require(Permission::Admin)
         }
     }
 }

@@ -60,7 +60,7 @@ async fn cluster_time_continues_though_the_clock_was_ahead() {
     store.close().await;
 
     let store = Store::open(dir.path(), now, NO_SNAPSHOTS).await;
-    store.clock.stand(false);
+    store.clock.set_frozen(false);
     store.client.put_expiring("short", "", ttl(Duration::from_millis(100))).await.unwrap();
     until("the key ends", async || !is_there(&store, "short").await).await;
     let lease = lock(&store).await;

@@ -69,7 +69,7 @@ fn fuzz(valid: Vec<u8>, cases: u32) {
             let (hash, bytes) = (ComponentHash::of(&bytes), Bytes::from(bytes));
             match functions.compile(&hash, &bytes, &|| false) {
                 Ok(()) => {}
-                Err(CompileError::Unfit { .. }) => unfit.set(unfit.get() + 1),
+                Err(CompileError::Uncompilable { .. }) => unfit.set(unfit.get() + 1),
                 Err(fault) => prop_assert!(false, "passed the check, then: {fault}"),
             }
         }

@@ -126,7 +126,7 @@ fn long_function_is_found_anywhere() {
 }
 
 #[test]
-fn comments_fit_the_line_width() {
+fn lines_fit_the_width_limit() {
     let found = |columns| check_width(&Source { path: "a.rs".into(), text: "/".repeat(columns) });
     assert_eq!([found(100).len(), found(101).len()], [0, 1]);
     assert_none(sources().iter().flat_map(check_width).collect());

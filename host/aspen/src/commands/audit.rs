@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use aspen_client::{AuditEvent, AuditKind, Client};
+use aspen_client::{AuditEvent, AuditKind, Client, ErrorKind};
 use clap::Args;
 use serde_json::json;
 
@@ -72,7 +72,7 @@ async fn print(client: &Client, options: &Audit) -> Result<(), Failure> {
         let mut events = vec![];
         for (kind, last) in &mut last {
             match fetch_more(client, *kind, last, &mut events).await {
-                Err(Failure::NotReached { message }) if options.follow => {
+                Err(Failure { kind: ErrorKind::Unavailable, message }) if options.follow => {
                     eprintln!("aspen: {message}; retrying")
                 }
                 read => read?,

@@ -297,7 +297,7 @@ pub async fn run(client: &Client, options: &Auth, limit: Option<Duration>) -> Re
             if roles.is_empty() =>
         {
             let message = "nothing to change: specify --role, --expires or --budget".into();
-            Err(Failure::Usage { message })
+            Err(Failure::usage(message))
         }
         Action::Change { principal, roles, limits } => {
             change(client, set_principal(principal, roles, limits, None)).await
@@ -325,7 +325,7 @@ pub async fn run(client: &Client, options: &Auth, limit: Option<Duration>) -> Re
         Action::Usage => usage(client, json).await,
         Action::Log => log(client, json).await,
         Action::NewKey { .. } | Action::Complete { .. } | Action::Rescue { .. } => {
-            Err(Failure::Usage { message: "this command runs offline".into() })
+            Err(Failure::usage("this command runs offline".into()))
         }
     }
 }
@@ -387,7 +387,7 @@ async fn invitation(
 async fn joining_role(client: &Client, node: Option<PeerId>) -> Result<Name, Failure> {
     let key = node.map(|key| key.to_string());
     let role = key.as_ref().map_or("join".into(), |key| format!("join-{key:.12}"));
-    let role = name(&role).map_err(|message| Failure::Usage { message })?;
+    let role = name(&role).map_err(Failure::usage)?;
     let permissions =
         vec![Permission::Join(key.map_or(Pattern::all(), |key| Pattern::of_name(&key)))];
     match full_list(client).await?.roles.get(&role) {
@@ -395,7 +395,7 @@ async fn joining_role(client: &Client, node: Option<PeerId>) -> Result<Name, Fai
         Some(_) => {
             let message =
                 format!("role {role} already exists with different permissions: remove it first");
-            return Err(Failure::Refused { message });
+            return Err(Failure::other(message));
         }
         None => {
             drop(change(client, AccessChange::SetRole { role: role.clone(), permissions }).await?)
@@ -406,7 +406,7 @@ async fn joining_role(client: &Client, node: Option<PeerId>) -> Result<Name, Fai
 
 fn ensure_exists(what: &str, name: &impl Display, exists: bool) -> Result<(), Failure> {
     let message = format!("{what} {name} does not exist");
-    if exists { Ok(()) } else { Err(Failure::NotFound { message }) }
+    if exists { Ok(()) } else { Err(Failure::not_found(message)) }
 }
 
 fn set_principal(
@@ -449,14 +449,14 @@ async fn add(
     if let Some(file) = file.filter(|file| file.exists()) {
         let message =
             format!("{} already exists: remove it or choose a different file", file.display());
-        return Err(Failure::Refused { message });
+        return Err(Failure::other(message));
     }
     if let Some(directory) = file.map(directory_of).filter(|directory| !directory.is_dir()) {
         let message = format!(
             "{} is not a directory: create it or choose a different path",
             directory.display()
         );
-        return Err(Failure::Refused { message });
+        return Err(Failure::other(message));
     }
     // Do this first: a failure after the change would lose the only copy of the secret.
     let info = client.admin().cluster().await?;

@@ -150,7 +150,7 @@ pub async fn run(client: &Client, options: &Backup) -> Result<(), Failure> {
         return follow(client, options).await;
     }
     let Some(directory) = &options.directory else {
-        return Err(Failure::Usage { message: "a backup directory is required".into() });
+        return Err(Failure::usage("a backup directory is required".into()));
     };
     keep_files_private();
     if directory == Path::new("-") {
@@ -159,7 +159,7 @@ pub async fn run(client: &Client, options: &Backup) -> Result<(), Failure> {
     tokio_real::select! {
         made = make(client, directory, &options.copying, options.json) => made,
         () = stop_signal() => {
-            Err(Failure::Refused { message: "interrupted: run the same command to resume".into() })
+            Err(Failure::other( "interrupted: run the same command to resume".into()))
         }
     }
 }
@@ -170,7 +170,7 @@ async fn stream(client: &Client, options: &Backup) -> Result<(), Failure> {
         let message =
             "streaming a backup requires redirected output and cannot be combined with --json"
                 .into();
-        return Err(Failure::Usage { message });
+        return Err(Failure::usage(message));
     }
     let spool = tempfile::tempdir().map_err(|error| refused_at(&std::env::temp_dir(), &error))?;
     let (bar, files) =
@@ -198,7 +198,7 @@ pub fn remove_spool(directory: &Path) {
 
 /// Returns the failure for an interrupted command that left nothing behind.
 pub fn interrupted() -> Failure {
-    Failure::Refused { message: "interrupted: no backup was created".into() }
+    Failure::other("interrupted: no backup was created".into())
 }
 
 async fn make(
@@ -259,7 +259,7 @@ async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
 
 /// Returns the failure for an error about a path.
 pub fn refused_at(path: &Path, error: &dyn std::fmt::Display) -> Failure {
-    Failure::Refused { message: format!("{}: {error}", path.display()) }
+    Failure::other(format!("{}: {error}", path.display()))
 }
 
 /// Checks a backup.
@@ -287,7 +287,7 @@ pub fn new_key(options: &NewKey) -> Result<(), Failure> {
         file.sync_all()
     });
     let refused = |error| format!("cannot write {}: {error}", path.display());
-    written.map_err(|error| Failure::Refused { message: refused(error) })?;
+    written.map_err(|error| Failure::other(refused(error)))?;
     print_line(&key.to_public().to_string())
 }
 
@@ -308,7 +308,7 @@ pub fn secret_keys(path: Option<&Path>) -> Result<Keys, Failure> {
     let Some(path) = path else { return Ok(Keys::default()) };
     let refused = |reason: &dyn std::fmt::Display| {
         let message = format!("{} is not a valid secret key file: {reason}", path.display());
-        Failure::Refused { message }
+        Failure::other(message)
     };
     let text = std::fs::read_to_string(path).map_err(|error| refused(&error))?;
     let keys =
@@ -325,6 +325,6 @@ pub fn secret_keys(path: Option<&Path>) -> Result<Keys, Failure> {
 pub fn refused(error: BackupError) -> Failure {
     match error {
         BackupError::Request { source } => source.into(),
-        error => Failure::Refused { message: error.to_string() },
+        error => Failure::other(error.to_string()),
     }
 }

@@ -56,7 +56,7 @@ pub fn run(options: &Build) -> Result<(), Failure> {
 /// Builds and writes a component as [`run`] does, and returns it.
 pub(super) fn component(options: &Build) -> Result<Vec<u8>, Failure> {
     let Build { dir, output, target_dir } = options;
-    let message = |error: &dyn std::fmt::Display| Failure::Refused { message: error.to_string() };
+    let message = |error: &dyn std::fmt::Display| Failure::other(error.to_string());
     if !dir.exists() {
         return Err(message(&format!("{} does not exist", dir.display())));
     }

@@ -157,10 +157,10 @@ pub async fn parse(
         let suggestion =
             names::suggestion(function, manifest.functions.iter().map(|f| f.name.as_str()));
         let message = format!("{name} has no function {function}{suggestion}");
-        return Err(Failure::NotFound { message });
+        return Err(Failure::not_found(message));
     };
     let args = wave::parse_args(signature, args);
-    let args = args.map_err(|error| Failure::Usage { message: error.to_string() })?;
+    let args = args.map_err(|error| Failure::usage(error.to_string()))?;
     Ok((component, args))
 }
 

@@ -128,7 +128,7 @@ pub async fn watch(
     let from = options.from.clone().unwrap_or_default();
     if let (WatchFrom::Token(_), Some(_)) = (&from, &options.prefix) {
         let message = "a prefix cannot be combined with a resume token".into();
-        return Err(Failure::Usage { message });
+        return Err(Failure::usage(message));
     }
     let range = options.prefix.clone().unwrap_or_else(KeyRange::all);
     if options.cuts {
@@ -245,7 +245,7 @@ pub async fn versions(client: &Client, options: &Versions) -> Result<(), Failure
     }
     if !has_printed {
         if client.get(key.as_bytes()).await?.is_none() {
-            return Err(Failure::NotFound { message: format!("{key}: not found") });
+            return Err(Failure::not_found(format!("{key}: not found")));
         }
         eprintln!("(the key exists, but its history is no longer retained)");
     }

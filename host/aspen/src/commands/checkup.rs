@@ -70,7 +70,7 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
         Ok(())
     } else {
         // The output says what is wrong.
-        Err(Failure::Refused { message: String::new() })
+        Err(Failure::other(String::new()))
     }
 }
 

@@ -53,7 +53,6 @@ pub async fn run_uploaded(client: &Client, options: &ClientGen) -> Result<(), Fa
 
 fn write_out(options: &ClientGen, module: &str) -> Result<(), Failure> {
     let Some(out) = &options.out else { return print_bytes(module.as_bytes()) };
-    std::fs::write(out, module).map_err(|error| Failure::Refused {
-        message: format!("cannot write {}: {error}", out.display()),
-    })
+    std::fs::write(out, module)
+        .map_err(|error| Failure::other(format!("cannot write {}: {error}", out.display())))
 }

@@ -147,7 +147,7 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
             let is_gone = |info: &ClusterInfo| !info.placement.nodes.contains_key(&node);
             match wait(client, *no_wait, is_gone).await {
                 // The command used the removed node's own ticket.
-                Err(failure) if failure.message().contains(&aspen_node::removal_notice(node)) => {}
+                Err(failure) if failure.message.contains(&aspen_node::removal_notice(node)) => {}
                 waited => waited?,
             }
             if node == NodeId::new(1) {
@@ -192,7 +192,7 @@ async fn upgrade(client: &Client, wanted: Option<ProfileId>, as_json: bool) -> R
     let Profiles { present, newest, .. } = client.admin().profiles().await?;
     let Some(profile) = wanted.or(newest) else {
         let message = "no execution profile is supported by all reachable nodes".into();
-        return Err(Failure::Refused { message });
+        return Err(Failure::other(message));
     };
     client.admin().switch_profile(profile).await?;
     let is_new = present[..] != [profile];
@@ -203,8 +203,8 @@ async fn upgrade(client: &Client, wanted: Option<ProfileId>, as_json: bool) -> R
 
 async fn add(client: &Client, address: &str, as_json: bool) -> Result<(), Failure> {
     let parsed = address.parse::<PeerAddr>();
-    let address = parsed.map_err(|error| Failure::Usage {
-        message: format!("{address:?} is not a node address (hex@host:port): {error}"),
+    let address = parsed.map_err(|error| {
+        Failure::usage(format!("{address:?} is not a node address (hex@host:port): {error}"))
     })?;
     let node = client.admin().add_node(&address).await?;
     let text = format!("added {address} as node {node}; start it with `aspen node --join`");

@@ -50,7 +50,7 @@ impl Compatibility {
              pass --allow-breaking",
             Vec::from_iter(changes).join("\n  ")
         );
-        Err(Failure::Refused { message })
+        Err(Failure::other(message))
     }
 }
 

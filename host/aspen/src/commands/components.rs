@@ -128,8 +128,8 @@ pub async fn upload(client: &Client, options: &Upload) -> Result<(), Failure> {
     let Upload { file, name, compatibility, signature, json } = options;
     let bytes = read_file(file)?;
     // The nodes also check the component, but checking here fails before megabytes are sent.
-    let manifest = check(&bytes)
-        .map_err(|error| Failure::Refused { message: format!("{}: {error}", file.display()) })?;
+    let manifest =
+        check(&bytes).map_err(|error| Failure::other(format!("{}: {error}", file.display())))?;
     warn(&bytes, &manifest);
     compatibility.check(client, name, &manifest, Some(&bytes)).await?;
     signature.send(client, name, manifest.component).await?;
@@ -248,7 +248,7 @@ pub async fn rollback(client: &Client, options: &Rollback) -> Result<(), Failure
                 "alias {name} never pointed to {start}: see `aspen function history {name}`"
             ),
         };
-        return Err(Failure::NotFound { message });
+        return Err(Failure::not_found(message));
     };
     client.functions().set_alias(name, component).await?;
     let text = format!("{name} is now {} (was {})", sha256(component), sha256(now));
@@ -264,7 +264,7 @@ pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
         let to = names::hash_of(client, to).await?;
         if names::history(client, name).await?.now().component == to {
             let message = format!("{name} already points to {}", sha256(to));
-            return Err(Failure::Refused { message });
+            return Err(Failure::other(message));
         }
         let manifest = client.functions().describe(&sha256(to)).await?;
         compatibility.check(client, name, &manifest, None).await?;
@@ -296,7 +296,7 @@ pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
 pub async fn remove(client: &Client, options: &Remove) -> Result<(), Failure> {
     let Remove { name, json } = options;
     if !client.functions().remove_alias(name).await? {
-        let unknown = Failure::NotFound { message: format!("alias {name} does not exist") };
+        let unknown = Failure::not_found(format!("alias {name} does not exist"));
         return Err(names::with_suggestion(client, name, unknown).await);
     }
     emit(*json, &format!("removed alias {name}"), &json!({ "name": name }))

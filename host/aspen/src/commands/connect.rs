@@ -19,11 +19,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// default.
 pub async fn connect(connect: &str, timeout: Option<Duration>) -> Result<Client, Failure> {
     let mut ticket = read_ticket(connect).map_err(|failure| match failure {
-        Failure::NotFound { message } => Failure::NotReached {
-            message: format!(
-                "{message}\nstart a cluster with `aspen dev`, or specify one with --connect"
-            ),
-        },
+        Failure { kind: ErrorKind::NotFound, message } => Failure::unavailable(format!(
+            "{message}\nstart a cluster with `aspen dev`, or specify one with --connect"
+        )),
         failure => failure,
     })?;
     loop {
@@ -60,7 +58,7 @@ pub async fn poll_once<T>(sample: impl Future<Output = Result<T, Failure>>) -> R
     let sampled = tokio_real::time::timeout(POLL_TIMEOUT, sample).await;
     sampled.unwrap_or_else(|_| {
         let message = format!("no response from the cluster within {} s", POLL_TIMEOUT.as_secs());
-        Err(Failure::NotReached { message })
+        Err(Failure::unavailable(message))
     })
 }
 
@@ -76,7 +74,7 @@ pub async fn within(
         let limit = print_ms(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
         let message = format!("timed out after {limit}");
         if is_read_only {
-            return Err(Failure::NotReached { message });
+            return Err(Failure::unavailable(message));
         }
         Err(Failure::new(ErrorKind::OutcomeUnknown, message + "; a write may still be applied"))
     })
@@ -89,20 +87,20 @@ pub fn read_ticket(connect: &str) -> Result<Ticket, Failure> {
     } else {
         let path = Path::new(connect);
         let path = if path.is_dir() { path.join("ticket") } else { path.to_path_buf() };
-        std::fs::read_to_string(&path).map_err(|error| Failure::NotFound {
-            message: format!("cannot read the ticket {}: {error}", path.display()),
+        std::fs::read_to_string(&path).map_err(|error| {
+            Failure::not_found(format!("cannot read the ticket {}: {error}", path.display()))
         })?
     };
     let ticket = text.trim().parse::<Ticket>();
-    ticket.map_err(|error| Failure::Usage { message: format!("invalid ticket: {error}") })
+    ticket.map_err(|error| Failure::usage(format!("invalid ticket: {error}")))
 }
 
 /// Reads a secret key that `aspen auth new-key` made.
 pub fn read_secret(file: &Path) -> Result<Secret, Failure> {
     if !file.exists() {
-        return Err(Failure::NotFound { message: format!("{} does not exist", file.display()) });
+        return Err(Failure::not_found(format!("{} does not exist", file.display())));
     }
-    aspen_node::secret_file(file).map_err(|error| Failure::Refused { message: error.to_string() })
+    aspen_node::secret_file(file).map_err(|error| Failure::other(error.to_string()))
 }
 
 /// Returns the nodes' responses. Fails if any node reports that this client is over budget, or if

@@ -73,7 +73,7 @@ pub async fn run(data: &Path, as_json: bool) -> Result<(), Failure> {
         table.print()?;
     }
     let space = rustix::fs::statvfs(data).map(|disk| disk.f_bavail * disk.f_frsize);
-    let space = space.map_err(|error| Failure::Refused { message: error.to_string() })?;
+    let space = space.map_err(|error| Failure::other(error.to_string()))?;
     if space < FREE_MIN {
         problems.push(format!(
             "only {} of disk space is available: free up space before starting the node",
@@ -98,7 +98,7 @@ pub async fn run(data: &Path, as_json: bool) -> Result<(), Failure> {
         return Ok(());
     }
     let message = if as_json { String::new() } else { problems.join("\naspen: ") };
-    Err(Failure::Refused { message })
+    Err(Failure::other(message))
 }
 
 /// Returns a warning if a node with `shards` shards may exceed the open file limit.
@@ -132,7 +132,7 @@ fn refused(error: &NodeError) -> Failure {
         NodeError::Directory { source: DirectoryError::InUse { path } } => {
             let remedy =
                 format!("to check a running node, use `aspen --connect {} status`", path.display());
-            Failure::Refused { message: format!("{message}: {remedy}") }
+            Failure::other(format!("{message}: {remedy}"))
         }
         NodeError::Directory { source: DirectoryError::Empty { path } } => {
             let has_nodes = path.join("node-1").exists();
@@ -141,9 +141,9 @@ fn refused(error: &NodeError) -> Failure {
                 path.display()
             );
             let none = format!("{} is not a node data directory", path.display());
-            Failure::NotFound { message: if has_nodes { of_dev } else { none } }
+            Failure::not_found(if has_nodes { of_dev } else { none })
         }
-        _ => Failure::Refused { message },
+        _ => Failure::other(message),
     }
 }
 

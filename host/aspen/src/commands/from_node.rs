@@ -86,10 +86,9 @@ pub async fn run(options: &FromNode) -> Result<(), Failure> {
 fn claim(options: &FromNode) -> Result<(Files, std::fs::File), Failure> {
     let (backup, data) =
         options.directories.split_last().filter(|(_, data)| !data.is_empty()).ok_or_else(|| {
-            Failure::Usage {
-                message: "specify one or more data directories, followed by the backup directory"
-                    .into(),
-            }
+            Failure::usage(
+                "specify one or more data directories, followed by the backup directory".into(),
+            )
         })?;
     if backup.join("node.json").exists() {
         return Err(refused_at(
@@ -140,7 +139,7 @@ async fn save(
     files: &Files,
     scratch: &Path,
 ) -> Result<(), Failure> {
-    let failed = |message| Failure::Refused { message };
+    let failed = Failure::other;
     let functions = WasmFunctions::new(Default::default()).map_err(|it| failed(text_of(&it)))?;
     let bar = Bar::new("copied");
     let rebuilt = |shard| bar.bar.set_message(format!("rebuilt {shard}"));
@@ -234,7 +233,7 @@ fn unreadable(data: &Path, error: &(dyn std::error::Error + 'static)) -> Failure
             data.display()
         ),
     };
-    Failure::Refused { message }
+    Failure::other(message)
 }
 
 /// The remedy of a storage error is to remove the replica. Here it may be the last copy.

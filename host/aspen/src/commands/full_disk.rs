@@ -51,7 +51,7 @@ pub async fn restart_with_retry<T>(
 ) -> Result<T, Failure> {
     loop {
         match start().await {
-            Err(failure) if is_disk_full(failure.message()) => sleep(POLL_INTERVAL).await,
+            Err(failure) if is_disk_full(&failure.message) => sleep(POLL_INTERVAL).await,
             started => return started,
         }
     }

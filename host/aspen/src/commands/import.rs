@@ -105,9 +105,7 @@ pub async fn found(data: &Path, options: &Import) -> Result<(), Failure> {
 pub async fn wait_for_disk_failure(node: &ShardedRaftNode) -> Failure {
     loop {
         if let Some(reason) = node.disk_failure() {
-            return Failure::Refused {
-                message: format!("{reason}\nfree disk space, and run the command again"),
-            };
+            return Failure::other(format!("{reason}\nfree disk space, and run the command again"));
         }
         tokio_real::time::sleep(Duration::from_millis(100)).await;
     }
@@ -148,9 +146,8 @@ async fn import(
                 of_shard.insert(key, value);
             }
         });
-        continues = read.map_err(|reason| Failure::Refused {
-            message: format!("{}: {reason}", options.file.display()),
-        });
+        continues =
+            read.map_err(|reason| Failure::other(format!("{}: {reason}", options.file.display())));
         for done in
             join_all(shards.into_values().map(|keys| write(client, keys, options.if_absent))).await
         {
@@ -203,16 +200,15 @@ fn open(file: &Path) -> Result<BufReader<Box<dyn Read + Send>>, Failure> {
     if file == Path::new("-") {
         return Ok(BufReader::new(Box::new(std::io::stdin())));
     }
-    let opened = File::open(file).map_err(|error| Failure::NotFound {
-        message: format!("cannot open {}: {error}", file.display()),
-    })?;
+    let opened = File::open(file)
+        .map_err(|error| Failure::not_found(format!("cannot open {}: {error}", file.display())))?;
     Ok(BufReader::new(Box::new(opened)))
 }
 
 /// Reads a table with the columns `key` and `value`.
 fn table(read: impl Read) -> Result<impl Iterator<Item = ParsedLine>, Failure> {
     let mut table = csv::Reader::from_reader(read);
-    let refused = |message: String| Failure::Refused { message };
+    let refused = Failure::other;
     let columns = table.headers().map_err(|error| refused(error.to_string()))?.clone();
     let column = |name: &str| {
         let found = columns.iter().position(|column| column == name);

@@ -166,9 +166,7 @@ pub async fn put(client: &Client, options: &Put) -> Result<(), Failure> {
         // Reading one byte past the limit is enough to detect an oversized value.
         let most = aspen_core::limits::VALUE_BYTES_MAX as u64 + 1;
         let read = std::io::stdin().take(most).read_to_end(&mut bytes);
-        read.map_err(|error| Failure::Usage {
-            message: format!("cannot read the value: {error}"),
-        })?;
+        read.map_err(|error| Failure::usage(format!("cannot read the value: {error}")))?;
     }
     let expiry = ttl.map(aspen_client::ttl).or(lease.map(Expiry::Lease)).unwrap_or_default();
     let written = client.put_expiring(key.as_bytes(), bytes, expiry).await?;
@@ -203,7 +201,7 @@ pub async fn get(client: &Client, options: &Get) -> Result<(), Failure> {
     };
     let Some(record) = record else {
         let then = if at.is_some() { " at that point in time" } else { "" };
-        return Err(Failure::NotFound { message: format!("{key}: not found{then}") });
+        return Err(Failure::not_found(format!("{key}: not found{then}")));
     };
     if *json {
         return print_line(&record_json(key, &record).to_string());
@@ -226,7 +224,7 @@ pub async fn delete(client: &Client, options: &Delete) -> Result<(), Failure> {
     let Some(key) = key else { return Ok(()) };
     let written = client.delete(key.as_bytes()).await?;
     if written.version.get() == 0 {
-        return Err(Failure::NotFound { message: format!("{key}: not found") });
+        return Err(Failure::not_found(format!("{key}: not found")));
     }
     report_written(*json, "deleted ", key, &written)
 }
@@ -271,7 +269,7 @@ async fn delete_range(client: &Client, range: KeyRange, as_json: bool) -> Result
     let removed = tokio_real::select! {
         removed = client.delete_range(range, |keys| bar.inc(keys)) => removed?,
         () = crate::commands::serving::stop_signal() => {
-            return Err(Failure::Refused { message: "interrupted".into() });
+            return Err(Failure::other( "interrupted".into()));
         }
     };
     std::mem::forget(unfinished);
@@ -341,7 +339,7 @@ pub async fn export(client: &Client, options: &Export) -> Result<(), Failure> {
     let exported = tokio_real::select! {
         exported = scan(client, &options) => exported,
         () = crate::commands::serving::stop_signal() => {
-            Err(Failure::Refused { message: "interrupted".into() })
+            Err(Failure::other( "interrupted".into()))
         }
     };
     if exported.is_err() {
@@ -352,9 +350,7 @@ pub async fn export(client: &Client, options: &Export) -> Result<(), Failure> {
 }
 
 fn read_token(text: &str) -> Result<ScanToken, Failure> {
-    text.trim()
-        .parse()
-        .map_err(|error: aspen_client::TokenError| Failure::Usage { message: error.to_string() })
+    text.trim().parse().map_err(|error: aspen_client::TokenError| Failure::usage(error.to_string()))
 }
 
 fn line(options: &Scan, Item { key, record }: &Item) -> Result<Vec<u8>, Failure> {
@@ -370,7 +366,7 @@ fn line(options: &Scan, Item { key, record }: &Item) -> Result<Vec<u8>, Failure>
 fn table_row(key: &Key, record: &Record) -> Result<Vec<u8>, Failure> {
     let text = |bytes: &[u8]| {
         let message = format!("the key {key} or its value is not valid UTF-8: use --json");
-        String::from_utf8(bytes.to_vec()).map_err(|_| Failure::Refused { message })
+        String::from_utf8(bytes.to_vec()).map_err(|_| Failure::other(message))
     };
     let Record { value, version, create_revision, mod_revision, lease } = record;
     let lease = if *lease == LeaseId::NONE { String::new() } else { lease.to_string() };
@@ -403,7 +399,7 @@ pub struct Route {
 pub async fn route(client: &Client, options: &Route) -> Result<(), Failure> {
     let info = client.admin().cluster().await?;
     let router = ShardRouter::new(info.shards);
-    let router = router.map_err(|error| Failure::Refused { message: error.to_string() })?;
+    let router = router.map_err(|error| Failure::other(error.to_string()))?;
     let key = options.key.as_bytes();
     let shard = router.shard(key);
     let leader = client.admin().leader(shard).await?;

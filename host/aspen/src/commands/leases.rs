@@ -75,7 +75,7 @@ pub async fn run(client: &Client, command: &Lease) -> Result<(), Failure> {
 async fn show(client: &Client, named: &NamedLease) -> Result<(), Failure> {
     let lease = find(named)?;
     let Some(info) = client.leases().get(lease).await? else {
-        return Err(Failure::NotFound { message: format!("lease {}: not found", lease.id) });
+        return Err(Failure::not_found(format!("lease {}: not found", lease.id)));
     };
     if named.json {
         let keys: Vec<Json> = info.keys.iter().map(|key| bytes_json(key.as_bytes())).collect();
@@ -97,6 +97,6 @@ async fn show(client: &Client, named: &NamedLease) -> Result<(), Failure> {
 /// Returns the lease and the shard encoded in its ID.
 fn find(NamedLease { lease: id, .. }: &NamedLease) -> Result<aspen_client::Lease, Failure> {
     let nameless = || format!("lease {id} is a key's implicit TTL lease: update the key instead");
-    let shard = id.shard().ok_or_else(|| Failure::Usage { message: nameless() })?;
+    let shard = id.shard().ok_or_else(|| Failure::usage(nameless()))?;
     Ok(aspen_client::Lease { shard, id: *id })
 }

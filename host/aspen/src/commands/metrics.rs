@@ -36,8 +36,7 @@ pub async fn run(client: &Client, options: &Metrics) -> Result<(), Failure> {
     }
     let format = if options.openmetrics { Format::OpenMetrics } else { Format::Text };
     let text = text_of(nodes, format);
-    let text =
-        text.map_err(|_| Failure::Refused { message: "cannot encode the metrics".into() })?;
+    let text = text.map_err(|_| Failure::other("cannot encode the metrics".into()))?;
     print_bytes(text.as_bytes())
 }
 
@@ -46,7 +45,7 @@ pub async fn run(client: &Client, options: &Metrics) -> Result<(), Failure> {
 pub fn check_metrics_file(file: &Path) -> Result<(), Failure> {
     let refused = |reason: &str| {
         let message = format!("cannot use metrics file {}: {reason}", file.display());
-        Err(Failure::Refused { message })
+        Err(Failure::other(message))
     };
     match std::fs::read(file) {
         Ok(text) if text.is_empty() || text.starts_with(b"# ") => Ok(()),

@@ -3,7 +3,9 @@
 //! Guarantees that the error for an unknown name suggests a close match or lists existing names,
 //! and that a hash prefix is accepted wherever a component is expected.
 
-use aspen_client::{Alias, Client, ComponentHash, ComponentRef, Error, Manifest, Permission};
+use aspen_client::{
+    Alias, Client, ComponentHash, ComponentRef, Error, ErrorKind, Manifest, Permission,
+};
 use aspen_core::access::RunMode;
 use aspen_core::key::Pattern;
 use aspen_protocol::ErrorReply;
@@ -33,7 +35,7 @@ pub async fn component(client: &Client, text: &str) -> Result<ComponentRef, Fail
     match (text.parse(), text.strip_prefix("sha256:")) {
         (Ok(component), _) => Ok(component),
         (Err(_), Some(start)) => Ok(ComponentRef::Hash(by_prefix(client, start).await?)),
-        (Err(error), None) => Err(Failure::Usage { message: error.to_string() }),
+        (Err(error), None) => Err(Failure::usage(error.to_string())),
     }
 }
 
@@ -52,12 +54,12 @@ async fn by_prefix(client: &Client, start: &str) -> Result<ComponentHash, Failur
             let message = format!(
                 "no component matches hash prefix {start:?} (use at least {DIGITS_MIN} digits)"
             );
-            Err(Failure::NotFound { message })
+            Err(Failure::not_found(message))
         }
         (Some(_), more) => {
             let message =
                 format!("hash prefix {start:?} is ambiguous: it matches {} components", more + 1);
-            Err(Failure::Usage { message })
+            Err(Failure::usage(message))
         }
     }
 }
@@ -108,10 +110,10 @@ pub async fn describe_to_call(
 
 /// Adds a suggestion to an unknown-component error.
 pub async fn with_suggestion(client: &Client, name: &str, failure: Failure) -> Failure {
-    let Failure::NotFound { message } = failure else { return failure };
-    let Ok(known) = client.functions().list().await else { return Failure::NotFound { message } };
+    let Failure { kind: ErrorKind::NotFound, message } = failure else { return failure };
+    let Ok(known) = client.functions().list().await else { return Failure::not_found(message) };
     let suggestion = suggestion(name, known.iter().map(|info| info.name.as_str()));
-    Failure::NotFound { message: message + &suggestion }
+    Failure::not_found(message + &suggestion)
 }
 
 /// Returns an error suffix that suggests the closest known name or lists some existing ones.

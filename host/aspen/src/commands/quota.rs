@@ -71,7 +71,7 @@ pub async fn run(client: &Client, options: &Quota) -> Result<(), Failure> {
     let find = async || {
         Ok::<_, Failure>(client.admin().quotas().await?.into_iter().find(|it| it.prefix == *prefix))
     };
-    let unknown = || Failure::NotFound { message: format!("quota {prefix} does not exist") };
+    let unknown = || Failure::not_found(format!("quota {prefix} does not exist"));
     let before = find().await?;
     if keys.is_none() && size.is_none() {
         let quota = before.ok_or_else(unknown)?;
@@ -89,7 +89,7 @@ pub async fn run(client: &Client, options: &Quota) -> Result<(), Failure> {
         let message = format!(
             "{prefix} spans {shards} shards: allow at least one key per shard, or use a {{tag}}"
         );
-        return Err(Failure::Usage { message });
+        return Err(Failure::usage(message));
     }
     client.admin().set_quota(prefix, Some(QuotaLimit { keys, bytes })).await?;
     let bar = ProgressBar::new_spinner();

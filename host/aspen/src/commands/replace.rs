@@ -26,7 +26,7 @@ pub async fn ensure_member(ticket: &Ticket, node: NodeId, options: Options) -> R
     if placement.nodes.contains_key(&node) {
         Ok(())
     } else {
-        Err(Failure::NotFound { message: format!("the cluster has no node {node} to replace") })
+        Err(Failure::not_found(format!("the cluster has no node {node} to replace")))
     }
 }
 

@@ -40,10 +40,10 @@ pub fn run(options: &Replay) -> Result<(), Failure> {
             "{} is not a node data directory; for `aspen dev`, use a path such as .aspen/node-1",
             data.display()
         );
-        return Err(Failure::NotFound { message });
+        return Err(Failure::not_found(message));
     }
     let replayed = aspen_node::replay(data, shard, index);
-    let replayed = replayed.map_err(|error| Failure::Refused { message: error.to_string() })?;
+    let replayed = replayed.map_err(|error| Failure::other(error.to_string()))?;
     replayed.iter().try_for_each(|replayed| {
         if options.json {
             print_line(&replayed_json(replayed, shard, index).to_string())

@@ -185,7 +185,7 @@ pub async fn unpause(client: &Client, options: &Unpause) -> Result<(), Failure> 
         "still paused: {}; process the missed keys, then run `aspen cluster unpause --skip`",
         left.join(", ")
     );
-    if left.is_empty() { Ok(()) } else { Err(Failure::Refused { message }) }
+    if left.is_empty() { Ok(()) } else { Err(Failure::other(message)) }
 }
 
 /// Prints the keys whose changes a consumer missed. Returns true if there are any.

@@ -69,7 +69,7 @@ pub async fn schedule(client: &Client, options: &Schedule) -> Result<(), Failure
     let Schedule { name, component, function, args, key, every, after, at, json } = options;
     let (component, args) = parse(client, RunMode::Call, component, function, args).await?;
     let call = ScheduledCall::new(&component, function, key.as_bytes(), &args);
-    let call = call.map_err(|error| Failure::Usage { message: error.to_string() })?;
+    let call = call.map_err(|error| Failure::usage(error.to_string()))?;
     let first = match (at, after, every) {
         (Some(at), _, _) => FirstRun::At(Timestamp::new(*at)),
         (None, Some(after), _) | (None, None, Some(after)) => FirstRun::After(millis(*after)),
@@ -77,7 +77,7 @@ pub async fn schedule(client: &Client, options: &Schedule) -> Result<(), Failure
             let message =
                 "a start time is required: use --every 10m, --in 30s or --at 2030-01-01T00:00:00Z"
                     .into();
-            return Err(Failure::Usage { message });
+            return Err(Failure::usage(message));
         }
     };
     let due = client.functions().schedule(name, call, first, *every).await?;
@@ -156,8 +156,8 @@ fn schedule_json(name: &Name, schedule: &aspen_client::Schedule) -> Json {
 /// Removes a schedule.
 pub async fn unschedule(client: &Client, options: &Unschedule) -> Result<(), Failure> {
     let Unschedule { name, key, json } = options;
-    let not_found = |suggestion: &str| Failure::NotFound {
-        message: format!("schedule {name} does not exist{suggestion}"),
+    let not_found = |suggestion: &str| {
+        Failure::not_found(format!("schedule {name} does not exist{suggestion}"))
     };
     let key = match key {
         Some(key) => key.as_bytes().to_vec(),
@@ -169,7 +169,7 @@ pub async fn unschedule(client: &Client, options: &Unschedule) -> Result<(), Fai
             if found.next().is_some() {
                 let message =
                     format!("schedule {name} exists on several shards: select one with --key");
-                return Err(Failure::Usage { message });
+                return Err(Failure::usage(message));
             }
             one.call.key.as_bytes().to_vec()
         }

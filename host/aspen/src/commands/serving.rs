@@ -34,7 +34,7 @@ pub fn refused(error: ServerError) -> Failure {
         ServerError::Connect { source, .. } | ServerError::Join { source } => {
             Failure::new(source.kind(), message)
         }
-        _ => Failure::Refused { message },
+        _ => Failure::other(message),
     }
 }
 

@@ -119,5 +119,5 @@ fn parse(text: &[u8]) -> Option<(String, Signature)> {
 }
 
 fn refused(path: &Path, reason: impl std::fmt::Display) -> Failure {
-    Failure::Refused { message: format!("{}: {reason}", path.display()) }
+    Failure::other(format!("{}: {reason}", path.display()))
 }

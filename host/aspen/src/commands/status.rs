@@ -23,7 +23,7 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use aspen_client::{ChangeLogStatus, Client, PeerAddr, Profiles};
+use aspen_client::{ChangeLogStatus, Client, ErrorKind, PeerAddr, Profiles};
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_protocol::{ClusterInfo, NodeStatus, ReplicaStatus};
 use clap::Args;
@@ -77,9 +77,11 @@ pub async fn run(client: &Client, options: &Status) -> Result<(), Failure> {
         }
         match poll_once(sample(client, options)).await {
             // The cluster may come back.
-            Err(Failure::NotReached { message }) => print_line(&format!("aspen: {message}"))?,
+            Err(Failure { kind: ErrorKind::Unavailable, message }) => {
+                print_line(&format!("aspen: {message}"))?
+            }
             // The problems are printed.
-            Err(Failure::Refused { message }) if message.is_empty() => {}
+            Err(failure) if failure.message.is_empty() => {}
             sampled => sampled?,
         }
         sleep(every).await;
@@ -115,7 +117,7 @@ async fn sample(client: &Client, options: &Status) -> Result<(), Failure> {
         Ok(())
     } else {
         // The output says what is wrong.
-        Err(Failure::Refused { message: String::new() })
+        Err(Failure::other(String::new()))
     }
 }
 

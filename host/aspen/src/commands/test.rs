@@ -70,14 +70,14 @@ pub async fn run(options: &Test) -> Result<(), Failure> {
     }
     let status = tokio::select! {
         biased;
-        () = stop => return Err(Failure::Refused { message: "interrupted".into() }),
+        () = stop => return Err(Failure::other( "interrupted".into())),
         status = runner.status() => status.map_err(|error| failed("start the tests", &error))?,
     };
     print_line(&report(&engine.calls(), *calls))?;
     if status.success() {
         Ok(())
     } else {
-        Err(Failure::Refused { message: format!("the tests failed ({status})") })
+        Err(Failure::other(format!("the tests failed ({status})")))
     }
 }
 
@@ -86,7 +86,7 @@ fn runner(dir: &Path) -> Result<Command, Failure> {
     else {
         let message =
             format!("{} is not a project: create one with `aspen new NAME`", dir.display());
-        return Err(Failure::Refused { message });
+        return Err(Failure::other(message));
     };
     let dir = dir.canonicalize().map_err(|error| failed("open the project", &error))?;
     let mut runner =
@@ -136,5 +136,5 @@ fn report(calls: &[TestCall], lists_calls: bool) -> String {
 }
 
 fn failed(action: &str, error: &dyn std::fmt::Display) -> Failure {
-    Failure::Refused { message: format!("cannot {action}: {error}") }
+    Failure::other(format!("cannot {action}: {error}"))
 }

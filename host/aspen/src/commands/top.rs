@@ -46,10 +46,10 @@ pub async fn run(client: &Client, options: &Top) -> Result<(), Failure> {
     if !std::io::stdout().is_terminal() || !std::io::stdin().is_terminal() {
         let message = "this command requires a terminal; use `aspen status --watch` or \
                        `aspen cluster metrics` instead";
-        return Err(Failure::Usage { message: message.into() });
+        return Err(Failure::usage(message.into()));
     }
     let first = sample(client).await?;
-    let no_terminal = |error: std::io::Error| Failure::Refused { message: error.to_string() };
+    let no_terminal = |error: std::io::Error| Failure::other(error.to_string());
     let mut ended = signal(SignalKind::terminate()).map_err(no_terminal)?;
     let mut terminal = ratatui::try_init().map_err(no_terminal)?;
     let shown = tokio::select! {
@@ -131,7 +131,7 @@ async fn show(
                     before = sample;
                 }
                 // The cluster may recover, so keep showing its last metrics.
-                Err(failure) => summary.get_or_insert_default().headline = failure.message().into(),
+                Err(failure) => summary.get_or_insert_default().headline = failure.message.into(),
             },
             Some(event) = keys.recv() => match event {
                 Event::Key(key) if key.kind == KeyEventKind::Release => {}

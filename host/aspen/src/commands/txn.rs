@@ -4,7 +4,8 @@ use std::io::Read;
 use std::path::PathBuf;
 
 use aspen_client::{
-    Client, Commit, ConflictError, Operation, OperationResult, Revision, Transact, WriteOp,
+    Client, Commit, ConflictError, ErrorKind, Operation, OperationResult, Revision, Transact,
+    WriteOp,
 };
 use aspen_core::limits::{TXN_BYTES_MAX, TXN_OPS_MAX};
 use clap::Args;
@@ -59,8 +60,7 @@ const TEXT_BYTES_MAX: usize = 4 * TXN_BYTES_MAX + 256 * TXN_OPS_MAX;
 
 /// Commits the transaction, or prints its conflicts.
 pub async fn run(client: &Client, options: &Txn) -> Result<(), Failure> {
-    let transact =
-        parse(&read(options)?).map_err(|error| Failure::Usage { message: error.to_string() })?;
+    let transact = parse(&read(options)?).map_err(|error| Failure::usage(error.to_string()))?;
     match client.commit(transact.clone()).await {
         Ok(committed) => print_done(&transact, &committed, options.json),
         Err(error) => match error.revision() {
@@ -87,7 +87,7 @@ fn read(options: &Txn) -> Result<String, Failure> {
         Ok(_) => format!("the input exceeds the limit of {TEXT_BYTES_MAX} bytes"),
         Err(error) => format!("cannot read the statements: {error}"),
     };
-    Err(Failure::Usage { message })
+    Err(Failure::usage(message))
 }
 
 fn print_done(transact: &Transact, committed: &Commit, as_json: bool) -> Result<(), Failure> {
@@ -112,14 +112,14 @@ fn refuse(revision: Revision, conflicts: &[ConflictError], as_json: bool) -> Res
     let first = format!("conflict at revision {}", revision.get());
     if !as_json {
         let lines = conflicts.iter().map(|conflict| format!("\n{}", print_conflict(conflict)));
-        return Err(Failure::Conflict { message: first + &lines.collect::<String>() });
+        return Err(Failure::new(ErrorKind::Conflict, first + &lines.collect::<String>()));
     }
     let conflicts: Vec<Json> = conflicts.iter().map(conflict_json).collect();
     print_line(
         &json!({ "committed": false, "revision": revision.get(), "conflicts": conflicts })
             .to_string(),
     )?;
-    Err(Failure::Conflict { message: first })
+    Err(Failure::new(ErrorKind::Conflict, first))
 }
 
 fn result_json(operation: &Operation, result: &OperationResult) -> Json {

@@ -134,7 +134,7 @@ pub fn name(text: &str) -> Result<Name, String> {
 /// Reads a file that an argument names.
 pub fn read_file(file: &Path) -> Result<Vec<u8>, Failure> {
     let unread = |error| format!("cannot read {}: {error}", file.display());
-    std::fs::read(file).map_err(|error| Failure::Usage { message: unread(error) })
+    std::fs::read(file).map_err(|error| Failure::usage(unread(error)))
 }
 
 #[cfg(test)]

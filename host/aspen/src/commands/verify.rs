@@ -50,12 +50,11 @@ pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
         return records(client, options).await;
     }
     let shards = client.admin().cluster().await?.shards;
-    let router = ShardRouter::new(shards)
-        .map_err(|error| Failure::Refused { message: error.to_string() })?;
+    let router = ShardRouter::new(shards).map_err(|error| Failure::other(error.to_string()))?;
     let shards: Vec<ShardId> = match options.shard {
         Some(shard) if shard >= shards => {
             let message = format!("shard {shard} does not exist; the cluster has {shards} shards");
-            return Err(Failure::NotFound { message });
+            return Err(Failure::not_found(message));
         }
         Some(shard) => vec![ShardId::new(shard)],
         None => router.all().collect(),
@@ -64,7 +63,7 @@ pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
     // On standard error, and only on a terminal.
     let bar = ProgressBar::no_length();
     let style = ProgressStyle::with_template("{msg} {bar:40} {pos}/{len} keys {per_sec}");
-    bar.set_style(style.map_err(|error| Failure::Refused { message: error.to_string() })?);
+    bar.set_style(style.map_err(|error| Failure::other(error.to_string()))?);
     let mut all = vec![];
     for shard in shards {
         bar.set_message(shard.to_string());
@@ -116,10 +115,10 @@ fn check_results(all: &[ShardVerification]) -> Result<(), Failure> {
     }
     match (bad.is_empty(), unreachable.is_empty()) {
         (true, true) => Ok(()),
-        (true, false) => Err(Failure::NotReached { message: unreachable.join("\n") }),
+        (true, false) => Err(Failure::unavailable(unreachable.join("\n"))),
         (false, _) => {
             bad.append(&mut unreachable);
-            Err(Failure::Refused { message: bad.join("\n") })
+            Err(Failure::other(bad.join("\n")))
         }
     }
 }

@@ -118,7 +118,7 @@ impl ErrorKind {
             | OverShare { .. } => Self::ResourceExhausted,
             UploadIncomplete => Self::FailedPrecondition,
             Locked { .. } | AttemptOver | ComponentChanged => Self::Unavailable,
-            LeaseOfAnother { .. } | AuthorRevoked => Self::PermissionDenied,
+            LeaseNotOwned { .. } | AuthorRevoked => Self::PermissionDenied,
         }
     }
 }

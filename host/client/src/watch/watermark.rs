@@ -48,7 +48,7 @@ impl Watermark {
 
     /// Returns true if `reported` has reached the watermark on this shard.
     pub(super) fn is_reached(&self, shard: ShardId, reported: Revision) -> bool {
-        is_injected(Bug::MarkOvertakes)
+        is_injected(Bug::ReorderedWatermark)
             || self.revisions.iter().all(|(of, revision)| *of != shard || *revision <= reported)
     }
 }

@@ -63,28 +63,28 @@ impl Grant {
     }
 
     /// Fails with the permission unless the grant has it.
-    pub fn must(&self, wanted: Permission) -> Result<(), Permission> {
+    pub fn require(&self, wanted: Permission) -> Result<(), Permission> {
         if self.allows(&wanted) { Ok(()) } else { Err(wanted) }
     }
 
     /// Fails unless the client may read a key.
     pub fn read(&self, key: &Key) -> Result<(), Permission> {
-        self.must(Permission::Read(Pattern::of_key(key)))
+        self.require(Permission::Read(Pattern::of_key(key)))
     }
 
     /// Fails unless a single permission allows reading the whole range.
     pub fn read_range(&self, range: &KeyRange) -> Result<(), Permission> {
-        self.must(Permission::Read(Pattern::around(range)))
+        self.require(Permission::Read(Pattern::around(range)))
     }
 
     /// Fails unless the client may write a key.
     pub fn write(&self, key: &Key) -> Result<(), Permission> {
-        self.must(Permission::Write(Pattern::of_key(key)))
+        self.require(Permission::Write(Pattern::of_key(key)))
     }
 
     /// Fails unless the client may write every key.
     pub fn write_all(&self) -> Result<(), Permission> {
-        self.must(Permission::Write(Pattern::all()))
+        self.require(Permission::Write(Pattern::all()))
     }
 
     /// Fails unless the client may write some key.
@@ -100,10 +100,10 @@ impl Grant {
         component: &ComponentRef,
         function: &str,
     ) -> Result<(), Permission> {
-        let Some(name) = component.name() else { return self.must(Permission::Admin) };
+        let Some(name) = component.name() else { return self.require(Permission::Admin) };
         let component = Pattern::of_name(name.as_str());
         let wanted = Permission::Run { mode, component, function: Pattern::of_name(function) };
-        self.must(wanted).map_err(|mut needs| {
+        self.require(wanted).map_err(|mut needs| {
             // No permission can name such a function, and the client could not decode one that did.
             if let Permission::Run { function, .. } = &mut needs
                 && (function.begin().is_empty() || check_names(function).is_err())
@@ -162,7 +162,7 @@ impl Grant {
 
     /// Fails unless the client may upload components or create schedules under this name.
     pub fn deploy(&self, name: &Name) -> Result<(), Permission> {
-        self.must(Permission::Deploy(Pattern::of_name(name.as_str())))
+        self.require(Permission::Deploy(Pattern::of_name(name.as_str())))
     }
 
     /// Fails unless the client may upload components under some name.

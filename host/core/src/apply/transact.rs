@@ -106,7 +106,7 @@ fn check_leases(
         let image = leases.get(lease).filter(|it| !it.is_private && !revoked.contains(&lease));
         let image = image.ok_or(Refusal::LeaseUnknown { lease })?;
         if !owner.may_use(image.owner) && !is_injected(Bug::OwnerlessLease) {
-            return Err(Refusal::LeaseOfAnother { lease });
+            return Err(Refusal::LeaseNotOwned { lease });
         }
         if matches!(operation, Operation::Revoke(_)) {
             revoked.insert(lease);

@@ -167,7 +167,7 @@ impl<'a, S: State> Writer<'a, S> {
         self.header.keys -= 1;
         let resident = self.state.resident_mut();
         resident.quotas.record(key, Some(&before.value), None);
-        resident.tombstones.bury(key, self.revision);
+        resident.tombstones.record(key, self.revision);
         resident.leases.detach(before.lease, key);
         self.changed = true;
         Ok(before.version)

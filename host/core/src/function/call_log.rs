@@ -72,7 +72,7 @@ pub struct CallLog {
 
 impl CallLog {
     /// Records a call. The request, timestamp and index come from its entry.
-    pub fn note(
+    pub fn record(
         &mut self,
         request: Option<RequestId>,
         note: CallRecord,
@@ -185,7 +185,7 @@ mod tests {
         };
         let session = SessionId::new(1);
         let request = RequestId { session, sequence: index, acknowledged: 0 };
-        notes.note(Some(request), note, &called, 3);
+        notes.record(Some(request), note, &called, 3);
     }
 
     #[test]

@@ -79,7 +79,7 @@ impl Placement {
 
     /// True if `node` is a current or target replica of `shard`.
     pub fn hosts(&self, node: NodeId, shard: ShardId) -> bool {
-        if is_injected(Bug::DeleteUnasked) {
+        if is_injected(Bug::DeleteReplicaEarly) {
             return self.replicas(shard).is_some_and(|replicas| replicas.target.contains(&node));
         }
         let has = |it: &Replicas| it.now.contains(&node) || it.target.contains(&node);

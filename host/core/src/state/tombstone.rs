@@ -29,7 +29,7 @@ pub type TombstoneChanges = BTreeMap<Key, Option<Revision>>;
 impl Tombstones {
     /// Records that `key` was removed at `revision`. Forgets the oldest tombstone if there are too
     /// many.
-    pub fn bury(&mut self, key: &Key, revision: Revision) {
+    pub fn record(&mut self, key: &Key, revision: Revision) {
         self.restore(key.clone(), revision);
         self.changed.insert(key.clone(), Some(revision));
         while self.by_key.len() > TOMBSTONES_MAX {
@@ -97,18 +97,18 @@ mod tests {
         let mut tombstones = Tombstones::default();
         let key = |n: usize| Key::try_from(format!("{n:06}").as_str()).unwrap();
         for n in 1..=TOMBSTONES_MAX {
-            tombstones.bury(&key(n), Revision::new(n as u64));
+            tombstones.record(&key(n), Revision::new(n as u64));
         }
         assert_eq!(tombstones.horizon(), Revision::default());
-        tombstones.bury(&key(0), Revision::new(90_000));
+        tombstones.record(&key(0), Revision::new(90_000));
         assert_eq!(tombstones.horizon(), Revision::new(1));
         assert_eq!(tombstones.removed(&key(1)), None);
         tombstones.raise(&key(2));
         assert_eq!(tombstones.removed(&key(2)), None);
         tombstones.take_changes();
-        tombstones.bury(&key(1), Revision::new(90_001));
+        tombstones.record(&key(1), Revision::new(90_001));
         assert_eq!(tombstones.horizon(), Revision::new(1), "below the limit");
-        tombstones.bury(&key(2), Revision::new(90_002));
+        tombstones.record(&key(2), Revision::new(90_002));
         tombstones.raise(&key(2));
         let changes = [(key(1), Some(Revision::new(90_001))), (key(2), None), (key(3), None)];
         assert_eq!(tombstones.take_changes(), changes.into());

@@ -49,7 +49,7 @@ fn naming(text: &str) -> Vec<Response> {
         Response::Error(ErrorReply::ValueNotKept { key: key(text) }),
         Response::Statistics(functions.clone()),
         Response::Metrics(Box::new(NodeMetrics { functions, ..NodeMetrics::default() })),
-        Response::CallLogs(vec![CallRecord { ended, lines: vec![], ..note(1, "shop") }]),
+        Response::CallLogs(vec![CallRecord { ended, lines: vec![], ..call_record(1, "shop") }]),
     ]);
     all
 }
@@ -77,7 +77,7 @@ fn deployer_sees_the_faults_and_the_log_of_its_function() {
     assert!(!format!("{:?}", redacted(&["deploy:other", "query"], reply)).contains("secret"));
 }
 
-fn note(by: u8, component: &str) -> CallRecord {
+fn call_record(by: u8, component: &str) -> CallRecord {
     CallRecord {
         shard: SHARD,
         index: LogIndex::new(1),
@@ -94,8 +94,9 @@ fn note(by: u8, component: &str) -> CallRecord {
 #[test]
 fn response_contains_only_what_the_client_may_see() {
     let see = |response| redacted(&["dry-run:shop", "deploy:till", "read:a*"], response);
-    let notes = vec![note(1, "other"), note(2, "other"), note(2, "till")];
-    let kept = vec![CallRecord { lines: vec![], ..note(1, "other") }, note(2, "till")];
+    let notes = vec![call_record(1, "other"), call_record(2, "other"), call_record(2, "till")];
+    let kept =
+        vec![CallRecord { lines: vec![], ..call_record(1, "other") }, call_record(2, "till")];
     assert_eq!(see(Response::CallLogs(notes)), Response::CallLogs(kept));
 
     let lease = |keys: &[&str]| {

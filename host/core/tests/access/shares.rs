@@ -76,7 +76,7 @@ fn lease_is_restricted_to_its_owner_and_administrators() {
             [put("k", Expiry::Lease(lease)), Operation::KeepAlive(lease), Operation::Revoke(lease)];
         for operation in uses.clone() {
             let refused = operate(act(shard, "eve"), vec![operation]);
-            assert_eq!(refused, Outcome::Refused(Refusal::LeaseOfAnother { lease }));
+            assert_eq!(refused, Outcome::Refused(Refusal::LeaseNotOwned { lease }));
         }
         assert!(matches!(operate(act(shard, holder), uses[..2].into()), Outcome::Committed { .. }));
         assert!(matches!(operate(act(shard, "admin"), uses.into()), Outcome::Committed { .. }));

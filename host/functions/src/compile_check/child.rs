@@ -44,7 +44,7 @@ pub fn compile_check(level: &str, seconds: u64, mib: u64, keep: Option<&Path>) -
         Ok(Err(NoCode::NoMemory)) => ExitCode::from(EXIT_TOO_LARGE),
         Err(panic) if is_without_memory(&*panic) => ExitCode::from(EXIT_TOO_LARGE),
         Err(panic) => resume_unwind(panic),
-        Ok(Err(NoCode::Unfit(mut reason))) => {
+        Ok(Err(NoCode::Uncompilable(mut reason))) => {
             reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX as usize));
             // The node may already have exited.
             let _ = io::stdout().write_all(reason.as_bytes());
@@ -95,16 +95,16 @@ fn exit_on_stdin_close() -> io::Result<()> {
 
 /// Why compilation produced no code.
 enum NoCode {
-    Unfit(String),
+    Uncompilable(String),
     NoMemory,
 }
 
 fn try_compile(level: Level, component: &[u8], keep: Option<&Path>) -> Result<(), NoCode> {
     let instrumented = instrument::component(component);
-    let instrumented = instrumented.map_err(|error| NoCode::Unfit(error.to_string()))?;
+    let instrumented = instrumented.map_err(|error| NoCode::Uncompilable(error.to_string()))?;
     let class = Class::of(component.len());
     let config = config_to_compile(class, level.of(class));
-    let engine = Engine::new(&config).map_err(|error| NoCode::Unfit(error.to_string()))?;
+    let engine = Engine::new(&config).map_err(|error| NoCode::Uncompilable(error.to_string()))?;
     match engine.precompile_component(&instrumented) {
         Ok(code) => {
             if let Some(keep) = keep {
@@ -113,6 +113,6 @@ fn try_compile(level: Level, component: &[u8], keep: Option<&Path>) -> Result<()
             Ok(())
         }
         Err(error) if error.is::<OutOfMemory>() => Err(NoCode::NoMemory),
-        Err(error) => Err(NoCode::Unfit(format!("{error:#}"))),
+        Err(error) => Err(NoCode::Uncompilable(format!("{error:#}"))),
     }
 }

@@ -24,7 +24,7 @@ pub enum CompileError {
     },
     /// The compiler rejected the component.
     #[snafu(display("component cannot be compiled: {reason}"))]
-    Unfit {
+    Uncompilable {
         /// The error from the compiler.
         reason: String,
     },

@@ -8,11 +8,8 @@
 //! The handler slot, which is empty before the transport starts serving and after it closes.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
-use std::{
-    fmt,
-    sync::{Arc, Mutex},
-};
 
 use aspen_core::ids::Owner;
 use iroh::{

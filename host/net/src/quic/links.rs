@@ -100,7 +100,7 @@ impl LinkEntry {
 
     /// Records that the dial started at `begun` received no response.
     pub fn record_unanswered_dial(&self, begun: Instant) {
-        self.links.silent_dials.note(self.key.0.id, begun);
+        self.links.silent_dials.record(self.key.0.id, begun);
     }
 
     /// Records that the peer closed the link gracefully.

@@ -25,7 +25,7 @@ impl Default for SilentDials {
 
 impl SilentDials {
     /// Reports that a dial received no response.
-    pub fn note(&self, peer: PeerId, begun: Instant) {
+    pub fn record(&self, peer: PeerId, begun: Instant) {
         // Fails if no node is connected.
         let _ = self.0.send((peer, begun));
     }

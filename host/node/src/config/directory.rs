@@ -40,7 +40,7 @@ const FORMAT: u32 = 1;
 
 /// Identifies the stored types while format 1 may still change, so that a directory of another
 /// development build is refused. It is a hash of `tests/golden/names-1.txt`; a test checks that.
-pub const SCHEMA: u32 = 0x8008_f567;
+pub const SCHEMA: u32 = 0xc308_65a2;
 
 /// The identity of a node. Only its address ever changes. Cluster membership is replicated data and
 /// is not stored here.

@@ -51,10 +51,10 @@ pub async fn compile_everywhere(
     for (member, response) in join_all(others.map(ask)).await {
         match response {
             Some(CompileReply::Ready) => {}
-            Some(CompileReply::Unfit { reason }) => {
+            Some(CompileReply::Uncompilable { reason }) => {
                 return Err(ErrorReply::BadComponent { reason: format!("on {member}: {reason}") });
             }
-            Some(CompileReply::Lacks | CompileReply::Busy { .. }) | None => {
+            Some(CompileReply::Missing | CompileReply::Busy { .. }) | None => {
                 let shard = replica.id;
                 tracing::info!(%member, %component, %shard, ?response, "precompilation skipped");
             }
@@ -71,7 +71,7 @@ async fn compile_on(
     wait: Duration,
 ) -> Option<CompileReply> {
     match peer.compile(component, ComponentSource::Compiled, wait).await {
-        Some(CompileReply::Lacks) => peer.compile(component, source.clone(), wait).await,
+        Some(CompileReply::Missing) => peer.compile(component, source.clone(), wait).await,
         response => response,
     }
 }
@@ -118,11 +118,11 @@ pub async fn compile(
         ComponentSource::Parts(caller) => parts(replica, caller, component).await,
     };
     let Some(bytes) = bytes.filter(|bytes| ComponentHash::of(bytes) == component) else {
-        return CompileReply::Lacks;
+        return CompileReply::Missing;
     };
     match check(node, bytes).await {
         Ok(()) => CompileReply::Ready,
-        Err(ErrorReply::BadComponent { reason }) => CompileReply::Unfit { reason },
+        Err(ErrorReply::BadComponent { reason }) => CompileReply::Uncompilable { reason },
         Err(error) => CompileReply::Busy { reason: error.to_string() },
     }
 }

@@ -135,7 +135,10 @@ pub async fn switch_profile(
 
 /// Returns the retained call logs of a shard.
 pub async fn call_logs(node: &LocalNode, request: CallLogs) -> Result<Vec<CallRecord>, ErrorReply> {
-    Ok(synced_leader(node, request.shard).await?.reader.notes(request.after, request.of.as_ref()))
+    Ok(synced_leader(node, request.shard)
+        .await?
+        .reader
+        .call_records(request.after, request.of.as_ref()))
 }
 
 /// Returns the log of one call, if it is retained.

@@ -125,7 +125,7 @@ pub enum PeerError {
 /// Guarantees that the reply indicates whether to try another source.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ComponentSource {
-    /// In the node's compilation cache. On a miss, the node returns [`CompileReply::Lacks`].
+    /// In the node's compilation cache. On a miss, the node returns [`CompileReply::Missing`].
     Compiled,
     /// Inline in the message.
     Bytes(Bytes),
@@ -139,9 +139,9 @@ pub enum CompileReply {
     /// The component is compiled.
     Ready,
     /// The node does not have the bytes.
-    Lacks,
+    Missing,
     /// The component cannot run on the node.
-    Unfit { reason: String },
+    Uncompilable { reason: String },
     /// The node may be able to compile the component later.
     Busy { reason: String },
 }

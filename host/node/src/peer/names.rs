@@ -22,7 +22,7 @@ fn messages_between_nodes_keep_their_order() {
     check(names::<ViewStep>(), "Hold Pin Confirm Close Unlock");
     check(names::<ViewReply>(), "Done Locked Full Lost");
     check(names::<ComponentSource>(), "Compiled Bytes Parts");
-    check(names::<CompileReply>(), "Ready Lacks Unfit Busy");
+    check(names::<CompileReply>(), "Ready Missing Uncompilable Busy");
     check(names::<SnapshotChunk>(), "vote meta bytes checksum offset data");
     check(names::<SnapshotProgress>(), "More Installed");
     check(names::<SnapshotPartRequest>(), "at_least checksum offset");

@@ -80,7 +80,7 @@ pub async fn clear(node: &LocalNode, shard: ShardId) {
     let response = send_to_leader(node, shard, LeaderRequest::Members, PREPARE_WAIT).await;
     match response {
         Some(LeaderReply::Members(members)) if !members.contains(&node.id()) => {}
-        _ if is_injected(Bug::DeleteUnasked) => {}
+        _ if is_injected(Bug::DeleteReplicaEarly) => {}
         _ => return sleep(LEADER_RETRY).await,
     }
     match delete_replica(node, shard).await {

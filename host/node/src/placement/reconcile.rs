@@ -76,7 +76,7 @@ enum Step {
 /// partitioned keeps its old map forever, so a client waiting for a change (`Client::settle`) polls
 /// the nodes in turn.
 ///
-/// `Bug::DeleteUnasked` violates the rule against deleting based only on the map.
+/// `Bug::DeleteReplicaEarly` violates the rule against deleting based only on the map.
 /// `Bug::ForgetPromise` discards what a deleted replica must retain.
 pub async fn reconcile(node: Weak<LocalNode>) {
     let mut jobs = ShardJobs::default();

@@ -79,7 +79,7 @@ impl TargetMembers {
 /// Returns true if one of `voters` has not responded recently. Leader only.
 pub fn has_silent_voter(replica: &Replica, mut voters: impl Iterator<Item = NodeId>) -> bool {
     let (heard, me) = (replica.heard_from(), *replica.raft.node_id());
-    !is_injected(Bug::GrowBesideSilent) && voters.any(|id| id.get() != me && !heard.contains(&id))
+    !is_injected(Bug::UnsafeAddVoter) && voters.any(|id| id.get() != me && !heard.contains(&id))
 }
 
 /// Returns the node that creates a new shard's Raft group. The choice rotates by shard, because

@@ -94,10 +94,10 @@ async fn wait_until_applied(
     while replica.now() <= time {
         sleep(std::time::Duration::from_millis(time.since(replica.now()) + 1)).await;
     }
-    if replica.reader.entry_time() <= time && !is_injected(Bug::UnconfirmedMark) {
+    if replica.reader.entry_time() <= time && !is_injected(Bug::UnconfirmedWatermark) {
         replica.propose(replica.encoded_entry(Caller::LOCAL, None, Command::Noop)).await?;
     }
-    if is_injected(Bug::MarkBeforeFinish) {
+    if is_injected(Bug::EarlyWatermark) {
         return Ok(());
     }
     let range = range.clone();

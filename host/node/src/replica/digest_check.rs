@@ -28,7 +28,7 @@ use futures::future::join_all;
 
 use crate::limits::DIGESTS_PER_REQUEST_MAX;
 use crate::peer::{DigestReply, PeerReplica};
-use crate::replica::digest_verdict::{Verdict, judge};
+use crate::replica::digest_verdict::{Verdict, compare_digests};
 use crate::replica::parts::Replica;
 
 /// The results of one replica's comparisons so far.
@@ -101,7 +101,7 @@ impl DigestCheck {
         let is_other_voter = |id: NodeId, votes: bool| votes && id != me;
         let asked = members.iter().filter(|(id, (_, votes))| is_other_voter(**id, *votes));
         let asked = asked.map(|(id, (address, _))| (*id, replica.net.peer(address))).collect();
-        let comparison = meet(asked, newest, needed, needed - ours).await?;
+        let comparison = exchange_digests(asked, newest, needed, needed - ours).await?;
         self.confirm(replica, &comparison, needed - ours);
         let Comparison { common: at, peers, .. } = comparison;
         let own = own(replica, at)?;
@@ -110,7 +110,7 @@ impl DigestCheck {
         if others.is_empty() {
             return None;
         }
-        match judge(own, ours, &others, needed) {
+        match compare_digests(own, ours, &others, needed) {
             Verdict::Equal => {
                 let all = others.len() + ours == voters;
                 self.settled = Some(at).filter(|_| at == newest && all);
@@ -155,7 +155,7 @@ fn votes(me: NodeId, members: &BTreeMap<NodeId, (String, bool)>) -> (usize, usiz
 
 /// Returns the entries at which to compare this replica, which has applied up to `newest`, with
 /// `many` and with `few` peers. Returns `None` if no peer responds.
-async fn meet(
+async fn exchange_digests(
     asked: Vec<(NodeId, PeerReplica)>,
     newest: u64,
     many: usize,

@@ -18,7 +18,12 @@ pub enum Verdict {
 
 /// Compares our digest with the peers'. `needed` is the quorum size, and `ours` is 1 for a voter or
 /// 0 for a learner.
-pub fn judge(own: Digest, ours: usize, others: &[(NodeId, Digest)], needed: usize) -> Verdict {
+pub fn compare_digests(
+    own: Digest,
+    ours: usize,
+    others: &[(NodeId, Digest)],
+    needed: usize,
+) -> Verdict {
     let have = |digest| others.iter().filter(|(_, other)| *other == digest).count();
     let differing = || others.iter().filter(|(_, digest)| *digest != own);
     let outvoted = differing().map(|(_, digest)| (*digest, have(*digest)));
@@ -43,7 +48,7 @@ mod tests {
             let digest =
                 |(n, digest): (usize, &u64)| (NodeId::new(n as u64 + 2), Digest::new(*digest));
             let others: Vec<_> = others.iter().enumerate().map(digest).collect();
-            assert_eq!(judge(Digest::new(1), 1, &others, needed), expect, "{others:?}");
+            assert_eq!(compare_digests(Digest::new(1), 1, &others, needed), expect, "{others:?}");
         };
         let split = |id, digest, is_majority| Verdict::Split {
             other: (NodeId::new(id), Digest::new(digest)),

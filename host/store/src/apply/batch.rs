@@ -144,7 +144,7 @@ fn record_call(
         ) => {
             let FunctionRun { named, function, micros, .. } = *ran;
             let took = Duration::from_micros(micros);
-            calls.note(took, at(entry.caller), (named, function), called);
+            calls.record(took, at(entry.caller), (named, function), called);
         }
         _ => {}
     }

@@ -81,7 +81,7 @@ impl Compaction {
     }
 
     /// Records the changes made by requests just written to the log file.
-    pub fn note(&mut self, requests: &[LogRequest]) {
+    pub fn record(&mut self, requests: &[LogRequest]) {
         let Some(Copying { changes, purges, .. }) = &mut self.copying else { return };
         for request in requests {
             if let Some((shard, from)) = request.changes() {
@@ -206,7 +206,7 @@ mod tests {
         };
         let tail = ShardTail::new(SHARD, Tail::stored(None, None, None, None, None));
         let purge = |index| LogRequest::Purge { tail: tail.clone(), upto: log_id(1, index) };
-        compaction.note(&[purge(9), purge(4)]);
+        compaction.record(&[purge(9), purge(4)]);
         assert_eq!(compaction.copying.unwrap().purges, Purges::from([(SHARD, 9)]));
     }
 }

@@ -96,7 +96,7 @@ impl LogWriter {
             let result = self.guarded(|this| this.write_counted(&mut requests, !open));
             if result.is_ok() {
                 requests.iter().for_each(LogRequest::record_written);
-                self.compaction.iter_mut().for_each(|compaction| compaction.note(&requests));
+                self.compaction.iter_mut().for_each(|compaction| compaction.record(&requests));
             }
             // Respond in reverse. The last append covers the earlier ones and openraft accepts any
             // order, so it wakes once and commits everything together.

@@ -193,10 +193,10 @@ impl StateReader {
 
     /// Returns the logs and faults of calls after index `after` that this replica has applied since
     /// it was opened, optionally filtered by alias or component.
-    pub fn notes(&self, after: LogIndex, of: Option<&ComponentRef>) -> Vec<CallRecord> {
+    pub fn call_records(&self, after: LogIndex, of: Option<&ComponentRef>) -> Vec<CallRecord> {
         // The caller resumes after the last index, so it must not get a partial batch.
         let applied = LogIndex::new(self.applied());
-        let mut notes = self.shared.calls.notes(after, of);
+        let mut notes = self.shared.calls.call_records(after, of);
         notes.retain(|note| note.index <= applied);
         notes
     }

@@ -48,12 +48,12 @@ impl CallRecorder {
         if let Some(observer) = self.observer.get() {
             observer(&call, took, called.as_ref().map(|called| called.fuel));
         }
-        self.note(took, at, (call.component, call.function), called);
+        self.record(took, at, (call.component, call.function), called);
     }
 
     /// Records a call, unless it was a duplicate or never started. `of` is the component and
     /// function that the caller specified.
-    pub fn note(
+    pub fn record(
         &self,
         took: Duration,
         at: CallOrigin,
@@ -79,11 +79,11 @@ impl CallRecorder {
             ended: called.ended.clone(),
             lines: mem::take(&mut called.log),
         };
-        lock(&self.notes).note(request, note, &called, micros);
+        lock(&self.notes).record(request, note, &called, micros);
     }
 
     /// Returns the call records after an entry, optionally filtered by alias or component.
-    pub fn notes(&self, after: LogIndex, of: Option<&ComponentRef>) -> Vec<CallRecord> {
+    pub fn call_records(&self, after: LogIndex, of: Option<&ComponentRef>) -> Vec<CallRecord> {
         lock(&self.notes).after(after, of)
     }
 

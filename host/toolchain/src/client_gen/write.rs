@@ -220,7 +220,7 @@ impl Writer<'_> {
     fn signatures(&mut self) {
         self.lines(0, &["", "aspen_client::wit! {", "    functions SIGNATURES {"]);
         for function in &self.module.functions {
-            self.string_item(8, &self.module.signature(function));
+            self.string_item(8, &self.module.signature(function).to_string());
         }
         self.lines(0, &["    }", "}"]);
     }

@@ -101,7 +101,7 @@ pub async fn release(
     let is_known = full_list(client).await?.principals.keys().any(|name| Owner::of(name) == owner);
     if held.is_empty() && !is_known {
         let message = "principal does not exist and holds no resources".into();
-        return Err(Failure::NotFound { message });
+        return Err(Failure::not_found(message));
     }
     client.admin().release(owner, leases).await?;
     let sum = |field: fn(&Holdings) -> u64| held.iter().map(field).sum::<u64>();

@@ -16,21 +16,18 @@ pub fn ticket(
     secret: Option<Secret>,
 ) -> Result<String, Failure> {
     let ticket = Ticket::new(cluster, nodes, secret);
-    ticket
-        .map(|ticket| ticket.to_string())
-        .map_err(|error| Failure::Refused { message: error.to_string() })
+    ticket.map(|ticket| ticket.to_string()).map_err(|error| Failure::other(error.to_string()))
 }
 
 /// Generates a secret key in a new file and returns the public key.
 pub fn new_key(file: &Path) -> Result<String, Failure> {
     if file.exists() {
         let message = format!("{} already exists; refusing to overwrite it", file.display());
-        return Err(Failure::Refused { message });
+        return Err(Failure::other(message));
     }
     // If the directory cannot be created, the write below fails.
     let _ = std::fs::create_dir_all(directory_of(file));
-    let secret =
-        secret_file(file).map_err(|error| Failure::Refused { message: error.to_string() })?;
+    let secret = secret_file(file).map_err(|error| Failure::other(error.to_string()))?;
     Ok(secret.public().to_string())
 }
 
@@ -40,19 +37,16 @@ pub fn complete(text: &str, key_file: &Path) -> Result<String, Failure> {
     let without = read_ticket(text)?;
     if without.secret().is_some() {
         let message = "the ticket already contains a secret key and is ready to use".into();
-        return Err(Failure::Refused { message });
+        return Err(Failure::other(message));
     }
     ticket(without.cluster(), without.nodes().to_vec(), Some(secret))
 }
 
 /// Returns an administrator's ticket for a stopped node.
 pub fn rescue(data: &Path) -> Result<String, Failure> {
-    let refused =
-        |error: aspen_node::DirectoryError| Failure::Refused { message: error.to_string() };
+    let refused = |error: aspen_node::DirectoryError| Failure::other(error.to_string());
     let directory = Directory::open_existing(data).map_err(|error| match error {
-        DirectoryError::InUse { .. } => {
-            Failure::Refused { message: format!("{error}: stop the node first") }
-        }
+        DirectoryError::InUse { .. } => Failure::other(format!("{error}: stop the node first")),
         error => refused(error),
     })?;
     let (mut identity, secret) = (directory.identity().map_err(refused)?, Secret::generate());

@@ -22,7 +22,7 @@ pub async fn full_list(client: &Client) -> Result<AccessList, Failure> {
         return Ok(list);
     }
     let refused = ErrorReply::Denied { needs: Permission::Admin };
-    Err(Failure::Refused { message: refused.to_string() })
+    Err(Failure::other(refused.to_string()))
 }
 
 /// Prints roles, principals and key scopes.
