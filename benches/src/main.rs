@@ -128,7 +128,7 @@ enum Part {
     Churn,
     /// Memory usage and expiration rate of a million keys with a TTL.
     Expiry,
-    /// Scans of a million keys over one shard and eight, and the memory that they take.
+    /// Scans of a million keys over one shard and eight, and their memory usage.
     Scan,
     /// The cost of applying one entry, with 10,000 and with 10 million keys.
     Scale,

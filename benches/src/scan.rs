@@ -178,7 +178,7 @@ pub fn measure() -> Result<(), Failure> {
             );
         }
         let ratio = times[1][ROUNDS / 2].as_secs_f64() / times[0][ROUNDS / 2].as_secs_f64();
-        println!("{what}: time over 8 shards / over 1: {ratio:.2}x");
+        println!("{what}: time with 8 shards relative to 1: {ratio:.2}x");
     }
     opening(&runtime, &sites)?;
     for Site { dev, client, .. } in sites {

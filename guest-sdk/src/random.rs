@@ -76,7 +76,7 @@ mod tests {
     use crate::testing::Harness;
 
     #[test]
-    fn randomness_follows_from_the_entry_alone() {
+    fn randomness_depends_only_on_the_entry() {
         let drawn = |shard: &mut Harness| {
             shard.run(|| {
                 let mut bytes = [[0; 16]; 2];
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn cross_shard_call_draws_like_any_other() {
+    fn cross_shard_call_generates_random_numbers() {
         let mut drawn = [[0; 8]; 2];
         Harness::new().run(|| fill(&mut drawn[0]));
         Harness::new().cross_shard().run(|| fill(&mut drawn[1]));

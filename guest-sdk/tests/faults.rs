@@ -53,7 +53,7 @@ where
 }
 
 #[test]
-fn call_that_the_shard_repeats_is_applied_once() {
+fn call_retried_by_the_shard_is_applied_once() {
     check(0..300, |sim| {
         let known = Rc::new(Cell::new(0));
         let count = known.clone();
@@ -84,7 +84,7 @@ async fn careful(client: Client, id: u64) {
 }
 
 #[test]
-fn client_that_asks_again_when_it_does_not_know_is_found() {
+fn retry_after_an_unknown_outcome_is_detected() {
     let failure = find(0..300, |sim| six_deposits(sim, careless));
     let failure = failure.expect("a deposit is made twice");
     assert_eq!(*failure.panic.downcast::<&str>().unwrap(), "money from nowhere");
@@ -97,7 +97,7 @@ fn client_that_asks_again_when_it_does_not_know_is_found() {
 }
 
 #[test]
-fn client_that_reads_and_writes_in_two_calls_is_found() {
+fn read_modify_write_across_two_calls_is_detected() {
     let racy = async |client: Client| {
         let Ok(seen) = client.call(|| Ok::<_, ()>(read("counter"))).await else { return };
         let write = move || {
@@ -117,7 +117,7 @@ fn client_that_reads_and_writes_in_two_calls_is_found() {
 }
 
 #[test]
-fn function_that_remembers_outside_the_store_is_found() {
+fn state_kept_outside_the_store_is_detected() {
     thread_local!(static CALLS: Cell<u64> = const { Cell::new(0) });
     let remembers = || {
         CALLS.set(CALLS.get() + 1);

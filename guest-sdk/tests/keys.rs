@@ -99,12 +99,12 @@ proptest! {
     })]
 
     #[test]
-    fn order_is_kept(a in any_parts(), b in any_parts()) {
+    fn encoding_preserves_order(a in any_parts(), b in any_parts()) {
         prop_assert_eq!(key(&a).cmp(&key(&b)), a.cmp(&b));
     }
 
     #[test]
-    fn parts_come_back(parts in any_parts()) {
+    fn parts_round_trip(parts in any_parts()) {
         let key = key(&parts);
         let (tag, read) = Parts::of(key.as_bytes()).unwrap();
         prop_assert_eq!(tag, b"t");
@@ -112,7 +112,7 @@ proptest! {
     }
 
     #[test]
-    fn exactly_keys_below_are_within_the_bounds(above in any_parts(), other in any_parts()) {
+    fn bounds_contain_exactly_the_descendant_keys(above in any_parts(), other in any_parts()) {
         let (above_key, other_key) = (key(&above), key(&other));
         let is_below = other.len() > above.len() && other.starts_with(&above);
         let (start, end) = above_key.bounds_below();
@@ -127,7 +127,7 @@ proptest! {
     }
 
     #[test]
-    fn bytes_are_refused_or_are_the_one_format_of_a_key(bytes in prop::collection::vec(
+    fn only_canonical_encodings_are_accepted(bytes in prop::collection::vec(
         prop_oneof![Just(0u8), Just(0xff), 1..=2u8, 0x0b..=0x1du8, 0x26..=0x27u8, any::<u8>()],
         0..16,
     )) {
@@ -150,7 +150,7 @@ proptest! {
 }
 
 #[test]
-fn bytes_are_those_of_the_tuple_layer() {
+fn encoding_matches_the_tuple_layer() {
     let check = |key: Key, bytes: &[u8]| assert_eq!(key.as_bytes(), [b"{t}", bytes].concat());
     let new = || Key::tagged("t");
     check(new().part(b"foo\0bar"), b"\x01foo\0\xffbar\0");
@@ -164,7 +164,7 @@ fn bytes_are_those_of_the_tuple_layer() {
 }
 
 #[test]
-fn wrong_reads_have_typed_errors() {
+fn invalid_reads_return_typed_errors() {
     let key = Key::tagged("t").part(-1).part("a");
     let read = || key.parts_below(key.as_bytes()).unwrap();
     assert_eq!(read().end(), Ok(()));

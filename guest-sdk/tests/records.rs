@@ -124,7 +124,7 @@ fn unknown_field_fails_unless_the_type_keeps_or_names_it() {
 }
 
 #[test]
-fn every_enum_representation_is_read_back() {
+fn every_enum_representation_round_trips() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     #[serde(tag = "kind")]
     enum Internal {
@@ -151,7 +151,7 @@ fn every_enum_representation_is_read_back() {
 }
 
 #[test]
-fn value_that_would_come_back_different_fails_at_the_write() {
+fn value_that_would_not_round_trip_fails_on_write() {
     assert_fails(call(|| store::put_as("key", &[Some(None::<u8>)])), "0: Some(None)");
     assert_fails(call(|| store::put_json("key", &Some(None::<u8>))), "Some(None)");
     assert_fails(call(|| store::put_json("key", &Some(f32::NAN))), "JSON has no NaN");
@@ -180,7 +180,7 @@ proptest! {
 
     /// The lengths cross the sizes at which a header grows.
     #[test]
-    fn any_value_is_read_back(
+    fn any_value_round_trips(
         map in prop::collection::btree_map(any::<i128>(), any::<Option<(String, f32)>>(), 0..30),
         lists in prop::collection::vec(prop::collection::vec(any::<i64>(), 0..300), 0..3),
     ) {

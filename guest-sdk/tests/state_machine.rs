@@ -61,7 +61,7 @@ fn transact(model: &mut Model, writes: Vec<WriteOp>) {
 }
 
 #[test]
-fn harness_knows_tags_as_the_router_does() {
+fn harness_and_router_agree_on_tags() {
     let keys = ["a", "b", "{a}", "{a}x", "x{a}", "{b}", "{}a", "{a", "a}", "{a}{b}", "{}{a}"];
     for (one, other) in keys.iter().flat_map(|one| keys.map(|other| (*one, other))) {
         let call = || Harness::new().run(|| [one, other].map(store::exists));
@@ -74,7 +74,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn harness_counts_versions_as_the_state_machine(
+    fn harness_and_state_machine_agree_on_versions(
         calls in prop::collection::vec(
             prop::collection::vec((0..KEYS, any::<bool>()), 0..6),
             0..12,

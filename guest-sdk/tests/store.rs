@@ -43,7 +43,7 @@ proptest! {
     })]
 
     #[test]
-    fn iterator_gives_each_key_as_it_is_then(
+    fn iterator_sees_writes_made_during_iteration(
         stored in prop::collection::btree_set(0..64u8, 0..64),
         steps in prop::collection::vec(any_step(), 0..64),
     ) {
@@ -86,7 +86,7 @@ proptest! {
 }
 
 #[test]
-fn prefix_and_reverse_go_over_many_pages() {
+fn prefix_and_reverse_scans_span_many_pages() {
     let mut shard = Harness::new().cross_shard();
     for part in 0..3u32 {
         let put = |n: u32| store::put(format!("p/{:04}", part * 1000 + n), "");
@@ -105,7 +105,7 @@ fn prefix_and_reverse_go_over_many_pages() {
 }
 
 #[test]
-fn keys_below_are_no_longer_strings() {
+fn descendant_scan_excludes_longer_sibling_strings() {
     let (a, zero) = (Key::tagged("t").part("a"), Key::tagged("t").part("a\0"));
     Harness::new().cross_shard().run(|| {
         store::put(&a, "");
@@ -125,7 +125,7 @@ struct Cart {
 }
 
 #[test]
-fn values_come_back_as_their_type() {
+fn typed_values_round_trip() {
     let cart = || Cart { items: vec![3, 300], note: Some("ring twice".into()) };
     let mut shard = Harness::new().cross_shard();
     shard.run(|| {
@@ -146,7 +146,7 @@ fn values_come_back_as_their_type() {
 }
 
 #[test]
-fn value_of_another_type_ends_the_call() {
+fn value_of_another_type_aborts_the_call() {
     let check = |value: &[u8], read: fn(), text: &str| {
         let mut shard = Harness::new().cross_shard().with("cart", value);
         let call = || {

@@ -117,7 +117,7 @@ impl Load {
             count.check(&client).await;
             (clients, acknowledged) = (clients + 1, acknowledged + count.acknowledged);
         }
-        println!("{clients} clients, {acknowledged} counts acknowledged");
+        println!("{clients} clients, {acknowledged} increments acknowledged");
         // A final scan resolves the unknown outcomes.
         Workload::new(client.clone(), self.recorder.clone(), clients, 1).scan().await;
         client.close().await;
@@ -213,7 +213,7 @@ pub fn must_be_good(directory: &str, name: &str, history: &History) -> Report {
     if !report.is_good() {
         let path = Path::new(directory).join(format!("{name}.jsonl"));
         std::fs::write(&path, history.to_json_lines()).unwrap();
-        panic!("history kept in {}: {report}", path.display());
+        panic!("history saved to {}: {report}", path.display());
     }
     println!("{report}");
     report

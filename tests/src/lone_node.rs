@@ -148,7 +148,7 @@ fn set(clock: &Clock, now: u64) {
 pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let end = Instant::now() + PATIENCE;
     while !is_so().await {
-        assert!(Instant::now() < end, "not in time: {what}");
+        assert!(Instant::now() < end, "timed out waiting for: {what}");
         pause().await;
     }
 }

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_of_commits_in_a_row_are_everything_once() {
+    fn shares_of_consecutive_commits_cover_everything_once() {
         for count in [1, 2, 12, 40, 150] {
             let shares = (900..900 + SHARES).map(Share::of_commit);
             let mut all: Vec<u64> = shares.flat_map(|share| share.range(1..1 + count)).collect();
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn share_is_said_as_it_is_read() {
+    fn share_round_trips_through_text() {
         for text in ["1/1", "2/3", "3/3"] {
             assert_eq!(text.parse::<Share>().unwrap().to_string(), text);
         }

@@ -139,7 +139,7 @@ impl Sweep {
         let rate = done as f64 / started.elapsed().as_secs_f64();
         let left = (all - done) as f64 / rate;
         let line = format!(
-            "{done} of {all} seeds, {} failed, {:.0} a minute, {left:.0} s left",
+            "{done} of {all} seeds, {} failed, {:.0} per minute, {left:.0} s left",
             state.report.failures.len(),
             60.0 * rate
         );

@@ -25,7 +25,7 @@ fn code(module: &str) -> Vec<&str> {
 }
 
 #[test]
-fn client_gen_writes_what_is_checked_in() {
+fn client_gen_output_matches_the_checked_in_files() {
     let check = |example: &str, checked_in: &str| {
         let written = from_path(&wit(example), &Options::default()).unwrap();
         assert!(
@@ -114,7 +114,7 @@ fn manifest() -> Manifest {
 }
 
 #[test]
-fn client_gen_takes_the_name_that_calls_use() {
+fn client_gen_accepts_the_component_name_to_call() {
     let module = from_path(&wit("bank"), &named("team/bank-v2")).unwrap();
     for text in ["pub struct TeamBankV2 {", "Self::named(client, \"team/bank-v2\")"] {
         assert!(module.contains(text), "{text}");
@@ -122,7 +122,7 @@ fn client_gen_takes_the_name_that_calls_use() {
 }
 
 #[test]
-fn client_gen_has_the_types_of_an_interface_that_the_world_uses() {
+fn client_gen_includes_types_from_used_interfaces() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("w.wit");
     let text = "package a:b;

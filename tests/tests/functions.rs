@@ -161,7 +161,7 @@ fn functions_manifest_has_the_types_of_the_world() {
 
 /// The design assumes that a lean guest is small and uses little fuel.
 #[test]
-fn functions_guests_are_lean() {
+fn functions_guests_are_small() {
     let bytes = component("bank");
     assert!(bytes.len() < 64 << 10, "bank has {} bytes", bytes.len());
     let (outcomes, _) = bank(Level::Speed);
@@ -171,7 +171,7 @@ fn functions_guests_are_lean() {
 }
 
 #[test]
-fn functions_same_call_costs_the_same_every_time() {
+fn functions_call_cost_is_deterministic() {
     let mut shard = Shard::new(Level::Speed);
     shard.upload("bank");
     shard.call("bank", "open", &["ada".into(), 100u64.into()]);

@@ -466,7 +466,7 @@ fn numbers_in_the_harness_match_the_code() {
 }
 
 #[test]
-fn numbers_that_are_wrong_are_named() {
+fn numbers_that_do_not_match_are_reported() {
     let phrase = ("at most {} keys and {}", vec![n(1024u64), bytes(4u64 << 20)]);
     let check = |text: &str, found: usize, error: &str| {
         let (numbers, errors) = compare("a.md", &one_line(text), &phrase);

@@ -90,7 +90,7 @@ fn golden_scripts_for_placement_match() {
 }
 
 #[test]
-fn every_area_of_scripts_is_run() {
+fn every_script_directory_is_run() {
     let found: Vec<String> = files("")
         .iter()
         .map(|path| path.file_name().unwrap().to_string_lossy().into_owned())
@@ -99,7 +99,7 @@ fn every_area_of_scripts_is_run() {
 }
 
 #[test]
-fn a_script_that_prints_something_else_is_found() {
+fn script_output_mismatch_is_detected() {
     let wanted = "# A claim.\nset a 1\n---\nset a: version 2\ncommitted at revision 1\n";
     let got = run(wanted);
     assert_eq!(

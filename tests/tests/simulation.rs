@@ -90,7 +90,7 @@ impl Simulator {
 }
 
 #[test]
-fn simulation_is_decided_by_its_seed() {
+fn simulation_is_deterministic_for_a_seed() {
     let simulator = Simulator::build();
     let directory = scratch().unwrap();
     let trace = |seed: u64, name: &str| {
@@ -114,7 +114,7 @@ fn simulation_is_decided_by_its_seed() {
 }
 
 #[test]
-fn simulation_sweep_keeps_every_promise() {
+fn simulation_sweep_upholds_every_invariant() {
     Simulator::build().must_pass(&[], SEEDS);
 }
 
@@ -125,7 +125,7 @@ fn simulation_sweep_keeps_every_promise() {
 /// Two leaders in one term are not a bug. openraft orders leaders by term and node, so the higher
 /// node may depose the lower one within a term (`invariants/terms.rs`).
 #[test]
-fn simulation_scenarios_of_the_past_stay_fixed() {
+fn simulation_regression_scenarios_pass() {
     let scenarios: [(&str, &str); 12] = [
         // Seed 8. The leader of shard 0 changed the membership of all shards. A shard led by
         // another node rejected the change, and the two leaders redirected the client to each
@@ -196,7 +196,7 @@ fn simulation_scenarios_of_the_past_stay_fixed() {
 /// Seed 28: the client received a conflict, yet the transaction committed. The client had retried
 /// after a late response. The second attempt hit a conflict, which was returned immediately because
 /// nothing had been decided; the first attempt then found the conflict gone and committed. Such a
-/// response is now logged first. See `core/tests/two_phase_answers.rs`.
+/// response is now logged first. See `core/tests/two_phase_outcomes.rs`.
 ///
 /// Seed 171 (with a bug injected at the time): a cross-shard call could not find its component,
 /// because a new leader had not yet applied the upload. Reads go to the leaders and are validated
@@ -206,7 +206,7 @@ fn simulation_scenarios_of_the_past_stay_fixed() {
 /// entry. For a closed or unknown session, applying it panicked. For an acknowledged request, it
 /// left an outcome on only some replicas. Now such an entry has no effect.
 #[test]
-fn simulation_transactions_across_shards_keep_their_guarantees() {
+fn simulation_cross_shard_transactions_keep_their_guarantees() {
     let args = ["--workload", "crossshard", "--workload", "branches", "--shards", "5"];
     Simulator::build().must_pass(&args, CROSS_SHARD_SEEDS);
 }
@@ -221,20 +221,20 @@ fn simulation_five_voters_serve_in_every_partition_with_a_majority() {
 /// A partitioned member believes that it forms a quorum with an empty replica. The random faults in
 /// "a replica comes back empty" above rarely produce this case.
 #[test]
-fn simulation_replica_that_comes_back_empty_elects_nobody() {
+fn simulation_wiped_replica_does_not_help_elect_a_leader() {
     Simulator::build().must_pass(&["--scenario", "comeback"], SCENARIO_SEEDS);
 }
 
 /// A partitioned node has an outdated access list and serves stale reads.
 #[test]
-fn simulation_client_without_permissions_is_served_by_no_node() {
+fn simulation_every_node_rejects_a_client_without_permissions() {
     Simulator::build().must_pass(&["--scenario", "removal"], SCENARIO_SEEDS);
 }
 
 /// Seeds 1 and 7 of the second sweep: `backup check` reported a valid backup as corrupt. A
 /// cross-shard transaction had finished after a later commit, above the revision in the manifest.
 #[test]
-fn simulation_backups_through_moves_partitions_and_power_failures_are_restored() {
+fn simulation_backups_restore_despite_moves_partitions_and_power_failures() {
     let args = "--workload restores --nodes 5 --shards 3 --fault move --fault partition --fault \
         powerfailure";
     let simulator = Simulator::build();
@@ -246,7 +246,7 @@ fn simulation_backups_through_moves_partitions_and_power_failures_are_restored()
 }
 
 #[test]
-fn simulation_past_and_marks_agree_with_a_model_that_keeps_everything() {
+fn simulation_historical_reads_and_watermarks_match_the_model() {
     Simulator::build().must_pass(&[POINTS_IN_TIME], CROSS_SHARD_SEEDS);
 }
 
@@ -326,12 +326,12 @@ fn conditions(bug: Bug) -> &'static str {
 }
 
 #[test]
-fn simulation_hostile_principal_harms_nobody() {
+fn simulation_hostile_principal_cannot_affect_others() {
     Simulator::build().must_pass(&[HOSTILE], CROSS_SHARD_SEEDS);
 }
 
 #[test]
-fn simulation_operator_gets_out_of_every_failure() {
+fn simulation_operator_recovers_from_every_failure() {
     let simulator = Simulator::build();
     for scenario in ["replace", "rollback", "recovery"] {
         simulator.must_pass(&["--scenario", scenario], SCENARIO_SEEDS);
@@ -339,22 +339,22 @@ fn simulation_operator_gets_out_of_every_failure() {
 }
 
 #[test]
-fn simulation_replica_that_computes_otherwise_is_found_and_rejoins() {
+fn simulation_diverged_replica_is_detected_and_rejoins() {
     Simulator::build().must_pass(&["--scenario", "diverge"], SCENARIO_SEEDS);
 }
 
 #[test]
-fn simulation_nodes_of_two_versions_go_over_to_the_newer_profile() {
+fn simulation_mixed_version_cluster_upgrades_to_the_newer_profile() {
     Simulator::build().must_pass(&["--scenario", "upgrade"], SCENARIO_SEEDS);
 }
 
 #[test]
-fn simulation_copied_removed_half_lost_and_moved_directories_do_no_harm() {
+fn simulation_copied_removed_incomplete_and_moved_directories_are_safe() {
     Simulator::build().must_pass(&["--scenario", "directories"], SCENARIO_SEEDS);
 }
 
 #[test]
-fn simulation_refuses_what_it_does_not_know() {
+fn simulation_rejects_unknown_arguments() {
     for args in [&["run", "--bug", "none", "1"][..], &["run", "--workload", "chess", "1"]] {
         let output = Command::new(SIM).args(args).output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{args:?}");

@@ -54,7 +54,7 @@ fn problem() -> impl Strategy<Value = Problem> {
 
 proptest! {
     #[test]
-    fn typed_values_plain(
+    fn typed_values_simple_types_round_trip(
         (a, b, c, d) in any::<(i8, u8, i16, u16)>(),
         (e, f, g, h) in any::<(i32, u32, i64, u64)>(),
         others in others(),
@@ -70,7 +70,7 @@ proptest! {
     }
 
     #[test]
-    fn typed_values_inside_each_other(
+    fn typed_values_nested_types_round_trip(
         color in color(),
         figure in figure(),
         problems in prop::collection::vec(problem(), 0..4),
@@ -92,7 +92,7 @@ proptest! {
 }
 
 #[test]
-fn typed_values_are_exact_at_the_edges() {
+fn typed_values_are_exact_at_the_boundaries() {
     check((i8::MIN, i16::MIN, i32::MIN, i64::MIN));
     check((u8::MAX, u16::MAX, u32::MAX, u64::MAX));
     check(('\0', char::MAX, String::new(), Vec::<u8>::new(), Vec::<String>::new()));

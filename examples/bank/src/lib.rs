@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn transfer_to_oneself_that_makes_money_is_found() {
+    fn self_transfer_that_creates_money_is_detected() {
         // Without the check for equal names, the second write would overwrite the first.
         let unchecked = |from: String, to: String, amount: u64| {
             let (from_key, to_key) = (key(&from), key(&to));

@@ -23,7 +23,7 @@ use crate::failure::Failure;
 /// Run an end-to-end demo on real data.
 #[derive(Debug, Parser)]
 struct Options {
-    /// The aspen binary [default: in the directory of this program]
+    /// The aspen binary [default: next to this binary]
     #[arg(long)]
     aspen: Option<PathBuf>,
     /// The function's crate.
@@ -32,7 +32,7 @@ struct Options {
     /// The CSV file with the purchases to count.
     #[arg(long, default_value = "examples/purchases/purchases.csv")]
     input: PathBuf,
-    /// Calls in flight at the same time.
+    /// Number of concurrent calls.
     #[arg(long, default_value_t = 256)]
     in_flight: usize,
 }

@@ -23,7 +23,7 @@ fn show(shard: &mut Harness) -> (u64, u64, u64) {
 }
 
 #[test]
-fn reserved_units_are_sold_or_come_back() {
+fn reserved_units_are_sold_or_released() {
     let mut shard = shard_with(10);
     assert_eq!(reserve(&mut shard, "a", 3, 1000), Ok(1000));
     assert_eq!(reserve(&mut shard, "b", 4, 1000), Ok(1000));
@@ -36,7 +36,7 @@ fn reserved_units_are_sold_or_come_back() {
 }
 
 #[test]
-fn repeats_change_nothing() {
+fn retries_are_idempotent() {
     let mut shard = shard_with(10);
     assert_eq!(reserve(&mut shard, "a", 3, 1000), Ok(1000));
     shard.set_time(500);
@@ -51,7 +51,7 @@ fn repeats_change_nothing() {
 }
 
 #[test]
-fn reservation_ends_at_its_time() {
+fn reservation_expires_at_its_deadline() {
     let mut shard = shard_with(10);
     reserve(&mut shard, "a", 8, 1000).unwrap();
     shard.set_time(999);
@@ -65,7 +65,7 @@ fn reservation_ends_at_its_time() {
 }
 
 #[test]
-fn many_lapse_in_bounded_steps() {
+fn reservations_expire_in_bounded_batches() {
     let mut shard = shard_with(1000);
     for order in 0..1000 {
         reserve(&mut shard, &order.to_string(), 1, 10).unwrap();

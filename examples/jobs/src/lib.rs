@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn lapsed_lease_makes_a_job_available() {
+    fn expired_lease_makes_a_job_available() {
         let mut shard = queue_of(&["a", "b"]);
         take(&mut shard);
         shard.set_time(99);
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn extended_lease_lasts() {
+    fn extending_a_lease_delays_its_expiry() {
         let mut shard = queue_of(&["a"]);
         take(&mut shard);
         let extend = |attempt| move || Jobs::extend("q".into(), 1, attempt, 500);

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn ranks_are_those_of_the_list_under_faults() {
+    fn ranks_match_the_listing_under_faults() {
         faults::check(0..100, |sim| {
             sim.invariant(|| {
                 for (player, score, rank) in top(100) {

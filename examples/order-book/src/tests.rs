@@ -25,7 +25,7 @@ fn show(shard: &mut Harness) -> [Vec<(u64, u64, u64)>; 2] {
 }
 
 #[test]
-fn best_price_trades_first_then_the_oldest() {
+fn orders_match_by_price_then_time() {
     let mut shard = Harness::new();
     place(&mut shard, "ada", Side::Sell, 102, 5);
     place(&mut shard, "ben", Side::Sell, 101, 5);
@@ -44,7 +44,7 @@ fn best_price_trades_first_then_the_oldest() {
 }
 
 #[test]
-fn cancelled_order_trades_no_more() {
+fn cancelled_order_does_not_trade() {
     let mut shard = Harness::new();
     place(&mut shard, "ada", Side::Sell, 10, 5);
     place(&mut shard, "ben", Side::Buy, 10, 2);

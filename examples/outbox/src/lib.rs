@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn orders_have_numbers_and_wait_for_their_delivery() {
+    fn orders_are_numbered_and_queued_for_delivery() {
         let mut shard = Harness::new();
         let mut order = |item: &str| shard.call(|| Outbox::order("s".into(), item.into()));
         assert_eq!((order("tea"), order("milk")), (Ok(1), Ok(2)));

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn purchases_add_up_per_month_and_in_all() {
+    fn purchases_add_up_per_month_and_in_total() {
         let mut shard = Harness::new();
         record(&mut shard, "1997-01-01", 2, 2954).unwrap();
         record(&mut shard, "1997-01-01", 2, 2954).unwrap();
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn totals_of_all_add_up_the_customers_whose_numbers_begin_so() {
+    fn totals_sum_the_customers_with_an_id_prefix() {
         let mut shard = Harness::new().cross_shard();
         record(&mut shard, "1997-01-01", 2, 2954).unwrap();
         for customer in ["07", "075", "08"] {
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn overflow_keeps_month_and_total_together() {
+    fn overflow_keeps_month_and_total_consistent() {
         let mut shard = Harness::new().with("{07592}/total", format!("1 1 {}", u64::MAX));
         let error = record(&mut shard, "1997-01-01", 1, 1).unwrap_err();
         assert_eq!(error, "{07592}/total would overflow");

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn new_rules_keep_what_is_there() {
+    fn reconfiguring_a_bucket_adds_no_tokens() {
         let mut shard = bucket(10, 1);
         take(&mut shard, 4);
         shard.call(|| RateLimiter::configure("api".into(), 3, 1)).unwrap();
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_is_given_than_the_rules_say_under_faults() {
+    fn rate_limit_is_never_exceeded_under_faults() {
         faults::check(0..200, |sim| {
             let start = || {
                 store::put_u64("{api}/start", context::time_ms());

@@ -218,7 +218,7 @@ mod tests {
     use crate::{context, store};
 
     #[test]
-    fn error_and_panic_throw_the_writes_away() {
+    fn error_and_panic_discard_writes() {
         let mut shard = Harness::new().cross_shard().with("key", "old");
         let change = || {
             store::put("key", "new");
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_count_as_in_the_state_machine() {
+    fn versions_match_the_state_machine() {
         let mut shard = Harness::new().cross_shard().with("key", "1");
         shard.run(|| {
             store::delete("key");
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn context_is_what_the_test_says() {
+    fn context_is_set_by_the_test() {
         let mut shard = Harness::new().with("key", "");
         shard.set_time(5).set_seed(6).set_caller([7; 32]).set_principal("ada", &["till", "clerk"]);
         shard.run(|| {
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_hold() {
+    fn limits_are_enforced() {
         let fails = |call: fn()| {
             let mut shard = Harness::new().cross_shard();
             catch_unwind(AssertUnwindSafe(|| shard.run(call))).unwrap_err();

@@ -266,7 +266,7 @@ mod tests {
     use crate::txn_print::print;
 
     #[test]
-    fn txn_statement_is_printed_as_it_is_read() {
+    fn txn_statement_round_trips_through_text() {
         for statement in [
             "read a version 3",
             "read a mod 7",
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn txn_parts_follow_each_other() {
+    fn txn_sections_are_parsed_in_order() {
         let text = "# a comment\nread a absent # another\n\n  then\n set\ta  1\nelse\nget a\n";
         let read = parse(text).unwrap();
         let counts =
@@ -322,13 +322,13 @@ mod tests {
     }
 
     #[test]
-    fn txn_escape_stands_for_a_byte_also_outside_quotes() {
+    fn txn_byte_escapes_work_outside_quotes() {
         let read = parse(r#"get a\x00\\ # as `aspen scan` prints a key"#).unwrap();
         assert_eq!(read.then, [Operation::Get(Key::new(&b"a\0\\"[..]).unwrap())]);
     }
 
     #[test]
-    fn txn_keyword_in_quotes_is_a_key_like_any_other() {
+    fn txn_quoted_keyword_is_an_ordinary_key() {
         let read = parse("set then else\nset \"ttl\" ttl ttl 1s").unwrap();
         assert_eq!(print(&read), "set then else\nset ttl ttl ttl 1s\n");
         let quoted = parse("\"set\" a 1").unwrap_err().to_string();
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn txn_error_names_the_line_and_what_should_stand_there() {
+    fn txn_error_reports_the_line_and_the_expected_token() {
         let check = |text: &str, want: &str| {
             assert_eq!(parse(text).unwrap_err().to_string(), want, "{text}");
         };

@@ -80,7 +80,7 @@ fn children(of: u32) -> Vec<u32> {
 }
 
 #[test]
-fn bombs_beyond_the_limits_reach_no_compiler() {
+fn bombs_over_the_limits_are_rejected_before_compilation() {
     let refused = |bytes: Vec<u8>, what: &str| {
         let start = Instant::now();
         let error = check(&bytes).unwrap_err().to_string();
@@ -98,7 +98,7 @@ fn bombs_beyond_the_limits_reach_no_compiler() {
 }
 
 #[test]
-fn bomb_within_the_limits_is_stopped_by_its_time() {
+fn bomb_within_the_limits_hits_the_compile_timeout() {
     let bomb = hard(24);
     check(&bomb).unwrap();
     let start = Instant::now();
@@ -109,7 +109,7 @@ fn bomb_within_the_limits_is_stopped_by_its_time() {
 }
 
 #[test]
-fn bomb_within_the_limits_is_stopped_by_its_memory() {
+fn bomb_within_the_limits_hits_the_compiler_memory_cap() {
     let apart = CompileCheck::new(ASPEN, "compile-check").with_limits(60, 160);
     let error = run(apart, Level::Speed, &hard(24), &|| false).unwrap_err();
     assert!(matches!(error, CompileError::TooLarge { .. }), "{error}");

@@ -67,7 +67,7 @@ fn run(directory: &Path, cluster: &Path) {
 /// Requires `make language-toolchains`. A missing toolchain is skipped with a message, or fails the
 /// test if `CI` is set. Languages run sequentially because compilation is slow.
 #[test]
-fn process_functions_in_other_languages_do_what_the_one_in_rust_does() {
+fn process_functions_in_other_languages_match_rust() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples");
     let toolchains = [
         ("bank-c", ".clang"),
@@ -120,7 +120,7 @@ fn add_typescript_tests(project: &Path) {
 
 /// Runs the SDK's tests with `aspen test`, then shows that a node gives the same results.
 #[test]
-fn process_typescript_function_does_the_same_in_its_tests_and_on_a_node() {
+fn process_typescript_function_behaves_the_same_in_tests_and_on_a_node() {
     let tools = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/bank-js/node_modules");
     if !tools.exists() {
         assert!(std::env::var_os("CI").is_none(), "no toolchain for TypeScript");

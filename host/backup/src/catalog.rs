@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn rewind_reports_what_it_cannot_bring_back() {
+    fn rewind_reports_what_it_cannot_restore() {
         let undo = |time, before| Undo { time, before };
         let listed = Functions {
             components: vec!["a".into()],

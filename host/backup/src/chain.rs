@@ -146,7 +146,7 @@ mod tests {
     use crate::files::Keys;
 
     #[test]
-    fn chain_begins_after_a_time_before_its_latest_gap() {
+    fn chain_does_not_cover_times_before_its_latest_gap() {
         let directory = tempfile::tempdir().unwrap();
         let files = Files::new(directory.path(), Keys::default());
         assert!(!begins_after(&files, 5).unwrap(), "no segment");

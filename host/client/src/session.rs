@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn numbers_in_flight_never_span_more_than_the_window() {
+    async fn in_flight_sequence_numbers_stay_within_the_window() {
         let session = Session::new(SessionId::new(1));
         let first = session.slot().await;
         let mut rest = vec![];

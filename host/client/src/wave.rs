@@ -175,7 +175,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn printed_value_is_read_back(
+        fn value_round_trips_through_text(
             (ty, val) in any_type().prop_flat_map(|ty| (Just(ty.clone()), any_val(&ty)))
         ) {
             let printed = text(&val);
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn wave_reads_what_people_write() {
+    fn wave_parses_handwritten_input() {
         let check = |ty: Type, text: &str, want: &str| {
             let val = parse(&field("x", ty), text).map_err(|error| error.to_string());
             assert_eq!(val.as_ref().map(super::text), Ok(want.into()), "{text}");
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn wave_error_names_place_and_type() {
+    fn wave_error_reports_position_and_type() {
         let check = |ty: Type, text: &str, want: &str| {
             let error = parse(&field("x", ty), text).unwrap_err().to_string();
             assert_eq!(error, format!("argument x: {want}"), "{text}");

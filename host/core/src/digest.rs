@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_do_not_run_together() {
+    fn part_boundaries_affect_the_digest() {
         let of = |parts: &[&[u8]]| {
             let mut builder = DigestBuilder::after(Digest::default());
             parts.iter().for_each(|part| {

@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn order_of_keys_is_order_of_bytes() {
+    fn keys_sort_bytewise() {
         let mut all = vec![];
         for length in [0, 7, 8, 15, 16, 17] {
             for (fill, end) in
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn range_up_to_a_key_ends_with_the_key() {
+    fn range_up_to_a_key_includes_the_key() {
         let c = Key::try_from("c").unwrap();
         let check = |range: KeyRange, reverse: bool, want: KeyRange| {
             assert_eq!(range.up_to(&c, reverse), want, "{range:?} {reverse}");

@@ -25,7 +25,7 @@ use aspen_core::view::{Components, View};
 use shard::{Native, Shard, call, delete, key, read, request, set, value_of, versions};
 
 #[test]
-fn every_write_counts_version_and_revision() {
+fn every_write_increments_version_and_revision() {
     let mut shard = Shard::new();
     assert_eq!(versions(shard.transact(vec![], vec![set("a", "1"), set("b", "1")])), [1, 1]);
     assert_eq!(versions(shard.transact(vec![], vec![set("a", "2")])), [2]);
@@ -34,7 +34,7 @@ fn every_write_counts_version_and_revision() {
 }
 
 #[test]
-fn recreated_key_counts_from_one_at_a_later_revision() {
+fn recreated_key_restarts_at_version_one_with_a_later_revision() {
     let mut shard = Shard::new();
     shard.transact(vec![], vec![set("a", "1")]);
     assert_eq!(versions(shard.transact(vec![], vec![delete("a")])), [1]);
@@ -49,7 +49,7 @@ fn recreated_key_counts_from_one_at_a_later_revision() {
 }
 
 #[test]
-fn transaction_without_effect_leaves_the_revision() {
+fn noop_transaction_does_not_advance_the_revision() {
     let mut shard = Shard::new();
     assert_eq!(versions(shard.transact(vec![], vec![delete("nothing")])), [0]);
     shard.transact(vec![], vec![]);
@@ -65,7 +65,7 @@ fn key_written_twice_in_one_transaction_keeps_the_last_value() {
 }
 
 #[test]
-fn conflict_names_every_failed_read_and_writes_nothing() {
+fn conflict_reports_every_failed_read_and_writes_nothing() {
     let mut shard = Shard::new();
     shard.transact(vec![], vec![set("a", "1")]);
     let reads = vec![
@@ -111,7 +111,7 @@ fn repeated_request_is_applied_once_and_gets_the_first_outcome() {
 }
 
 #[test]
-fn request_of_an_unknown_key_to_the_session_is_refused() {
+fn session_rejects_a_request_from_another_client_key() {
     let mut shard = Shard::new();
     let (stamp, request) = (Timestamp::new(1), shard.next());
     let caller = Caller::new([9; 32]);
@@ -200,7 +200,7 @@ fn oversized_transaction_is_rejected() {
 }
 
 #[test]
-fn upload_names_a_component_and_a_second_one_replaces_the_name() {
+fn upload_creates_an_alias_and_a_second_upload_repoints_it() {
     let mut shard = Shard::new();
     let name = Name::new("bank").unwrap();
     let upload = |bytes: &'static [u8]| {
@@ -225,7 +225,7 @@ fn upload_names_a_component_and_a_second_one_replaces_the_name() {
 }
 
 #[test]
-fn digest_distinguishes_shards_that_applied_something_else() {
+fn digest_distinguishes_shards_that_applied_different_entries() {
     let digest = |values: &[&str]| {
         let mut shard = Shard::new();
         for value in values {

@@ -29,7 +29,7 @@ fn expiring(text: &str, expiry: Expiry) -> WriteOp {
 }
 
 #[test]
-fn each_change_names_its_cause() {
+fn each_change_records_its_cause() {
     let mut shard = Shard::new();
     shard.transact(vec![], vec![set("a", "1"), expiring("b", Expiry::After(50))]);
     shard.call("append");
@@ -70,7 +70,7 @@ fn each_change_names_its_cause() {
 }
 
 #[test]
-fn values_before_that_are_too_large_together_are_not_kept() {
+fn oversized_previous_values_are_not_retained() {
     let mut shard = Shard::new();
     // Use more keys than `shard` tracks, because its check expects all values.
     shard.transact(vec![], (0..300).map(|number| set(&number.to_string(), "1")).collect());
@@ -92,7 +92,7 @@ fn values_before_that_are_too_large_together_are_not_kept() {
 }
 
 #[test]
-fn changes_that_are_too_large_begin_the_change_log_again() {
+fn oversized_change_set_resets_the_change_log() {
     let mut shard = Shard::new();
     let leases = [1, 2].map(|number| LeaseId::new(number).on(ShardId::new(0)));
     let name = |lease: usize, number: usize| format!("{lease}/{number}/{}", "k".repeat(1_000));

@@ -97,7 +97,7 @@ fn alias_rollback_appears_in_its_history() {
 }
 
 #[test]
-fn component_goes_with_the_last_name_that_mentions_it() {
+fn component_is_deleted_with_its_last_alias() {
     let mut shard = Shard::default();
     shard.upload("a", "one");
     shard.upload("a", "two");
@@ -209,7 +209,7 @@ fn names_and_components_are_bounded() {
 }
 
 #[test]
-fn text_of_a_component_is_its_name_or_its_hash() {
+fn component_reference_is_a_name_or_a_hash() {
     let hash = hash("one");
     for component in [ComponentRef::Hash(hash), ComponentRef::Name(name("a/b-1"))] {
         assert_eq!(component.to_string().parse(), Ok(component));

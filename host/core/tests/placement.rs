@@ -61,7 +61,7 @@ fn removal_that_lowers_the_fault_tolerance_needs_force() {
 }
 
 #[test]
-fn founding_spreads_replicas_evenly() {
+fn bootstrap_spreads_replicas_evenly() {
     for (nodes, factor) in [(1, 1), (1, 3), (2, 3), (3, 3), (4, 3), (5, 3), (5, 5), (7, 3), (16, 5)]
     {
         for shards in [1, 2, 8, 13, 256] {
@@ -79,7 +79,7 @@ fn founding_spreads_replicas_evenly() {
 }
 
 #[test]
-fn factors_are_one_three_and_five() {
+fn replication_factor_is_one_three_or_five() {
     for factor in [0, 2, 4, 6] {
         let refused = Placement::initial([(id(1), address(1))], 8, factor).unwrap_err();
         assert_eq!(refused, PlacementError::Factor { factor });
@@ -87,7 +87,7 @@ fn factors_are_one_three_and_five() {
 }
 
 #[test]
-fn nodes_that_join_take_replicas_until_there_are_enough() {
+fn joining_nodes_get_replicas_up_to_the_replication_factor() {
     let mut placement = cluster(1, 4, 3);
     for node in 2..=4 {
         let alive = all(&placement);
@@ -108,7 +108,7 @@ fn nodes_that_join_take_replicas_until_there_are_enough() {
 }
 
 #[test]
-fn join_that_was_interrupted_may_continue_at_another_address() {
+fn interrupted_join_may_resume_at_another_address() {
     let mut placement = cluster(1, 4, 3);
     let alive = all(&placement);
     let elsewhere = address(2).replace("4002", "4999");
@@ -186,7 +186,7 @@ fn removal_without_majority_is_refused_with_its_reason() {
 }
 
 #[test]
-fn one_move_of_a_shard_at_a_time() {
+fn shard_has_at_most_one_move_in_flight() {
     let mut placement = cluster(5, 1, 3);
     let (alive, shard) = (all(&placement), ShardId::new(0));
     let to = |to| PlacementChange::Move { shard, from: None, to: id(to) };
@@ -245,7 +245,7 @@ proptest! {
     /// live quorum, departing nodes gain no replicas, ids increase, and an unobstructed rebalance
     /// evens out the replica counts.
     #[test]
-    fn changes_keep_the_map_sound(
+    fn changes_preserve_the_map_invariants(
         nodes in 1..6u64, factor in prop::sample::select(vec![1u8, 3, 5]),
         steps in prop::collection::vec(step(), 0..24),
     ) {

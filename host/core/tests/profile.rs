@@ -33,7 +33,7 @@ fn profile_is_switched_by_an_entry_and_is_part_of_the_digest() {
 }
 
 #[test]
-fn profile_that_the_binary_does_not_know_is_a_fault_of_the_host() {
+fn unsupported_profile_is_a_host_error() {
     let mut shard = Shard::new();
     let unknown = ProfileId::new(NEWEST_PROFILE.get() + 1);
     let reported = |fault: aspen_core::view::HostError| fault.source().unwrap().to_string();

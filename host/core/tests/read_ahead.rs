@@ -115,7 +115,7 @@ fn read_ahead_reads_a_range_page_by_page_in_both_directions() {
 
 /// A function that takes the head of a queue does not depend on the later items.
 #[test]
-fn read_ahead_names_a_range_up_to_the_last_key_that_was_reported() {
+fn read_ahead_records_a_range_up_to_the_last_returned_key() {
     for (reverse, wanted, want) in [
         (false, 1, "a..b+"),
         (false, 2, "a..c+"),

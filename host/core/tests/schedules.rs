@@ -107,7 +107,7 @@ fn schedule_remains_aligned_and_coalesces_missed_runs() {
 }
 
 #[test]
-fn schedules_run_one_an_entry_in_order_of_time_and_name() {
+fn schedules_run_one_per_entry_ordered_by_time_and_name() {
     let mut shard = Shard::new();
     for (it, at) in [("c", 3_000), ("b", 2_000), ("a", 3_000)] {
         shard.schedule(new(it, "append", FirstRun::At(Timestamp::new(at)), None));
@@ -125,7 +125,7 @@ fn schedules_run_one_an_entry_in_order_of_time_and_name() {
 }
 
 #[test]
-fn schedule_continues_after_a_run_that_failed_and_reports() {
+fn schedule_reports_a_failed_run_and_continues() {
     let mut shard = Shard::new();
     let ends = [
         ("abort", Ok(CallEndKind::Aborted)),
@@ -151,7 +151,7 @@ fn schedule_continues_after_a_run_that_failed_and_reports() {
 }
 
 #[test]
-fn schedule_is_replaced_by_name_and_ended() {
+fn schedule_is_replaced_and_canceled_by_name() {
     let mut shard = Shard::new();
     shard.schedule(new("s", "append", FirstRun::After(1_000), Some(1_000)));
     shard.tick(2_000);
@@ -225,7 +225,7 @@ fn schedule_outside_of_its_limits_is_refused() {
 }
 
 #[test]
-fn request_to_schedule_that_is_repeated_changes_nothing() {
+fn retried_schedule_request_is_idempotent() {
     let mut shard = Shard::new();
     let request = shard.next();
     let new = new("s", "append", FirstRun::After(1_000), None);

@@ -84,7 +84,7 @@ fn hash_is_pinned() {
 }
 
 #[test]
-fn hash_sees_every_field_of_a_record() {
+fn hash_covers_every_field_of_a_record() {
     let shard = filled();
     let whole = hash(&shard);
     let changes: [fn(&mut Record); 5] = [
@@ -111,7 +111,7 @@ fn hash_sees_every_field_of_a_record() {
 }
 
 #[test]
-fn hash_sees_names_and_what_lives_in_memory() {
+fn hash_covers_names_and_in_memory_state() {
     let shard = filled();
     let whole = hash(&shard);
     let mut model = shard.model.clone();

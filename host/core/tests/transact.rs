@@ -96,7 +96,7 @@ impl Run for Shard {
 }
 
 #[test]
-fn each_operation_sees_those_before_it() {
+fn each_operation_sees_earlier_operations() {
     let mut shard = Shard::new();
     shard.transact(vec![], vec![set("a", "1")]);
     let operations = vec![get("a"), set("a", "2").into(), get("a"), delete("a").into(), get("a")];
@@ -178,7 +178,7 @@ fn every_kind_of_write_is_one_transaction() {
 }
 
 #[test]
-fn range_read_notices_writes_creations_and_removals() {
+fn range_read_detects_updates_inserts_and_deletes() {
     let mut shard = Shard::new();
     shard.transact(vec![], vec![set("p/1", "x"), set("p/2", "x"), set("q", "x")]);
     let range = || KeyRange::prefix("p/".as_bytes());
@@ -207,7 +207,7 @@ fn range_read_notices_writes_creations_and_removals() {
 }
 
 #[test]
-fn range_read_that_cannot_be_decided_is_refused() {
+fn range_read_that_cannot_be_validated_is_rejected() {
     let mut shard = Shard::new();
     shard.transact(vec![], vec![set("a", "x")]);
     let future = refusal(shard.check(unchanged(.., 2)));
@@ -298,7 +298,7 @@ fn each_write_resets_the_ttl() {
 }
 
 #[test]
-fn lease_takes_its_keys_with_it() {
+fn revoking_a_lease_deletes_its_keys() {
     let mut shard = Shard::new();
     let lease = shard.grant(500);
     let on = Expiry::Lease(lease);
@@ -401,7 +401,7 @@ fn shard_holds_a_bounded_number_of_leases() {
 }
 
 #[test]
-fn results_that_would_not_fit_refuse_the_transaction() {
+fn transaction_with_oversized_results_is_rejected() {
     let mut shard = Shard::new();
     let large = || value_of(vec![7; 700_000]);
     let set = |text| Operation::from(WriteOp::set(key(text), large()));
@@ -430,7 +430,7 @@ fn largest_record_fits_in_a_result_and_in_a_conflict() {
 }
 
 #[test]
-fn key_may_hold_every_byte() {
+fn key_may_contain_any_byte() {
     let mut shard = Shard::new();
     for byte in 0..=u8::MAX {
         let one = Key::new(vec![byte]).unwrap();

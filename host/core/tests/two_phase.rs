@@ -92,7 +92,7 @@ fn check_point_in_time(attempt: &Attempt, transact: &Transact, keys: &[Key]) {
 }
 
 #[test]
-fn txn_cross_shard_is_done_everywhere_once_or_nowhere() {
+fn txn_cross_shard_commits_atomically_and_at_most_once() {
     for shards in [2, 3] {
         let keys: Vec<Key> = (0..shards).map(|shard| key(shard, "k")).collect();
         let then = keys.iter().map(|key| set(key, "x")).collect();
@@ -144,7 +144,7 @@ fn check_times(attempt: &Attempt, keys: &[Key]) {
 }
 
 #[test]
-fn txn_cross_shard_has_one_time_and_what_follows_is_not_before() {
+fn txn_cross_shard_has_one_timestamp_and_later_writes_never_precede_it() {
     for shards in [2, 3] {
         let keys: Vec<Key> = (0..shards).map(|shard| key(shard, "k")).collect();
         let then: Vec<_> = keys.iter().map(|key| set(key, "x")).collect();
@@ -172,7 +172,7 @@ fn finish(world: &mut World, shard: u16, nonce: u64, branch: Option<Branch>) -> 
 }
 
 #[test]
-fn txn_lock_keeps_others_out_until_it_is_finished() {
+fn txn_lock_blocks_others_until_the_transaction_finishes() {
     let (written, read, free) = (key(1, "w"), key(1, "r"), key(1, "f"));
     let mut world = World::new();
     let holds = |key: &Key| Read::key(key.clone(), Expectation::Absent);
@@ -229,7 +229,7 @@ fn txn_lock_covers_ranges_and_their_absent_keys() {
 
 /// A write on any shard invalidates an earlier read of a range that spans all shards.
 #[test]
-fn txn_range_of_all_shards_is_checked_on_each() {
+fn txn_range_spanning_all_shards_is_validated_on_each() {
     let range = aspen_core::key::KeyRange::prefix("k");
     let writes = |shard| transact(vec![], vec![set(&key(shard, "k"), "x")]);
     for changed in [None, Some(0), Some(1), Some(2)] {
@@ -297,7 +297,7 @@ fn txn_votes_include_operation_results() {
 }
 
 #[test]
-fn txn_cross_shard_refuses_what_it_cannot_do() {
+fn txn_cross_shard_rejects_unsupported_requests() {
     let (a, b) = (key(0, "a"), key(1, "b"));
     let split = |transact: &Transact| Split::new(&router(), transact).unwrap_err();
     let both =
@@ -332,7 +332,7 @@ fn txn_cross_shard_refuses_what_it_cannot_do() {
 }
 
 #[test]
-fn txn_attempt_that_is_over_or_too_old_is_not_prepared_again() {
+fn txn_finished_or_expired_attempt_is_not_prepared_again() {
     let mut world = World::new();
     let part = || transact(vec![], vec![set(&key(0, "a"), "1")]);
     let abort =

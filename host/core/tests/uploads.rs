@@ -99,7 +99,7 @@ fn out_of_order_part_is_ignored_and_reports_where_to_resume() {
 }
 
 #[test]
-fn wrong_bytes_are_refused_and_leave_nothing() {
+fn corrupt_upload_is_rejected_and_cleaned_up() {
     let mut shard = Shard::new();
     let whole = large(1);
     let component = ComponentHash::of(b"something else");
@@ -114,7 +114,7 @@ fn wrong_bytes_are_refused_and_leave_nothing() {
 }
 
 #[test]
-fn interrupted_upload_is_gone_after_its_time() {
+fn interrupted_upload_expires() {
     let mut shard = Shard::new();
     let whole = large(1);
     shard.run(part(&whole, 0));
@@ -137,7 +137,7 @@ fn interrupted_upload_is_gone_after_its_time() {
 }
 
 #[test]
-fn upload_belongs_to_who_began_it() {
+fn upload_belongs_to_its_initiator() {
     let mut shard = Shard::new();
     let whole = large(1);
     send(&mut shard, &whole);

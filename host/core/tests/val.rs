@@ -40,7 +40,7 @@ fn samples() -> Vec<Val> {
 }
 
 #[test]
-fn rust_values_become_values() {
+fn rust_values_convert_to_vals() {
     let check = |val: Val, want: Val| assert_eq!(val, want);
     check(1i8.into(), Val::S8(1));
     check(1u8.into(), Val::U8(1));
@@ -110,7 +110,7 @@ fn attacks_on_the_decoder_fail_cheaply() {
 }
 
 #[test]
-fn too_large_values_are_not_encoded() {
+fn oversized_values_are_not_encoded() {
     let long = Val::String("x".repeat(VALS_BYTES_MAX));
     assert!(matches!(encode_vals(&[long]), Err(ValError::Large { .. })));
     let mut deep = Val::Bool(true);

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn refusal_names_the_function_its_type_and_another_type() {
+    fn rejection_reports_the_function_its_type_and_an_alternative() {
         let takes = |ty: &str, flat: &str, words: &[&str]| {
             refuses(
                 &format!(
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn refusal_of_wasi_and_of_a_feature_fits_the_tool() {
+    fn wasi_and_feature_rejections_are_specific_to_the_build_tool() {
         let built_by = |tool: &str, body: &str, words: &[&str]| {
             let wasi =
                 r#"(import "wasi:clocks/wall-clock@0.2.3" (instance (export "now" (func))))"#;

@@ -97,7 +97,7 @@ mod tests {
     use crate::check::check;
 
     #[test]
-    fn component_is_warned_of_by_its_tool_and_names() {
+    fn warnings_depend_on_the_build_tool_and_export_names() {
         let of = |tool: &str, other: &str| {
             let text = format!(
                 r#"(component
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn integers_in_memory_are_right() {
+    fn integers_passed_through_memory_cause_no_warning() {
         let check = |ty: Type, param: usize, result: usize| {
             let of = |params, result| FunctionSignature { name: "f".into(), params, result };
             let with = Field { name: "a".into(), ty: ty.clone() };

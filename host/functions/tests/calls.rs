@@ -30,7 +30,7 @@ fn refused(result: &CallResult, refusal: Refusal) {
 
 /// Overwrites a key stored at version 5 and reads it back at version 6.
 #[test]
-fn functions_call_sees_its_own_writes_as_they_will_be() {
+fn functions_call_reads_its_own_writes() {
     let body = r#"(data (i32.const 0) "keyvalue")
         (func (export "run") (result i64)
             (call $put (i32.const 0) (i32.const 3) (i32.const 3) (i32.const 5))
@@ -123,7 +123,7 @@ fn functions_get_many_reads_multiple_keys() {
 
 /// Reads revision 7, time 1,000 and seed 42 from the entry, and logs a line.
 #[test]
-fn functions_context_is_that_of_the_entry() {
+fn functions_context_comes_from_the_entry() {
     let bytes = wasm(
         r#"(component
             (import "aspen:function/context@0.1.0" (instance $context
@@ -193,7 +193,7 @@ fn functions_results_keep_their_shape() {
 }
 
 #[test]
-fn functions_unknown_things_are_refused() {
+fn functions_unknown_names_are_rejected() {
     let mut shard = Shard::new();
     let hash = shard.upload(&plain(r#"(func (export "run"))"#));
     refused(&shard.call(hash, "walk", &[]), Refusal::FunctionUnknown);
@@ -204,7 +204,7 @@ fn functions_unknown_things_are_refused() {
 }
 
 #[test]
-fn functions_arguments_must_fit() {
+fn functions_arguments_must_match_the_signature() {
     let body = r#"(memory (export "m") 1)
         (func (export "r") (param i32 i32 i32 i32) (result i32) (i32.const 64))
         (func (export "run") (param i32 i32 i64))"#;
@@ -228,7 +228,7 @@ fn functions_arguments_must_fit() {
 
 /// `func(list<u8>) -> result<list<u8>, string>` that returns its argument.
 #[test]
-fn functions_bytes_have_a_fast_way() {
+fn functions_bytes_use_a_fast_path() {
     let body = r#"(memory (export "m") 4)
         (func (export "r") (param i32 i32 i32 i32) (result i32) (i32.const 64))
         (func (export "run") (param i32 i32) (result i32)
@@ -249,7 +249,7 @@ fn functions_bytes_have_a_fast_way() {
 }
 
 #[test]
-fn functions_compile_ahead_and_calls_find_the_same_component() {
+fn functions_precompilation_and_calls_share_a_component() {
     let mut shard = Shard::new();
     let bytes = plain(r#"(func (export "run"))"#);
     let hash = shard.upload(&bytes);
@@ -260,7 +260,7 @@ fn functions_compile_ahead_and_calls_find_the_same_component() {
 }
 
 #[test]
-fn functions_compiled_code_survives_on_disk_and_corruption_is_noticed() {
+fn functions_compiled_code_persists_and_corruption_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     let options = || Options { cache: Some(dir.path().to_path_buf()), ..Options::default() };
     let bytes = typed(r#"(func (export "run") (result i64) (i64.const 7))"#, "(result u64)", "");
@@ -281,7 +281,7 @@ fn functions_compiled_code_survives_on_disk_and_corruption_is_noticed() {
 }
 
 #[test]
-fn functions_upload_check_names_the_thing() {
+fn functions_upload_check_reports_the_offending_item() {
     let error = |bytes: &[u8]| check(bytes).unwrap_err().to_string();
     let has = |bytes: &[u8], parts: &[&str]| {
         let error = error(bytes);
@@ -333,7 +333,7 @@ fn uses(interface: &str, more: &str) -> Bytes {
 }
 
 #[test]
-fn functions_may_use_types_of_an_interface_of_their_own() {
+fn functions_may_use_types_from_their_own_interface() {
     let bytes = uses("demo:shapes/shapes@1.2.0", "");
     let manifest = check(&bytes).unwrap();
     let signatures: Vec<String> = manifest.functions.iter().map(ToString::to_string).collect();
@@ -378,7 +378,7 @@ fn functions_upload_check_bounds_what_is_compiled() {
 }
 
 #[test]
-fn functions_upload_check_refuses_what_may_differ_between_machines() {
+fn functions_upload_check_rejects_nondeterministic_features() {
     for (body, what) in [
         ("(memory 1 1 shared)", "thread"),
         ("(memory i64 1)", "memory64"),

@@ -22,7 +22,7 @@ fn check(component: &Bytes, fault: GuestFault, cause: Option<&str>) {
 }
 
 #[test]
-fn functions_fault_distinguishes_a_panic_from_calls_that_are_too_deep() {
+fn functions_fault_distinguishes_a_panic_from_excessive_call_depth() {
     let too_deep = Some("call stack overflow: exceeded 65536 slots");
     let endless = r#"(func $run (export "run") (call $run))"#;
     check(&plain(endless), GuestFault::Unreachable, too_deep);
@@ -41,7 +41,7 @@ fn functions_fault_distinguishes_a_panic_from_calls_that_are_too_deep() {
 }
 
 #[test]
-fn functions_fault_names_a_full_stack_and_a_bad_allocator() {
+fn functions_fault_reports_stack_overflow_and_a_bad_allocator() {
     let load = |address: i32| {
         plain(&format!(
             r#"(memory 1) (func (export "run") (drop (i32.load (i32.const {address}))))"#

@@ -107,7 +107,7 @@ fn functions_mutual_recursion_between_modules_is_stopped() {
 }
 
 #[test]
-fn functions_endless_allocation_is_out_of_memory() {
+fn functions_endless_allocation_runs_out_of_memory() {
     let body = r#"(memory 1) (func (export "run")
         (loop (br_if 0 (i32.ne (memory.grow (i32.const 1)) (i32.const -1)))) unreachable)"#;
     check(body, GuestFault::OutOfMemory);
@@ -117,7 +117,7 @@ fn functions_endless_allocation_is_out_of_memory() {
 }
 
 #[test]
-fn functions_refused_memory_may_be_survived() {
+fn functions_guest_can_survive_a_failed_allocation() {
     let body = r#"(memory 1) (func (export "run") (result i32) (memory.grow (i32.const 65000)))"#;
     let result = run(&typed(body, "(result s32)", ""));
     assert_eq!(result.end, returned(&[Val::S32(-1)]));
@@ -146,7 +146,7 @@ fn functions_one_module_may_have_all_the_tables() {
 }
 
 #[test]
-fn functions_traps_have_their_names() {
+fn functions_traps_are_reported_by_kind() {
     let run = |body: &str| format!(r#"(memory 1) (table 1 funcref) (func (export "run") {body})"#);
     let check = |body: &str, fault| check(&run(body), fault);
     check("unreachable", GuestFault::Unreachable);
@@ -168,7 +168,7 @@ fn functions_trap_before_the_first_function() {
 }
 
 #[test]
-fn functions_garbage_results_break_the_interface() {
+fn functions_garbage_results_violate_the_interface() {
     let check = |data: &str, ty: &str, fault| {
         let body = format!(
             r#"(memory (export "m") 1) (data (i32.const 0) "{data}")
@@ -238,7 +238,7 @@ fn functions_call_writes_a_bounded_number_of_bytes() {
 }
 
 #[test]
-fn functions_keys_and_values_have_their_lengths() {
+fn functions_key_and_value_lengths_are_limited() {
     let put = |key: u32, value: u32| {
         let body = format!(
             r#"(func (export "run") (result i64)
@@ -307,7 +307,7 @@ fn functions_statics_do_not_leak_into_the_next_call() {
 }
 
 #[test]
-fn functions_fuel_of_a_trap_is_everything() {
+fn functions_trap_consumes_all_fuel() {
     let result = run(&plain(r#"(func (export "run") unreachable)"#));
     assert!(matches!(result.end, CallEnd::Faulted(_)));
     assert_eq!(result.fuel.get(), CALL_FUEL_MAX);

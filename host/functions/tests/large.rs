@@ -130,7 +130,7 @@ fn nested(inside: &str) -> Bytes {
 }
 
 #[test]
-fn component_inside_may_only_name_types() {
+fn nested_component_may_only_declare_types() {
     let mut shard = Shard::new();
     assert_eq!(shard.run(&padded(&nested(""))).end, returned(&[Val::U32(7)]));
     assert!(check(&nested("")).unwrap_err().to_string().contains("contains a nested component"));
@@ -149,7 +149,7 @@ fn component_inside_may_only_name_types() {
 }
 
 #[test]
-fn limits_of_the_large_class_hold() {
+fn large_class_limits_are_enforced() {
     let large = vec![0; LARGE_COMPONENT_BYTES_MAX + 1];
     let error = check(&large).unwrap_err().to_string();
     assert_eq!(error, "component has 25165825 bytes; the limit is 25165824");

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_kept_once() {
+    fn host_names_are_interned() {
         let (one, other) = (HostName::new("once.example"), HostName::new("once.example"));
         assert!(std::ptr::eq(one.unwrap().0, other.unwrap().0));
     }

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_up_to_the_longest() {
+    fn backoff_doubles_up_to_the_maximum() {
         let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(12));
         assert_eq!(backoff.peek().as_millis(), 5);
         let pauses = [backoff.pause(), backoff.pause(), backoff.pause(), backoff.pause()];

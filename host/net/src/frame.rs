@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_frame_passes_in_network_portions() {
+    fn largest_frame_is_reassembled_from_packets() {
         let largest = frame(1, FrameKind::Response, &vec![1; FRAME_BYTES_MAX - FRAME_HEADER_BYTES]);
         let frames = [largest, frame(2, FrameKind::Request, b"next")];
         assert!(decode(&bytes_of(&frames), READ_BYTES).unwrap() == frames);
@@ -275,7 +275,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_give_frames_or_an_error(
+        fn arbitrary_bytes_yield_frames_or_an_error(
             bytes in prop::collection::vec(any::<u8>(), 0..200),
             step in 1..50_usize,
         ) {

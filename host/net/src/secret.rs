@@ -61,7 +61,7 @@ mod tests {
 
     /// RFC 8032, section 7.1, test 1.
     #[test]
-    fn public_key_is_that_of_ed25519() {
+    fn public_key_matches_ed25519() {
         let secret = "9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60";
         let public = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
         let secret = Secret::from_bytes(*secret.parse::<PeerId>().unwrap().as_bytes());
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn debug_shows_nothing_of_it() {
+    fn debug_hides_the_secret() {
         assert_eq!(format!("{:?}", Secret::generate()), "Secret(..)");
         assert_ne!(Secret::generate(), Secret::generate());
     }

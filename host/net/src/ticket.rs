@@ -253,7 +253,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_ticket_reads_back(ticket in any_ticket()) {
+        fn every_ticket_round_trips(ticket in any_ticket()) {
             prop_assert_eq!(ticket.to_string().parse(), Ok(ticket));
         }
 

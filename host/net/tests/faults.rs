@@ -29,7 +29,7 @@ async fn echoes(client: &IrohTransport, to: PeerAddr) {
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
-async fn refusal_is_per_purpose_and_says_why() {
+async fn rejection_is_per_purpose_and_includes_a_reason() {
     let script = Script::new(Some((Purpose::Snapshot, "not a member of this cluster")));
     let (server, client) = (server(&script).await, client().await);
     let error = ask(&client, server.local(), Purpose::Snapshot, b"x").await.unwrap_err();
@@ -52,7 +52,7 @@ async fn silent_unknown_peer_holds_no_slot() {
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
-async fn a_long_reason_is_cut_at_a_character() {
+async fn long_reason_is_truncated_at_a_character_boundary() {
     let script = Script::new(Some((Purpose::Client, &"éa".repeat(1_000))));
     let (server, client) = (server(&script).await, client().await);
     let error = ask(&client, server.local(), Purpose::Client, b"x").await.unwrap_err();
@@ -61,7 +61,7 @@ async fn a_long_reason_is_cut_at_a_character() {
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
-async fn a_peer_that_does_not_serve_is_unreachable_until_it_does() {
+async fn peer_is_unreachable_until_it_starts_serving() {
     let (server, asker) = (client().await, client().await);
     let error = ask(&asker, server.local(), Purpose::Client, b"x").await.unwrap_err();
     assert!(matches!(error, NetError::Unreachable { .. }), "{error:?}");
@@ -70,7 +70,7 @@ async fn a_peer_that_does_not_serve_is_unreachable_until_it_does() {
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
-async fn silence_fails_at_the_deadline_and_unsent() {
+async fn request_to_a_silent_peer_times_out_as_unsent() {
     let silent = UdpSocket::bind(LOCALHOST).unwrap();
     let to =
         PeerAddr { id: Secret::generate().public(), addr: silent.local_addr().unwrap().into() };
@@ -93,7 +93,7 @@ async fn another_identity_at_the_address_is_unreachable() {
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
-async fn a_peer_that_closes_and_comes_back_is_reached_at_once() {
+async fn peer_is_reachable_immediately_after_a_clean_restart() {
     let (secret, client) = (Secret::generate(), client().await);
     let mut addr = LOCALHOST.parse().unwrap();
     for _ in 0..3 {
@@ -111,7 +111,7 @@ async fn a_peer_that_closes_and_comes_back_is_reached_at_once() {
 
 /// Many at once: in about two cases of three iroh finds the new address without our help.
 #[test]
-fn a_peer_that_is_killed_and_calls_from_a_new_address_is_reached() {
+fn killed_peer_is_reachable_after_dialing_from_a_new_address() {
     std::thread::scope(|scope| (0..16).for_each(|_| drop(scope.spawn(move_and_reach))));
 }
 
@@ -138,7 +138,7 @@ fn move_and_reach() {
 
 /// A runtime that vanishes with the server on it: no goodbye, as after `kill -9`.
 #[test]
-fn a_peer_that_is_killed_and_comes_back_is_reached() {
+fn killed_peer_is_reachable_after_a_restart() {
     let (secret, runtime) = (Secret::generate(), Runtime::new().unwrap());
     let client = runtime.block_on(client());
     let mut addr = LOCALHOST.parse().unwrap();
@@ -249,7 +249,7 @@ async fn invalid_frames_close_only_their_connection() {
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
-async fn a_server_that_sends_garbage_ends_the_request_as_malformed() {
+async fn garbage_response_fails_the_request_as_malformed() {
     let raw = raw(Purpose::Client.alpn()).await;
     let id = PeerId::from_bytes(*raw.id().as_bytes());
     let to = PeerAddr { id, addr: raw.bound_sockets()[0].into() };

@@ -24,7 +24,7 @@ use tokio_real::task::JoinSet;
 const SOON: Duration = Duration::from_millis(300);
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
-async fn bodies_of_every_size_come_back_for_every_purpose() {
+async fn bodies_of_every_size_round_trip_for_every_purpose() {
     let (server, client) = (server(&Script::new(None)).await, client().await);
     for purpose in [Purpose::Raft, Purpose::Snapshot, Purpose::Client] {
         for bytes in [0, 1, 4_096, 4_097, 100_000, BODY_BYTES_MAX] {
@@ -36,7 +36,7 @@ async fn bodies_of_every_size_come_back_for_every_purpose() {
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
-async fn ten_thousand_requests_at_once_share_one_connection() {
+async fn ten_thousand_concurrent_requests_share_one_connection() {
     let script = Script::new(None);
     let (server, client) = (server(&script).await, client().await);
     let mut requests = JoinSet::new();
@@ -66,7 +66,7 @@ async fn a_request_that_hangs_delays_no_other() {
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
-async fn a_connection_knows_its_round_trip() {
+async fn connection_reports_its_round_trip_time() {
     let (server, client) = (server(&Script::new(None)).await, client().await);
     let round_trip = || client.round_trip(&server.local(), Purpose::Client);
     assert_eq!(round_trip(), Duration::ZERO);
@@ -75,7 +75,7 @@ async fn a_connection_knows_its_round_trip() {
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
-async fn a_deadline_passes_and_the_stream_continues() {
+async fn stream_survives_a_request_timeout() {
     let script = Script::new(None);
     let (server, client) = (server(&script).await, client().await);
     ask(&client, server.local(), Purpose::Client, b"connect").await.unwrap();

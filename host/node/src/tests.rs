@@ -36,7 +36,7 @@ async fn part(replica: &Replica, checksum: Option<[u8; 32]>, offset: u64) -> Sna
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn snapshot_that_is_fetched_is_held_until_its_last_part() {
+async fn snapshot_is_retained_until_its_last_part_is_fetched() {
     let directory = tempfile::tempdir().unwrap();
     let store = crate::open(directory.path()).await.unwrap();
     let replica = store.node().local().replica(SHARD).unwrap();
@@ -76,7 +76,7 @@ async fn cut_off_node(directory: &Path) -> Arc<ShardedRaftNode> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn first_election_is_repeated_while_nobody_answers() {
+async fn first_election_is_retried_while_no_peer_responds() {
     let directory = tempfile::tempdir().unwrap();
     let node = cut_off_node(directory.path()).await;
     let members =
@@ -89,7 +89,7 @@ async fn first_election_is_repeated_while_nobody_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_stamps_no_entry_before_it_has_compared_its_clock() {
+async fn node_timestamps_no_entry_before_checking_its_clock() {
     let directory = tempfile::tempdir().unwrap();
     let node = cut_off_node(directory.path()).await;
     let context = node.local();
@@ -121,7 +121,7 @@ async fn status_reports_a_clock_that_is_an_hour_off() {
 
 /// If the marker remained, a restarted node would serve every client listed in its directory.
 #[tokio::test(flavor = "multi_thread")]
-async fn first_access_list_removes_the_mark_that_there_is_none() {
+async fn first_access_list_removes_the_marker_file() {
     let directory = tempfile::tempdir().unwrap();
     let store = crate::open(directory.path()).await.unwrap();
     let mark = directory.path().join("no-access-list");
@@ -136,7 +136,7 @@ async fn first_access_list_removes_the_mark_that_there_is_none() {
 
 /// Each operation passes its initial check before the other commits.
 #[tokio::test(flavor = "multi_thread")]
-async fn join_and_new_protocol_version_do_not_pass_each_other() {
+async fn join_and_protocol_upgrade_are_serialized() {
     let directory = tempfile::tempdir().unwrap();
     let store = crate::open(directory.path()).await.unwrap();
     let (node, next) = (store.node().local(), PROTOCOL_VERSION + 1);

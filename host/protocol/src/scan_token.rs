@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn token_survives_its_text_and_nothing_else_does() {
+    fn token_round_trips_and_invalid_text_is_rejected() {
         let rest = KeyRange { start: "a".into(), end: Some(Bytes::from_static(&[0xff, 0])) };
         let token = ScanToken::new(7, rest.clone(), true);
         let text = token.to_string();

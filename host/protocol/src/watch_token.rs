@@ -63,7 +63,7 @@ mod tests {
 
     /// Consumers store this text as their cursor, so every later build must read it.
     #[test]
-    fn text_of_a_token_is_pinned() {
+    fn token_text_format_is_pinned() {
         let range = KeyRange { start: "a".into(), end: Some("b".into()) };
         let reported =
             vec![(ShardId::new(0), Revision::new(9)), (ShardId::new(2), Revision::new(300))];
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn longest_token_survives_its_text_and_other_kinds_are_refused() {
+    fn longest_token_round_trips_and_other_kinds_are_rejected() {
         let key = vec![0xff; KEY_BYTES_MAX + 1];
         let range = KeyRange { start: key.clone().into(), end: Some(key.into()) };
         let reported = (0..SHARDS_MAX).map(|shard| (ShardId::new(shard), Revision::new(u64::MAX)));

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_keeps_what_is_not_chosen_again() {
+    fn node_keeps_settings_that_are_not_overridden() {
         let plain = Some(("127.0.0.1:4001", ""));
         check(plain, listen_config("", ""), Ok(("127.0.0.1:4001", "127.0.0.1:4001")));
         check(plain, listen_config("127.0.0.1:0", ""), Ok(("127.0.0.1:4001", "127.0.0.1:4001")));

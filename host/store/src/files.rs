@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn storage_copy_needs_space_for_itself_and_more() {
+    fn storage_copy_requires_disk_headroom() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.db");
         let disk = rustix::fs::statvfs(dir.path()).unwrap();

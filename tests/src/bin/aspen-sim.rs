@@ -147,7 +147,7 @@ mod simulator {
 
     /// Each run has its own thread, so no state leaks between runs.
     fn measure_scale(shards: &[u16], nodes: u8, svg: Option<PathBuf>, seed: u64) -> Done {
-        println!("shards  puts/s of simulated time  times one shard  of linear");
+        println!("shards  puts/s of simulated time    vs. one shard  of linear");
         let mut points: Vec<(u16, f64)> = vec![];
         for shards in shards.iter().copied() {
             let directory = scratch()?;
@@ -248,7 +248,7 @@ mod simulator {
         let speed = sum.simulated_ms as f64 / sum.real_ms.max(1) as f64;
         println!(
             "{passed} seeds passed, {} failed, in {:.0} s: {hours:.2} simulated hours, {:.1} \
-             simulated s per second and process, {} messages",
+             simulated s per second per process, {} messages",
             failures.len(),
             took.as_secs_f64(),
             speed,

@@ -65,7 +65,10 @@ impl<'a> OwnView<'a> {
     fn scan(&mut self, start: &'a str, end: Option<&'a str>, found: &'a [(String, Record)]) {
         let is_sorted = found.windows(2).all(|pair| pair[0].0 < pair[1].0);
         if !is_sorted || !found.iter().all(|(key, _)| is_inside(key, start, end)) {
-            self.wrong.push((Kind::BadScan, "got a key twice, out of order or range".into()));
+            self.wrong.push((
+                Kind::BadScan,
+                "scanned a duplicate, misordered or out-of-range key".into(),
+            ));
         }
         let is_given = |key: &str| found.iter().any(|(found, _)| found == key);
         let known: Vec<&str> = self.keys.keys().copied().collect();

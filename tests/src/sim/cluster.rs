@@ -430,7 +430,7 @@ impl SimCluster {
         };
         let Ok(equal) = timeout(CONVERGE_WAIT, equal).await else {
             let (status, map, halted) = (self.running.status(), self.map(), self.halted());
-            panic!("replicas stay apart: {status:#?} {map:?} {halted:?}");
+            panic!("replicas did not converge: {status:#?} {map:?} {halted:?}");
         };
         for (id, status) in equal {
             let ReplicaStatus { shard, applied, snapshot, revision, digest, keys, .. } = status;
@@ -452,7 +452,7 @@ impl SimCluster {
         self.drifter.abort();
         for number in self.seated() {
             let node = self.running.lock().nodes.remove(&number);
-            let node = node.unwrap_or_else(|| panic!("n{number} runs at the end"));
+            let node = node.unwrap_or_else(|| panic!("n{number} must be running at the end"));
             let stopped = timeout(STOP_WAIT, node.stop()).await;
             stopped.unwrap_or_else(|_| panic!("n{number} did not stop"));
             self.running.lock().logs.remove(&number);

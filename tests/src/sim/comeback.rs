@@ -42,8 +42,9 @@ struct Cast {
 pub async fn come_back_empty(cluster: &SimCluster, client: &Client, trace: &Trace) {
     let cast = timeout(STEP_WAIT, cast(cluster)).await.expect("a shard has a leader");
     let Cast { shard, leader, gone, lags, new } = cast;
-    trace
-        .event(format_args!("{shard}: n{leader} leads, n{gone} goes, n{lags} lags, n{new} is new"));
+    trace.event(format_args!(
+        "{shard}: n{leader} leads, n{gone} leaves, n{lags} lags, n{new} is new"
+    ));
     let apart = |number: u8, from: &[u8], is_cut: bool| {
         for other in from.iter().filter(|other| **other != number) {
             cluster.cut(number, *other, is_cut);

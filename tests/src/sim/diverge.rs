@@ -54,7 +54,7 @@ pub async fn diverge(
         trace.event(format_args!("n{number} {}: {:?}", status.shard, status.failed));
         match (differs, status.failed) {
             (Some(first), None) => {
-                panic!("divergence: {} differs from {first} on, unnoticed", status.shard)
+                panic!("divergence: {} differs since {first}, undetected", status.shard)
             }
             (_, Some(reason)) => check_named(&reason, equal),
             (None, None) => {}
@@ -75,7 +75,7 @@ fn check_named(reason: &str, equal: LogIndex) {
     let at = named.and_then(|rest| rest.split(':').next()?.parse::<u64>().ok());
     let at =
         at.unwrap_or_else(|| panic!("divergence: the error does not identify an entry: {reason}"));
-    assert!(equal.get() < at, "divergence: seen equal at {equal}: {reason}");
+    assert!(equal.get() < at, "divergence: digests matched at {equal}: {reason}");
 }
 
 /// Waits until a replica has taken itself out of service.

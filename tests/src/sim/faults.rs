@@ -169,7 +169,7 @@ impl<'a> Attack<'a> {
                 let far = self.plan.clock_off_ms(number);
                 let ahead = rand::random_range(-far..=far);
                 let gains = rand::random_range(-DRIFT_MS_MAX..=DRIFT_MS_MAX);
-                self.begin(fault, format_args!("{machine} to {ahead} ms, gains {gains} each 100"));
+                self.begin(fault, format_args!("{machine} to {ahead} ms, drift {gains}%"));
                 cluster.set_clock(number, ahead, gains);
             }
             FaultKind::Partition | FaultKind::OneWay | FaultKind::LeaderIsolated => {
@@ -349,7 +349,7 @@ impl<'a> Attack<'a> {
         // Long enough to start.
         sleep(Duration::from_secs(2)).await;
         for (number, reason) in self.cluster.halted() {
-            assert!(self.corrupt.contains(&number), "n{number} halts without need: {reason}");
+            assert!(self.corrupt.contains(&number), "n{number} halted unexpectedly: {reason}");
             self.cluster.crash(number).await;
             join(self.cluster, number, client, &self.trace).await;
             self.corrupt.retain(|corrupt| *corrupt != number);

@@ -24,7 +24,7 @@ pub async fn join(cluster: &SimCluster, number: u8, client: &Client, trace: &Tra
     let node = until_done("adding a node", || client.admin().add_node(&address), none).await;
     let node = node.expect("only a removal can already be complete");
     let is_in = move |info: &ClusterInfo| info.placement.nodes.contains_key(&node);
-    let info = until_settled("an added node that is not there", client, is_in).await;
+    let info = until_settled("an added node that is missing", client, is_in).await;
     let nodes = info.placement.nodes.values();
     cluster.seat(number, node, nodes.filter_map(|node| node.address.parse().ok()).collect());
     trace.event(format_args!("  n{number} joins as {node}"));

@@ -57,7 +57,7 @@ pub async fn run(
         workload.prepare(&client, &site).await;
     }
     let site = Site::new(&cluster, &plan, site.components, &trace, 1);
-    trace.event("the clients begin");
+    trace.event("the clients start");
     let started = plan.workloads.iter().map(|workload| workload.start(&site));
     let started: Vec<_> = started.collect();
     match plan.scenario {

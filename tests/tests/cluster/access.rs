@@ -40,7 +40,7 @@ fn needs(error: Error) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_client_does_everything_within_its_keys_and_nothing_beyond() {
+async fn cluster_client_is_restricted_to_its_key_scope() {
     let cluster = Cluster::with_shards(3, 3, Timing::default()).await;
     let admin = cluster.client().await;
     let consumer = ["read:{consumer/worker}*", "write:{consumer/worker}*"];
@@ -113,7 +113,7 @@ async fn cluster_removed_principal_is_rejected_by_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_without_majority_still_reports_an_operator_its_state_and_no_data() {
+async fn cluster_without_quorum_serves_status_but_no_data_to_an_operator() {
     let mut cluster = Cluster::start(3).await;
     let admin = cluster.client().await;
     admin.admin().change_access(role(&["observe", "read"])).await.unwrap();
@@ -139,7 +139,7 @@ async fn cluster_without_majority_still_reports_an_operator_its_state_and_no_dat
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_watch_reports_nothing_after_its_principal_is_over() {
+async fn cluster_watch_delivers_nothing_after_its_principal_loses_access() {
     let cluster = Cluster::start(1).await;
     let admin = cluster.client().await;
     admin.admin().change_access(role(&["read"])).await.unwrap();

@@ -82,7 +82,7 @@ async fn cluster_watch_reports_every_change_once_while_nodes_stop() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_watch_of_all_shards_names_what_belongs_together() {
+async fn cluster_watch_of_all_shards_identifies_related_changes() {
     const SHARDS: u16 = 4;
     let cluster = Cluster::with_shards(1, SHARDS, Timing::default()).await;
     let client = cluster.client().await;
@@ -109,7 +109,7 @@ async fn cluster_watch_of_all_shards_names_what_belongs_together() {
 
 /// Compares historical reads with the reads made at the time.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_reads_history_until_it_is_forgotten() {
+async fn cluster_history_is_readable_until_compacted() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let mut then = BTreeMap::new();
@@ -189,7 +189,7 @@ async fn pay(client: &Client, payer: u64) {
 /// Money moves between shards during a watch. At every reported timestamp, a scan must match the
 /// changes and show the correct total.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_historical_scans_are_of_one_point_in_time_on_all_shards() {
+async fn cluster_historical_scans_are_consistent_across_shards() {
     let cluster = Cluster::with_shards(3, 4, Timing::default()).await;
     let client = cluster.client().await;
     let open = |chain: ClientTransaction, number| chain.put(account(number), "100");
@@ -277,7 +277,7 @@ async fn cluster_watchers_of_one_shard_are_all_notified() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_historical_read_is_refused_where_values_are_not_kept_or_too_many() {
+async fn cluster_historical_read_fails_if_values_are_not_retained_or_exceed_the_limit() {
     let directory = tempfile::tempdir().unwrap();
     let store = aspen_node::open(directory.path()).await.unwrap();
     let client = store.client();

@@ -223,7 +223,7 @@ fn is_same_kind(one: &Response, other: &Response) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_answers_every_kind_of_request_of_every_kind_of_client() {
+async fn cluster_serves_every_request_type_for_every_client_type() {
     for ip in [IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)] {
         let (dir, admin_key) = (tempfile::tempdir().unwrap(), Secret::generate());
         let server = node_at(&dir.path().join("node"), ip, &admin_key).await;

@@ -79,7 +79,7 @@ async fn cluster_consumer_acts_on_each_change_once_while_workers_are_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_consumer_that_stood_still_commits_nothing() {
+async fn cluster_stalled_consumer_commits_nothing() {
     let cluster = Cluster::start(1).await;
     let (client, other) = (cluster.client().await, cluster.client().await);
     client.put("order/1", "new").await.unwrap();
@@ -129,7 +129,7 @@ async fn cluster_consumer_that_stood_still_commits_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_idle_consumer_moves_its_cursor_though_each_wait_is_cancelled() {
+async fn cluster_idle_consumer_advances_its_cursor_despite_cancelled_waits() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;
     client.put("order/1", "new").await.unwrap();

@@ -252,7 +252,7 @@ async fn cluster_divergence_stops_one_shard_of_a_node_and_no_other() {
 /// No comparison ran at the time, and a restart discards the digests. The divergence is still
 /// detected, but its entry is unknown.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_divergence_of_long_ago_is_found_and_repaired_from_the_log() {
+async fn cluster_divergence_in_an_old_entry_is_detected_and_repaired_from_the_log() {
     let never = Duration::from_secs(3600);
     let mut cluster = Cluster::with_timing(3, Timing { digest_check: never, ..TIMING() }).await;
     let client = cluster.client().await;
@@ -282,7 +282,7 @@ async fn cluster_divergence_of_long_ago_is_found_and_repaired_from_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_divergence_of_two_replicas_is_reported_and_nobody_stops() {
+async fn cluster_divergence_of_two_replicas_is_reported_and_neither_stops() {
     let mut cluster = Cluster::with_timing(2, TIMING()).await;
     let client = cluster.client().await;
     client.put("odd", "1").await.unwrap();
@@ -301,7 +301,7 @@ async fn cluster_divergence_of_two_replicas_is_reported_and_nobody_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_divergence_is_not_seen_in_replicas_that_lag_or_restart() {
+async fn cluster_divergence_is_not_reported_for_lagging_or_restarting_replicas() {
     let timing = Timing { digest_check: Duration::from_millis(5), ..TIMING() };
     let mut cluster = Cluster::with_timing(3, timing).await;
     let client = cluster.client().await;

@@ -25,7 +25,7 @@ mod space;
 mod scan;
 mod schedules;
 mod sharding;
-mod stops;
+mod shutdown;
 mod storage;
 mod streams;
 mod tenants;

@@ -58,7 +58,7 @@ async fn cluster_serves_reads_writes_and_scans() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_transaction_conflicts_name_the_present() {
+async fn cluster_transaction_conflicts_report_current_versions() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;
     client.put("stock", "1").await.unwrap();
@@ -80,7 +80,7 @@ async fn cluster_transaction_conflicts_name_the_present() {
 /// Each key is written by one client, 1, 2, 3, ...: a version that differs from the number of
 /// acknowledged writes is a write lost or applied twice.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_restart_of_the_leader_loses_and_doubles_nothing() {
+async fn cluster_leader_restart_loses_and_duplicates_nothing() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let done = Arc::new(AtomicU64::new(0));
@@ -118,7 +118,7 @@ async fn cluster_restart_of_the_leader_loses_and_doubles_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_all_nodes_restart_and_keep_everything() {
+async fn cluster_data_survives_a_restart_of_all_nodes() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     for n in 0..50 {
@@ -235,7 +235,7 @@ async fn cluster_oversized_requests_are_refused_and_others_continue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_bad_components_are_refused_by_name() {
+async fn cluster_invalid_components_are_rejected_with_a_reason() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;
     let bank = guests::component("bank");
@@ -265,7 +265,7 @@ async fn cluster_bad_components_are_refused_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_calls_are_typed_and_wrong_ones_do_nothing() {
+async fn cluster_calls_are_type_checked_and_invalid_ones_have_no_effect() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     client.functions().upload("bank", guests::component("bank")).await.unwrap();
@@ -335,7 +335,7 @@ async fn cluster_garbage_on_the_socket_is_harmless() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_is_found_behind_many_dead_nodes_of_a_ticket() {
+async fn cluster_is_reachable_despite_many_dead_nodes_in_the_ticket() {
     let cluster = Cluster::start(1).await;
     let ticket: Ticket = cluster.ticket().parse().unwrap();
     // A dead node times out after 1.5 s, so trying them sequentially would take 20 s.

@@ -25,7 +25,7 @@ fn is_unknown(result: Result<(), Error>) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_name_goes_back_and_away_also_over_a_restart() {
+async fn cluster_alias_rollback_and_removal_survive_a_restart() {
     let mut cluster = Cluster::with_shards(3, 2, Timing::default()).await;
     let client = cluster.client().await;
     let mut hashes = vec![];
@@ -119,7 +119,7 @@ async fn cluster_canary_gets_its_share_of_tags_and_the_same_ones_after_a_restart
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_profile_is_switched_only_to_what_every_node_knows() {
+async fn cluster_profile_switch_requires_support_on_every_node() {
     let cluster = Cluster::with_shards(3, 2, Timing::default()).await;
     let client = cluster.client().await;
     client.put("k", "v").await.unwrap();

@@ -127,7 +127,7 @@ async fn only_cross_shard(client: &Client, (case, text): (&str, &str), prefix: &
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_every_import_means_the_same_on_every_path() {
+async fn cluster_every_import_behaves_the_same_on_every_path() {
     let (cluster, client) = start(&[HOME]).await;
     let ticket: aspen_net::Ticket = cluster.ticket().parse().unwrap();
     let caller = format!("{:02x?}", ticket.secret().unwrap().public().as_bytes());
@@ -174,7 +174,7 @@ async fn cluster_keys_of_other_shards_fault_unless_the_call_is_cross_shard() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_tag_rule_holds_on_every_path_whatever_the_data() {
+async fn cluster_tag_rule_holds_on_every_path_regardless_of_data() {
     let near = other_tag(true);
     let (cluster, client) = start(&[HOME, &near]).await;
     assert_eq!(run(&client, Path::Apply, "scan", &near).await.as_deref(), Ok("a b"));

@@ -50,7 +50,7 @@ async fn entries(cluster: &Cluster, client: &Client) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_query_reads_what_was_written_and_leaves_no_entry() {
+async fn cluster_query_sees_earlier_writes_and_appends_no_entry() {
     let (cluster, client) = bank().await;
     let transfer = [Val::from("{t}ada"), "{t}ben".into(), 30u64.into()];
     for moved in 1..=3 {
@@ -93,7 +93,7 @@ async fn cluster_query_reads_what_was_written_and_leaves_no_entry() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_dry_run_reports_what_the_call_then_does() {
+async fn cluster_dry_run_matches_the_real_call() {
     let (cluster, client) = bank().await;
     let args = [Val::from("{t}ada"), "{t}ben".into(), 30u64.into()];
     let tried = client.dry_run("bank", "transfer", home("{t}ada"), &args).await.unwrap();
@@ -126,7 +126,7 @@ async fn cluster_dry_run_reports_what_the_call_then_does() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_query_never_misses_a_transaction_across_shards_that_was_acknowledged() {
+async fn cluster_query_never_misses_an_acknowledged_cross_shard_transaction() {
     let (cluster, client) = bank().await;
     let [a, b] = [0, 1].map(account);
     let args = [Val::from(a.as_str()), b.as_str().into(), 1u64.into()];

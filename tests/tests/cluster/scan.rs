@@ -333,7 +333,7 @@ async fn cluster_scan_consistent_keeps_its_snapshot_until_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_scan_consistent_is_lost_with_the_node_that_holds_its_view() {
+async fn cluster_scan_consistent_fails_if_the_node_holding_its_view_is_lost() {
     let (mut cluster, client) = cluster(3).await;
     let keys = || (0..9000).map(|n| format!("k{n:04}")).collect::<Vec<_>>();
     for part in keys().chunks(500) {

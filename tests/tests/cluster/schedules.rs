@@ -117,7 +117,7 @@ async fn cluster_schedules_run_exactly_once_despite_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_schedule_survives_a_restart_and_reports_what_went_wrong() {
+async fn cluster_schedule_survives_a_restart_and_reports_failures() {
     let mut cluster = Cluster::with_shards(1, SHARDS, Timing::default()).await;
     let client = cluster.client().await;
     client.functions().upload("bank", component("bank")).await.unwrap();

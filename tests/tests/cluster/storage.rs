@@ -47,7 +47,7 @@ fn corrupt(path: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn storage_embedded_store_keeps_everything_over_a_restart() {
+async fn storage_embedded_store_survives_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     for round in 1..=3 {
         let store = aspen_node::open(dir.path()).await.unwrap();
@@ -86,7 +86,7 @@ async fn storage_lost_state_is_rebuilt_from_the_log() {
 
 /// The log is purged up to its snapshot, which was lost with the state.
 #[tokio::test(flavor = "multi_thread")]
-async fn storage_lost_state_without_a_whole_log_is_fetched_from_another_replica() {
+async fn storage_lost_state_without_a_complete_log_is_fetched_from_another_replica() {
     let timing = Timing { snapshot_every: 60, log_keep: 5, ..Timing::default() };
     let mut cluster = Cluster::with_timing(3, timing).await;
     let client = cluster.client().await;
@@ -152,7 +152,7 @@ async fn storage_files_of_another_cluster_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn storage_development_cluster_keeps_its_shape() {
+async fn storage_development_cluster_keeps_its_topology() {
     let dir = tempfile::tempdir().unwrap();
     let start = async |nodes, shards| {
         DevCluster::start(dir.path(), nodes, shards, None, Timing::default()).await
@@ -173,7 +173,7 @@ async fn storage_development_cluster_keeps_its_shape() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn storage_corrupt_identity_is_named() {
+async fn storage_corrupt_identity_is_reported() {
     let mut cluster = filled(1).await;
     cluster.stop_node(0).await;
     std::fs::write(cluster.directory(0).join("node.json"), "{").unwrap();

@@ -264,7 +264,7 @@ async fn cluster_schedule_follows_the_permissions_and_the_budget_of_its_author()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_client_over_its_budget_runs_at_its_budget() {
+async fn cluster_client_is_throttled_to_its_budget() {
     let (cluster, admin) = start(1, 1).await;
     let ada = tenant(&cluster, &admin, "ada", &["write"]).await;
     let zero =
@@ -333,7 +333,7 @@ async fn cluster_tenants_leave_views_for_backups_and_administrators() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_function_of_a_tenant_escapes_its_keys_on_no_path() {
+async fn cluster_tenant_function_cannot_escape_its_key_scope_on_any_path() {
     let (cluster, admin) = start(1, 4).await;
     let may = [
         "deploy:vault*",

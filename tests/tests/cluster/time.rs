@@ -53,7 +53,7 @@ async fn cluster_lease_can_be_kept_alive_after_an_outage() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_time_continues_though_the_clock_was_ahead() {
+async fn cluster_time_advances_after_the_clock_was_ahead() {
     let (dir, now) = directory().await;
     let store = Store::open(dir.path(), now + HOUR_MS, NO_SNAPSHOTS).await;
     store.client.put("early", "").await.unwrap();

@@ -21,7 +21,7 @@ async fn get(client: &Client, key: &str) -> Option<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_transaction_in_a_chain_commits_or_names_what_changed() {
+async fn cluster_transaction_builder_commits_or_reports_conflicts() {
     let dir = tempfile::tempdir().unwrap();
     let store = aspen_node::open(dir.path()).await.unwrap();
     let client = store.client();
@@ -58,7 +58,7 @@ async fn cluster_transaction_in_a_chain_commits_or_names_what_changed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_closures_that_conflict_lose_nothing() {
+async fn cluster_conflicting_closures_lose_no_updates() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let mut tasks = JoinSet::new();
@@ -95,7 +95,7 @@ async fn cluster_closures_that_conflict_lose_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_closure_reads_one_view_and_is_reported_what_it_may_not() {
+async fn cluster_closure_reads_a_consistent_view_and_detects_conflicts() {
     let dir = tempfile::tempdir().unwrap();
     let store = aspen_node::open(dir.path()).await.unwrap();
     let client = store.client();
@@ -269,7 +269,7 @@ async fn cluster_stale_read_is_bounded_and_needs_no_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_scan_continues_by_token() {
+async fn cluster_scan_resumes_from_a_token() {
     let dir = tempfile::tempdir().unwrap();
     let store = aspen_node::open(dir.path()).await.unwrap();
     let client = store.client();

@@ -13,7 +13,7 @@ use aspen_tests::typed::bank::{Bank, Receipt};
 use aspen_tests::typed::echo::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_typed_calls_of_a_bank() {
+async fn cluster_typed_client_calls_the_bank() {
     let cluster = Cluster::with_shards(3, 2, Timing::default()).await;
     let client = cluster.client().await;
     client.functions().upload("bank", component("bank")).await.unwrap();

@@ -23,7 +23,7 @@ async fn touch(client: &Client, key: &str) -> Result<(), Error> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_large_component_arrives_in_parts_and_is_called_everywhere() {
+async fn cluster_large_component_uploads_in_parts_and_runs_on_every_node() {
     let mut cluster = Cluster::with_shards(3, 2, Timing::default()).await;
     let client = cluster.client().await;
     let bank = large_bank(5 << 20);
@@ -55,7 +55,7 @@ async fn cluster_large_component_arrives_in_parts_and_is_called_everywhere() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_upload_continues_where_it_was_interrupted() {
+async fn cluster_interrupted_upload_resumes() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;
     let bank = large_bank(COMPONENT_BYTES_MAX);

@@ -64,7 +64,7 @@ fn nodes(verified: &ShardVerification) -> BTreeSet<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_verify_names_the_replica_that_changed_and_its_remedy_works() {
+async fn cluster_verify_reports_the_diverged_replica_and_its_remedy_works() {
     let mut cluster = filled(3).await;
     let client = cluster.client().await;
     let before = verify(&client).await;
@@ -148,7 +148,7 @@ async fn cluster_verify_continues_without_a_node_that_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_verify_reads_shards_that_nobody_uses_and_clusters_of_one() {
+async fn cluster_verify_covers_idle_shards_and_single_node_clusters() {
     let cluster = Cluster::with_shards(1, 4, Timing::default()).await;
     let client = cluster.client().await;
     client.put("only", "one").await.unwrap();
@@ -175,7 +175,7 @@ async fn cluster_verify_reads_shards_that_nobody_uses_and_clusters_of_one() {
 
 /// All replicas hash the state at the same entry, despite writes, restarts and snapshot transfers.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_verify_is_of_one_entry_while_writes_continue() {
+async fn cluster_verify_compares_at_one_log_index_during_writes() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let writer = client.clone();

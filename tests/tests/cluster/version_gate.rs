@@ -6,7 +6,7 @@ use aspen_protocol::PROTOCOL_VERSION;
 use aspen_tests::cluster::Cluster;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_takes_a_new_protocol_version_only_when_all_nodes_know_it() {
+async fn cluster_protocol_upgrade_requires_support_on_every_node() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     client.put("k", "v").await.unwrap();

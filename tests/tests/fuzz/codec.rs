@@ -454,7 +454,7 @@ fn valid() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn fuzz_codec_what_is_mutated_is_valid_before() {
+fn fuzz_codec_seed_corpus_is_valid() {
     encoded(&entries()).iter().for_each(|bytes| assert!(decode::<Entry>(bytes).is_ok()));
     encoded(&outcomes()).iter().for_each(|bytes| assert!(decode::<Outcome>(bytes).is_ok()));
     encoded(&requests()).iter().for_each(|bytes| assert!(decode::<Request>(bytes).is_ok()));

@@ -82,7 +82,7 @@ fn fuzz(valid: Vec<u8>, cases: u32) {
 /// Found by a mutation that duplicated an alias, giving the export an import's index. The component
 /// was valid and passed the check, but wasmtime failed to compile it and no reason was reported.
 #[test]
-fn fuzz_components_import_that_is_exported_again_is_refused() {
+fn fuzz_components_reexported_import_is_rejected() {
     let text = r#"(component
         (import "aspen:function/context@0.1.0" (instance $context
             (export "seed" (func (result u64)))))

@@ -82,7 +82,7 @@ proptest! {
 
     /// An arbitrary length prefix, followed by a valid kind and a few bytes.
     #[test]
-    fn fuzz_frames_announced_lengths_cost_nothing(
+    fn fuzz_frames_declared_lengths_allocate_nothing(
         length in prop_oneof![any::<u32>(), 0..64u32, 8_388_500..8_388_700u32],
         kind in prop::sample::select(KINDS.to_vec()),
         body in prop::collection::vec(any::<u8>(), 0..40),

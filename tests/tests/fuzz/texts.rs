@@ -101,7 +101,7 @@ where
 }
 
 #[test]
-fn fuzz_texts_are_sealed_as_the_binary_seals_them() {
+fn fuzz_texts_checksums_match_the_real_encoder() {
     assert_eq!(sealed_ticket(&ticket_content()), ticket().to_string());
     assert_eq!(sealed_token("scan", &encode(&token())), token().to_string());
     assert_eq!(sealed_token("watch", &encode(&watch_token())), watch_token().to_string());

@@ -59,7 +59,7 @@ proptest! {
     }
 
     #[test]
-    fn history_with_one_thing_changed_fails(seed: u64, place: u64, change in change()) {
+    fn history_with_one_mutation_fails(seed: u64, place: u64, change in change()) {
         let mut history = random(seed, 150, change != Change::HideScanned);
         let sites = sites(&history, change);
         prop_assume!(!sites.is_empty());
@@ -321,7 +321,7 @@ fn hidden(origins: &Origins<'_>) -> Vec<Site> {
 
 /// Each mutation applies to most histories, so the test above is not vacuous.
 #[test]
-fn history_changes_have_places() {
+fn history_mutations_apply_to_most_histories() {
     for change in CHANGES {
         let has_sites = |seed: &u64| {
             let history = random(*seed, 150, change != Change::HideScanned);

@@ -175,7 +175,7 @@ fn explains(history: &History, state: &State, left: &[usize]) -> bool {
 }
 
 #[test]
-fn history_verdict_holds_against_a_search_of_all_orders() {
+fn history_verdict_matches_an_exhaustive_search() {
     let (mut right, mut found, mut missed) = (0, 0, 0);
     for seed in 0..3_000 {
         let history = random(seed);

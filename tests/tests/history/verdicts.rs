@@ -296,7 +296,7 @@ fn history_future_read_is_found() {
 }
 
 #[test]
-fn history_write_order_against_time_is_found() {
+fn history_write_order_violating_real_time_is_found() {
     let second = t(1, 2).set("x", "b", 2).at(2);
     let first = |from| t(from, 4).set("x", "a", 1).at(1);
     finds(Kind::WriteOrder, &[second], &[first(3)], &[first(2)]);
@@ -343,7 +343,7 @@ fn history_single_reads_are_checked() {
 }
 
 #[test]
-fn history_one_state_has_one_writer() {
+fn history_each_state_has_one_writer() {
     let common = [t(1, 4).set("x", "a", 1).at(1)];
     let second = |version, revision| t(1, 4).set("x", "b", version).at(revision);
     finds(Kind::TwoWriters, &common, &[second(1, 1)], &[second(2, 2)]);
@@ -414,7 +414,7 @@ fn history_reports_count_outcomes() {
 }
 
 #[test]
-fn history_recorder_keeps_time_and_what_may_have_happened() {
+fn history_recorder_tracks_timing_and_unknown_outcomes() {
     let recorder = Recorder::new(1);
     let set = |value: &str| t(0, 0).set("x", value, 1).unknown().0.operations;
     let mut lost = recorder.begin(1);

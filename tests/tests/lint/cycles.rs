@@ -102,7 +102,7 @@ fn a_cycle_of_four_files_is_found_and_one_of_three_is_not() {
 }
 
 #[test]
-fn files_that_only_lie_between_are_no_part_of_a_cycle() {
+fn files_between_cycles_are_not_part_of_a_cycle() {
     let files = [
         ("lib.rs", "mod a;\nmod b;\nmod c;\nmod d;\n"),
         ("a.rs", "use crate::b::X;\npub struct X;\n"),

@@ -44,7 +44,7 @@ fn check(name: &str, manifest: &str, absent: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn crates_know_only_whom_they_may() {
+fn crates_have_only_allowed_dependencies() {
     for (name, absent) in ABSENT {
         let manifest = fs::read_to_string(root().join("host").join(name).join("Cargo.toml"));
         let manifest = manifest.unwrap();
@@ -54,7 +54,7 @@ fn crates_know_only_whom_they_may() {
 }
 
 #[test]
-fn an_edge_that_must_be_absent_is_found_in_every_table() {
+fn forbidden_dependency_is_found_in_every_table() {
     let refused = |table: &str| {
         let manifest = format!("[package]\nname = \"x\"\n\n{table}\n");
         check("x", &manifest, &["aspen-", "tokio"])

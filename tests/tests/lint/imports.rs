@@ -168,7 +168,7 @@ fn read(text: &str) -> Imports {
 }
 
 #[test]
-fn use_trees_are_taken_apart() {
+fn use_trees_are_flattened() {
     let imports = read("use a::{self, b::{C, D as E}, f::*};\nfn g() {\n    use super::h;\n}\n");
     let bound = |binding: &Binding| {
         format!("{} = {} at {}", binding.name, binding.path.segments.join("::"), binding.path.line)
@@ -210,7 +210,7 @@ fn code_paths_are_found_anywhere() {
 }
 
 #[test]
-fn code_of_tests_and_other_crates_is_left_out() {
+fn test_code_and_other_crates_are_ignored() {
     for text in [
         "#[cfg(test)]\nuse crate::x::y;",
         "#[cfg(test)]\nfn a() { crate::x::y(); }",

@@ -110,7 +110,7 @@ fn check_import(sources: &CrateSources, layers: &[String], import: &Import) -> O
 }
 
 #[test]
-fn imports_go_down_from_layer_to_layer() {
+fn imports_point_to_lower_layers() {
     assert_none(crates().iter().flat_map(check).collect());
 }
 
@@ -128,7 +128,7 @@ const LIST: &str = "//! - `log`: the log,\n//!   in redb: one file\n//! - `apply
 const MODULES: &str = "mod log;\nmod apply;\npub use apply::X;";
 
 #[test]
-fn an_import_that_goes_up_is_found() {
+fn upward_import_is_found() {
     let none: [&str; 0] = [];
     assert_eq!(found(LIST, MODULES, "pub struct Y;", "use crate::log::Y;\npub struct X;"), none);
     for import in ["crate::apply::X", "crate::X", "super::apply::X", "crate::apply"] {
@@ -149,7 +149,7 @@ fn an_import_that_goes_up_is_found() {
 }
 
 #[test]
-fn a_list_that_is_not_the_crate_s_is_found() {
+fn layer_list_that_does_not_match_the_modules_is_found() {
     let found = |list: &str, modules: &str| {
         let found = found(list, modules, "", "pub struct X;");
         found.into_iter().map(|it| it.replace("host/example/src/lib.rs:", "")).collect::<Vec<_>>()
@@ -170,7 +170,7 @@ fn a_list_that_is_not_the_crate_s_is_found() {
 }
 
 #[test]
-fn crates_of_the_product_must_have_a_list() {
+fn production_crates_must_list_their_layers() {
     let check = |directory: &str| {
         let mut sources = CrateSources::of(&[("lib.rs", "//! A crate.\n")]);
         sources.directory = directory.to_string();

@@ -80,17 +80,17 @@ impl<'ast> Visit<'ast> for Functions<'_> {
 }
 
 #[test]
-fn files_stay_readable_in_one_sitting() {
+fn files_are_within_the_length_limit() {
     assert_none(sources().iter().filter_map(check_file).collect());
 }
 
 #[test]
-fn functions_stay_readable_on_one_screen() {
+fn functions_are_within_the_length_limit() {
     assert_none(sources().iter().flat_map(check_functions).collect());
 }
 
 #[test]
-fn the_first_pages_stay_short() {
+fn introductory_pages_stay_short() {
     for (page, limit) in PAGE_LINES_MAX {
         let lines = std::fs::read_to_string(root().join(page)).unwrap().lines().count();
         assert!(lines <= limit, "{page} has {lines} lines, limit is {limit}");

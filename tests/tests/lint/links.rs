@@ -60,7 +60,7 @@ fn check(page: &str, text: &str, read: &dyn Fn(&Path) -> Option<String>) -> Vec<
 }
 
 #[test]
-fn every_link_leads_somewhere() {
+fn every_link_resolves() {
     let read = |path: &Path| {
         let path = root().join(path);
         // A directory has no headings.
@@ -72,7 +72,7 @@ fn every_link_leads_somewhere() {
 }
 
 #[test]
-fn the_book_has_every_page() {
+fn book_lists_every_page() {
     let pages = files(".md");
     let summary = pages.iter().find(|page| page.path == SUMMARY).unwrap();
     let listed: BTreeSet<_> = links(&summary.text).iter().map(|it| target(SUMMARY, it)).collect();

@@ -260,7 +260,7 @@ fn check(files: &[(&str, &str)], expected: &[&str]) {
 const LIB: (&str, &str) = ("lib.rs", "mod log;\nmod apply;\n");
 
 #[test]
-fn paths_lead_to_the_file_that_declares_the_name() {
+fn paths_resolve_to_the_declaring_file() {
     let log = ("log.rs", "pub mod writer;\npub use writer::Writer;\npub struct Log;\n");
     let writer = ("log/writer.rs", "pub struct Writer;\npub enum Kind { A }\n");
     let layer = "log.rs:2 writer::Writer -> log/writer.rs";
@@ -282,7 +282,7 @@ fn paths_lead_to_the_file_that_declares_the_name() {
 }
 
 #[test]
-fn names_that_were_brought_in_are_followed() {
+fn imported_names_are_resolved() {
     let log = ("log.rs", "pub mod writer;\n");
     let writer = ("log/writer.rs", "pub struct Writer;\n");
     let module = "use crate::log::writer;\nfn a() { writer::Writer::new() }\n";
@@ -323,7 +323,7 @@ fn names_re_exported_at_the_root_are_followed() {
 }
 
 #[test]
-fn other_crates_tests_and_names_that_mean_each_other_lead_nowhere() {
+fn other_crates_tests_and_circular_aliases_do_not_resolve() {
     let log = ("log.rs", "");
     let lib = ("lib.rs", "mod log;\nmod apply;\npub use bytes::Bytes;\n");
     for text in [
@@ -340,7 +340,7 @@ fn other_crates_tests_and_names_that_mean_each_other_lead_nowhere() {
 }
 
 #[test]
-fn exported_macros_are_those_of_their_file() {
+fn exported_macros_resolve_to_their_defining_file() {
     let log = ("log.rs", "#[macro_export]\nmacro_rules! note { () => {} }\n");
     let text = "fn a() { crate::note!() }";
     check(&[LIB, log, ("apply.rs", text)], &["apply.rs:1 crate::note -> log.rs"]);

@@ -25,7 +25,7 @@ fn crates_of_the_client() -> BTreeSet<String> {
 }
 
 #[test]
-fn client_brings_no_more_crates_than_the_docs_state() {
+fn client_dependency_count_is_within_the_documented_limit() {
     let crates = crates_of_the_client();
     let simulator = crates.iter().find(|name| name.starts_with("madsim"));
     assert_eq!(simulator, None, "the simulator requires `--cfg madsim`");

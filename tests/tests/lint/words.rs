@@ -18,12 +18,12 @@ fn check(source: &Source) -> Vec<String> {
 }
 
 #[test]
-fn nothing_is_left_open() {
+fn sources_have_no_unfinished_work_markers() {
     assert_none(sources().iter().flat_map(check).collect());
 }
 
 #[test]
-fn each_word_is_found() {
+fn each_banned_word_is_found() {
     for word in words() {
         let text = format!("//! A file.\n\nfn work() {{ {word}) }}\n");
         let found = check(&Source { path: "a.rs".into(), text });

@@ -12,14 +12,14 @@
 //! UPDATE_DIRECTORIES=1 cargo nextest run --workspace -E 'binary(stored_formats) & test(golden)'
 //! ```
 //!
-//! Start reading at `content.rs`; `maker.rs` says how the three directories differ.
+//! Start reading at `content.rs`; `generate.rs` says how the three directories differ.
 
 #![cfg(not(madsim))]
 
 mod content;
-mod maker;
+mod generate;
 mod names;
-mod onward;
+mod resume;
 mod pack;
 mod reading;
 mod refusals;
@@ -27,7 +27,7 @@ mod refusals;
 use std::path::{Path, PathBuf};
 
 use aspen_tests::lone_node::{NO_SNAPSHOTS, Store};
-use maker::Kind;
+use generate::Kind;
 
 /// The format set that this build writes, which `UPDATE_DIRECTORIES` regenerates.
 const FORMATS: u32 = 1;
@@ -67,9 +67,9 @@ fn assert_same(what: &str, wanted: &str, found: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stored_formats_golden_directories_open_and_continue() {
+async fn stored_formats_golden_directories_open_and_resume() {
     if std::env::var_os("UPDATE_DIRECTORIES").is_some() {
-        maker::make(&golden().join(format!("directory-{FORMATS}"))).await;
+        generate::make(&golden().join(format!("directory-{FORMATS}"))).await;
     }
     let sets = sets();
     assert!(sets.len() >= FORMATS as usize, "the directories are found");
@@ -81,15 +81,15 @@ async fn stored_formats_golden_directories_open_and_continue() {
             let opened = Store::open(dir.path(), content::BEFORE, NO_SNAPSHOTS).await;
             let found = reading::text(&opened, kind).await;
             assert_same(&what, &wanted, &found);
-            onward::reports_changes(&opened, &what).await;
-            onward::continues(opened, dir.path(), kind).await;
+            resume::reports_changes(&opened, &what).await;
+            resume::continues(opened, dir.path(), kind).await;
         }
     }
 }
 
 /// The newest directory from a killed node has a journal that contains a batch.
 #[tokio::test(flavor = "multi_thread")]
-async fn stored_formats_killed_directories_pass_the_doctor() {
+async fn stored_formats_crashed_directories_pass_the_doctor() {
     for set in sets() {
         let (dir, mut problems) = (tempfile::tempdir().unwrap(), vec![]);
         unpack(&set, Kind::Killed, dir.path());

@@ -113,7 +113,7 @@ fn number(packed: &mut &[u8], length: usize) -> usize {
 }
 
 #[test]
-fn stored_formats_a_packed_directory_is_the_same_again() {
+fn stored_formats_directory_archive_round_trips() {
     let zeros = |count: usize| vec![0; count];
     let contents = [
         vec![],

@@ -16,7 +16,7 @@ use aspen_protocol::{Consistency, Request, Response};
 use aspen_tests::lone_node::Store;
 
 use crate::content::{DELIVERED, reported, tags};
-use crate::maker::Kind;
+use crate::generate::Kind;
 
 /// Longest value that is written out.
 const SHOWN_BYTES_MAX: usize = 32;

@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn principals_that_end_within_a_week_are_named() {
+    fn principals_expiring_within_a_week_are_reported() {
         let now = Timestamp::new(1_000_000);
         let admin = Caller::new([1; 32]);
         let mut list = AccessList::founded([admin]);
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn few_of_many_paused_schedules_are_named() {
+    fn long_list_of_paused_schedules_is_truncated() {
         let line =
             |count: u32| paused_line("schedules", Ok((0..count).map(|n| n.to_string()).collect()));
         assert_eq!(line(0), None);
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn backup_of_yesterday_is_old() {
+    fn stale_backup_is_reported() {
         let old = |ago: u64| old_backup(now().before(ago), "b");
         assert_eq!(old(60_000), None);
         assert!(old(2 * DAY_MS).unwrap().contains("2d ago"));

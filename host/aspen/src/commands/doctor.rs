@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clock_behind_the_last_entry_is_named() {
+    fn clock_behind_the_last_entry_is_reported() {
         let last = Timestamp::new(3_600_000);
         assert_eq!(late_clock(last, last.after(86_400_000)), None);
         assert_eq!(late_clock(last, last.before(AHEAD_MAX_MS)), None);

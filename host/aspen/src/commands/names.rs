@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unknown_name_gets_the_one_that_was_meant() {
+    fn unknown_name_suggests_the_closest_match() {
         let check = |name: &str, known: &[&str], want: &str| {
             assert_eq!(suggestion(name, known.iter().copied()), want, "{name}");
         };

@@ -27,7 +27,7 @@ const ACKNOWLEDGED: usize = 25;
 const VICTIM: usize = NODES - 1;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn process_cluster_node_on_a_full_disk_halts_and_catches_up_with_space() {
+async fn process_cluster_node_halts_on_a_full_disk_and_catches_up_once_space_is_freed() {
     let mut disk = Err("not tried".to_string());
     let mount = |dir: &Path| disk = SmallDisk::mount(dir, DISK_MEGABYTES);
     let mut nodes = Nodes::start_of(own_address(), mount).await;

@@ -24,7 +24,7 @@ const ACKNOWLEDGED: usize = 25;
 const CLIENTS: u64 = 6;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn process_cluster_killed_200_times_loses_nothing_and_doubles_nothing() {
+async fn process_cluster_killed_200_times_loses_and_duplicates_nothing() {
     let mut nodes = Nodes::start().await;
     let load = Load::start(nodes.ticket(), CLIENTS, Duration::from_millis(10)).await;
     load.acknowledged(ACKNOWLEDGED).await;
@@ -56,7 +56,7 @@ async fn process_cluster_killed_200_times_loses_nothing_and_doubles_nothing() {
 const KILL_EVERY_BYTES: u64 = 3 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn process_upload_in_parts_continues_though_every_node_is_killed() {
+async fn process_multipart_upload_resumes_after_every_node_is_killed() {
     let nodes = Nodes::start().await;
     let options = Options::default().timeout(PATIENCE);
     let client = Client::connect_with(&nodes.ticket(), options).await.unwrap();

@@ -30,7 +30,7 @@ enum Direction {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn process_cluster_survives_loss_and_leaders_that_are_cut_off() {
+async fn process_cluster_survives_packet_loss_and_isolated_leaders() {
     let namespaces = match Namespaces::make(NODES) {
         Ok(namespaces) => namespaces,
         Err(reason) => {
@@ -77,7 +77,7 @@ async fn process_cluster_survives_loss_and_leaders_that_are_cut_off() {
 /// The leader can reach only one voter, the bridge. Its heartbeats must not stop the bridge from
 /// electing a new leader.
 #[tokio::test(flavor = "multi_thread")]
-async fn process_cluster_of_five_elects_a_leader_beyond_a_bridge() {
+async fn process_cluster_of_five_elects_a_leader_in_a_bridge_partition() {
     let namespaces = match Namespaces::make(5) {
         Ok(namespaces) => namespaces,
         Err(reason) => return println!("NOT RUN: the test of a bridge: {reason}"),

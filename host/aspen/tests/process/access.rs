@@ -13,7 +13,7 @@ fn with(ticket: &str, args: &[&str]) -> (i32, String, String) {
 }
 
 #[test]
-fn process_principal_calls_one_function_and_does_nothing_else() {
+fn process_principal_can_be_restricted_to_one_function() {
     let node = Node::start(2);
     let bank = node.dir.join("bank.wasm");
     std::fs::write(&bank, guests::component("bank")).unwrap();
@@ -150,7 +150,7 @@ fn process_client_keeps_its_secret_and_expires() {
 }
 
 #[test]
-fn process_operator_with_the_disk_rescues_a_cluster_without_administrator() {
+fn process_disk_access_recovers_a_cluster_without_an_administrator() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
     let start = || Server::start(&["node", "--data", path(&dir)]);

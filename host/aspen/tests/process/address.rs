@@ -53,7 +53,7 @@ fn know(dirs: &[PathBuf], ips: &[&str]) {
 }
 
 #[test]
-fn process_address_of_either_family_is_reached_by_all() {
+fn process_ipv4_and_ipv6_addresses_are_reachable() {
     let directory = tempfile::tempdir().unwrap();
     let dirs = directories(directory.path(), 3);
     let mut servers = cluster(&dirs, &["[::1]:0", "127.0.0.1:0", "[::1]:0"]);
@@ -65,7 +65,7 @@ fn process_address_of_either_family_is_reached_by_all() {
 }
 
 #[test]
-fn process_address_for_others_may_be_a_name() {
+fn process_advertised_address_may_be_a_hostname() {
     let directory = tempfile::tempdir().unwrap();
     let dirs = directories(directory.path(), 2);
     let init = ["node", "--data", path(&dirs[0]), "--init", "--listen", "0.0.0.0:0"];
@@ -140,7 +140,7 @@ fn process_address_may_change_before_the_node_has_the_map() {
 }
 
 #[test]
-fn process_address_of_a_copy_does_not_replace_that_of_the_node() {
+fn process_address_of_a_cloned_node_does_not_replace_the_original() {
     let directory = tempfile::tempdir().unwrap();
     let dirs = directories(directory.path(), 2);
     let data = path(&dirs[0]);
@@ -154,7 +154,7 @@ fn process_address_of_a_copy_does_not_replace_that_of_the_node() {
 }
 
 #[test]
-fn process_ticket_of_each_node_leads_to_all_members() {
+fn process_ticket_of_any_node_discovers_all_members() {
     let directory = tempfile::tempdir().unwrap();
     let dirs = directories(directory.path(), 3);
     let mut servers = cluster(&dirs, &["127.0.0.1:0"; 3]);

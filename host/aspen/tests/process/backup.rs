@@ -72,7 +72,7 @@ fn names(dir: &Path) -> Vec<String> {
 }
 
 #[test]
-fn process_backup_brings_everything_back() {
+fn process_backup_restores_everything() {
     let node = Node::start(3);
     let directory = tempfile::tempdir().unwrap();
     let at = |name: &str| directory.path().join(name);
@@ -132,7 +132,7 @@ fn process_backup_brings_everything_back() {
 }
 
 #[test]
-fn process_backup_as_a_stream_has_records_and_settings() {
+fn process_backup_stream_contains_records_and_settings() {
     let node = Node::start(3);
     (0..9).for_each(|number| drop(node.does(&format!("put k{number} v"))));
     node.does("auth quota k* --keys 900");
@@ -179,7 +179,7 @@ pub fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn process_backup_that_is_corrupt_is_named_and_makes_no_cluster() {
+fn process_backup_corruption_is_reported_and_fails_the_restore() {
     let node = Node::start(1);
     let directory = tempfile::tempdir().unwrap();
     let backup = |name: &str| {

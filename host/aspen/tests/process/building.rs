@@ -121,7 +121,7 @@ fn build_numbers(directory: &Path) -> PathBuf {
 }
 
 #[test]
-fn process_function_may_have_any_name_and_draws_from_the_entry() {
+fn process_function_may_have_any_name_and_is_seeded_from_the_entry() {
     let directory = tempfile::tempdir().unwrap();
     let source = build_numbers(directory.path());
     let dir = directory.path().join("node");
@@ -236,7 +236,7 @@ fn process_build_is_reproducible_in_any_directory() {
 
 /// `wit-bindgen` generates code for types that Aspen does not support.
 #[test]
-fn process_build_names_the_function_with_a_type_that_aspen_has_not() {
+fn process_build_reports_the_function_with_an_unsupported_type() {
     let directory = tempfile::tempdir().unwrap();
     assert_eq!(aspen_in(directory.path(), &["new", "newer"]).0, 0);
     let check = |wit: &str, rust: &str, words: &str| {

@@ -15,7 +15,7 @@ fn timeless(output: &str) -> Vec<&str> {
 }
 
 #[test]
-fn process_watch_reports_changes_and_continues_with_its_token() {
+fn process_watch_reports_changes_and_resumes_from_its_token() {
     let node = Node::start(1);
     node.ok(&["put", "a", "1"]);
     node.ok(&["txn", "set a 2", "set b/x 1"]);
@@ -94,7 +94,7 @@ fn process_watch_reports_where_to_resume_when_interrupted() {
 }
 
 #[test]
-fn process_history_of_a_key_is_read_until_it_is_forgotten() {
+fn process_key_history_is_readable_until_compacted() {
     let node = Node::start(1);
     node.ok(&["put", "a", "1"]);
     node.ok(&["put", "a", "2", "--ttl", "1h"]);

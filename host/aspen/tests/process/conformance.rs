@@ -107,7 +107,7 @@ async fn rust(ticket: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn process_client_of_an_embedded_store_agrees_too() {
+async fn process_embedded_store_client_passes_conformance() {
     let directory = tempfile::tempdir().unwrap();
     let store = aspen_node::open_sharded(directory.path(), 3).await.unwrap();
     store.client().functions().upload("bank", guests::component("bank")).await.unwrap();

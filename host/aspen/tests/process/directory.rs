@@ -43,7 +43,7 @@ fn process_directory_of_a_removed_node_is_refused() {
 }
 
 #[test]
-fn process_directory_that_lost_a_part_is_refused() {
+fn process_directory_with_missing_files_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("n1");
     let init = ["node", "--data", path(&dir), "--init", "--shards", "1"];
@@ -74,7 +74,7 @@ fn process_directory_that_lost_a_part_is_refused() {
 }
 
 #[test]
-fn process_directory_refuses_what_its_node_cannot_follow() {
+fn process_directory_rejects_conflicting_options() {
     let directory = tempfile::tempdir().unwrap();
     let [one, other] = ["one", "other"].map(|name| directory.path().join(name));
     let init =
@@ -94,7 +94,7 @@ fn process_directory_refuses_what_its_node_cannot_follow() {
 }
 
 #[test]
-fn process_directory_of_a_refused_start_is_left_as_it_was() {
+fn process_directory_is_unchanged_after_a_failed_start() {
     let directory = tempfile::tempdir().unwrap();
     let first = directory.path().join("n1");
     Server::start(&["node", "--data", path(&first), "--init", "--shards", "1"]).interrupt();

@@ -128,7 +128,7 @@ fn process_runbook_for_a_corrupt_backup_runs_as_printed() {
 
 /// Pages with shell blocks are listed in this file; `tests/documents` runs the guides' Rust blocks.
 #[test]
-fn process_documents_with_blocks_are_all_run() {
+fn process_documents_with_code_blocks_are_all_run() {
     let mut paths = vec!["docs".to_string()];
     while let Some(path) = paths.pop() {
         for entry in root().join(&path).read_dir().into_iter().flatten() {

@@ -26,7 +26,7 @@ fn followed(node: &Node, backup: &Path, options: &[&str]) -> Follower {
 }
 
 #[test]
-fn process_restore_rewinds_names_schedules_and_settings_that_changed_while_nobody_followed() {
+fn process_restore_rewinds_catalog_changes_made_while_no_backup_was_running() {
     let (node, root) = (Node::start(2), tempfile::tempdir().unwrap());
     let (backup, new) = (root.path().join("backup"), root.path().join("new"));
     let upload = |name| {
@@ -66,7 +66,7 @@ fn process_restore_rewinds_names_schedules_and_settings_that_changed_while_nobod
 }
 
 #[test]
-fn process_restore_keeps_the_access_policy_and_issues_no_revision_or_lease_again() {
+fn process_restore_keeps_the_access_policy_and_reuses_no_revision_or_lease_id() {
     let (node, root) = (Node::start(2), tempfile::tempdir().unwrap());
     let backup = root.path().join("backup");
     node.ok(&["put", "k", "saved"]);
@@ -95,7 +95,7 @@ fn process_restore_keeps_the_access_policy_and_issues_no_revision_or_lease_again
 }
 
 #[test]
-fn process_deleted_prefix_of_large_values_can_be_read_as_of_before() {
+fn process_historical_read_sees_a_deleted_prefix_of_large_values() {
     let node = Node::start(2);
     node.with_client(async |client| {
         let values = (0..200).map(|n| (format!("{{doc}}{n}"), vec![b'x'; 16 << 10]));
@@ -120,7 +120,7 @@ fn process_cluster_without_a_change_log_is_backed_up() {
 }
 
 #[test]
-fn process_followed_backup_stays_encrypted_without_the_option() {
+fn process_continuous_backup_stays_encrypted_without_the_option() {
     let (node, root) = (Node::start(2), tempfile::tempdir().unwrap());
     let (backup, secret) = (root.path().join("backup"), root.path().join("secret"));
     let key = node.ok(&["backup", "new-key", path(&secret)]);
@@ -175,7 +175,7 @@ fn process_backup_that_does_not_restore_fails_its_checks() {
 }
 
 #[test]
-fn process_follower_replaces_a_lost_full_backup_and_flushes_on_a_signal() {
+fn process_continuous_backup_replaces_a_lost_full_backup_and_flushes_on_a_signal() {
     let (node, root) = (Node::start(2), tempfile::tempdir().unwrap());
     let (backup, new) = (root.path().join("backup"), root.path().join("new"));
     let follower = Follower::start(&node, &backup, &[]);
@@ -193,7 +193,7 @@ fn process_follower_replaces_a_lost_full_backup_and_flushes_on_a_signal() {
 }
 
 #[test]
-fn process_status_names_a_consumer_that_has_expired() {
+fn process_status_reports_an_expired_consumer() {
     let node = Node::start(2);
     node.with_client(async |client| {
         let mut mail =

@@ -135,7 +135,7 @@ fn lasting(records: &str) -> Vec<&str> {
 }
 
 #[test]
-fn process_backup_that_is_followed_has_every_point_in_time() {
+fn process_continuous_backup_restores_any_point_in_time() {
     let node = Node::start(3);
     let directory = tempfile::tempdir().unwrap();
     let (backup, data) =
@@ -252,7 +252,7 @@ fn refused(directory: &Path, args: &[&str], reason: &str) {
 }
 
 #[test]
-fn process_backup_that_is_followed_refuses_what_it_has_not() {
+fn process_continuous_backup_rejects_restore_points_it_does_not_cover() {
     let node = Node::start(2);
     let directory = tempfile::tempdir().unwrap();
     let at = |name: &str| directory.path().join(name);
@@ -346,7 +346,7 @@ fn refuses_foreign_files(backup: &Path, other: &Node) {
 }
 
 #[test]
-fn process_backup_that_is_encrypted_needs_its_key() {
+fn process_encrypted_backup_requires_its_key() {
     let node = Node::start(1);
     let directory = tempfile::tempdir().unwrap();
     let at = |name: &str| directory.path().join(name);
@@ -391,7 +391,7 @@ fn process_backup_that_is_encrypted_needs_its_key() {
 }
 
 #[test]
-fn process_backup_that_is_followed_reports_monitoring_how_far_it_is() {
+fn process_continuous_backup_reports_its_progress_to_monitoring() {
     let node = Node::start(1);
     let file = node.file("backup.prom");
     let follower = Follower::start(&node, Path::new(&node.file("all")), &["--metrics-file", &file]);

@@ -34,7 +34,7 @@ fn component(dir: &Path, deep: &str) -> PathBuf {
 }
 
 #[test]
-fn process_name_keeps_its_functions_unless_forced() {
+fn process_breaking_change_to_an_alias_requires_force() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
     let server = Server::start(&["node", "--data", path(&dir), "--init"]);
@@ -136,7 +136,7 @@ fn process_dev_refuses_calls_with_keys_of_several_tags() {
 
 /// Calls replay against historical state. On current state, reopening an account would fail.
 #[test]
-fn process_dry_run_makes_the_past_calls_again() {
+fn process_dry_run_replays_past_calls() {
     let node = Node::start(1);
     let file = node.dir.join("component.wasm");
     let upload = |bytes: &[u8], name: &str| {

@@ -77,7 +77,7 @@ fn process_rotation_and_release_keep_the_name_of_a_principal() {
 }
 
 #[test]
-fn process_call_permission_allows_no_run_that_discards_its_writes() {
+fn process_call_permission_does_not_allow_dry_runs() {
     let node = Node::start(1);
     node.does(&format!("upload {} --name bank", bank(&node)));
     node.does("auth role till call:bank");
@@ -174,7 +174,7 @@ fn process_invitation_cannot_be_rotated() {
 }
 
 #[test]
-fn process_restore_keeps_a_tenants_schedules_of_one_name_and_reports_its_limits() {
+fn process_restore_keeps_same_named_tenant_schedules_and_reports_limits() {
     let node = Node::start(2);
     node.does(&format!("upload {} --name bank", bank(&node)));
     node.does("auth role app deploy:job* call:bank");

@@ -77,7 +77,7 @@ fn check_types(directory: &Path, args: &[&str]) {
 }
 
 #[test]
-fn process_javascript_package_has_types_that_are_right() {
+fn process_javascript_package_type_checks() {
     if !is_here(Path::new(TOOLS).join(".bin/tsc").exists(), "tsc, see `make language-toolchains`") {
         return;
     }

@@ -35,7 +35,7 @@ fn process_cluster_survives_a_replacement_that_dies_immediately() {
 }
 
 #[test]
-fn process_cluster_survives_a_node_that_joins_beside_a_dead_one_and_dies() {
+fn process_cluster_survives_a_joining_node_dying_while_another_is_down() {
     lose_the_replacement(&[], |dirs| {
         // These wait for the new node's replica of the system group, and then give its leader
         // several rounds in which to make it a voter.

@@ -127,7 +127,7 @@ fn collect(directory: &Path) {
 
 /// A rule or panel that refers to a nonexistent metric would fail silently.
 #[test]
-fn process_metrics_of_alerts_and_dashboard_exist() {
+fn process_metrics_used_by_alerts_and_dashboard_exist() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
     let server = Server::start(&["node", "--init", "--data", path(&dir)]);

@@ -83,7 +83,7 @@ fn process_placement_is_changed_by_command() {
 }
 
 #[test]
-fn process_placement_that_cannot_be_is_refused_by_name() {
+fn process_invalid_placement_is_rejected_with_a_reason() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("n1");
     let init = ["node", "--data", path(&dir), "--init", "--shards", "4"];

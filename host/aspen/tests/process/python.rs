@@ -72,7 +72,7 @@ pub fn run_shop(language: &str, ticket: &Path, env: &[(&str, PathBuf)]) {
 }
 
 #[test]
-fn process_python_package_has_types_that_are_right() {
+fn process_python_package_type_checks() {
     let mypy = Path::new(TOOLS).join("mypy");
     if !is_here(mypy.exists(), "mypy, see `make language-toolchains`") {
         return;

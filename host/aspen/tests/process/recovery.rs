@@ -96,7 +96,7 @@ fn process_cluster_recovers_from_quorum_loss_with_one_node() {
 }
 
 #[test]
-fn process_node_without_a_replica_of_every_shard_is_saved_only_on_request() {
+fn process_backup_from_a_node_with_missing_shards_is_opt_in() {
     let (directory, dirs) = directories(3);
     let servers = cluster(&dirs, "2", "1");
     servers.into_iter().for_each(Server::interrupt);

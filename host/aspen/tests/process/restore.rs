@@ -145,7 +145,7 @@ fn consume(node: &Node, name: &str) -> Result<String, Error> {
 }
 
 #[test]
-fn process_consumer_continues_after_a_restore_and_skips_nothing_unasked() {
+fn process_consumer_resumes_after_a_restore_without_silently_skipping_changes() {
     let node = Node::start(2);
     for (order, consumers) in [("order/1", &["fast", "slow"][..]), ("order/2", &["fast"])] {
         node.does(&format!("put {order} x"));

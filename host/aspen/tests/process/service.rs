@@ -65,7 +65,7 @@ fn session(directory: &Path) -> PathBuf {
 }
 
 #[test]
-fn process_debian_package_brings_a_node_that_serves() {
+fn process_debian_package_installs_a_working_node() {
     if !has("dpkg-deb") {
         return;
     }
@@ -99,7 +99,7 @@ fn process_debian_package_brings_a_node_that_serves() {
 }
 
 #[test]
-fn process_systemd_takes_the_unit_and_finds_little_exposed() {
+fn process_systemd_unit_is_valid_and_hardened() {
     if !has("systemd-analyze") {
         return;
     }

@@ -21,7 +21,7 @@ fn ok(text: &str) -> (i32, String) {
 }
 
 #[test]
-fn process_session_of_the_readme_works() {
+fn process_readme_session_works() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("cluster");
     let server = Server::start(&["dev", path(&dir), "--nodes", "3"]);
@@ -57,7 +57,7 @@ fn process_session_of_the_readme_works() {
 }
 
 #[test]
-fn process_route_names_tag_hash_shard_and_leader() {
+fn process_route_prints_tag_hash_shard_and_leader() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
     let server = Server::start(&["node", "--data", path(&dir), "--init"]);
@@ -133,7 +133,7 @@ fn process_killed_under_load_loses_nothing_acknowledged() {
 }
 
 #[test]
-fn process_directory_in_use_and_directory_without_a_node_are_named() {
+fn process_locked_and_uninitialized_directories_are_reported() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
     let _server = Server::start(&["node", "--data", path(&dir), "--init"]);
@@ -196,7 +196,7 @@ fn process_full_disk_loses_nothing_acknowledged() {
 }
 
 #[test]
-fn process_full_disk_heals_on_a_cluster_for_development_too() {
+fn process_dev_cluster_recovers_from_a_full_disk() {
     full_disk_heals(|dir| vec!["dev", dir], |dir| vec!["dev", dir]);
 }
 
@@ -241,7 +241,7 @@ fn full_disk_heals(first: fn(&str) -> Vec<&str>, later: fn(&str) -> Vec<&str>) {
 }
 
 #[test]
-fn process_delete_removes_all_keys_that_begin_alike() {
+fn process_delete_removes_all_keys_with_a_prefix() {
     let node = crate::txn::Node::start(3);
     let lines: String =
         (0..2_500).map(|n| format!("{{\"key\":\"old/{n}\",\"value\":\"\"}}\n")).collect();

@@ -75,7 +75,7 @@ fn each_log_has_its_bound(dir: &Path, text: &str) {
 }
 
 #[test]
-fn process_errors_are_plain_lines_and_the_log_is_a_choice() {
+fn process_errors_are_plain_lines_and_logging_is_opt_in() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
     // The socket is bound already when the number of shards is refused.
@@ -110,7 +110,7 @@ fn process_errors_are_plain_lines_and_the_log_is_a_choice() {
 }
 
 #[test]
-fn process_status_is_looked_at_until_it_is_interrupted() {
+fn process_status_refreshes_until_interrupted() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("n");
     let server = Server::start(&["node", "--data", path(&dir), "--init", "--shards", "1"]);
@@ -152,7 +152,7 @@ fn process_log_is_json_on_request() {
 }
 
 #[test]
-fn process_completions_know_the_commands() {
+fn process_completions_include_the_commands() {
     let (code, script, _) = run(Path::new("."), &["completions", "bash"]);
     assert!(code == 0 && script.contains("from-node") && script.contains("--watch"), "{code}");
     let mut bash = Command::new("bash").arg("-n").stdin(Stdio::piped()).spawn().unwrap();

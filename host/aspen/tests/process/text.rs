@@ -13,7 +13,7 @@ fn upload(node: &Node, example: &str) {
 }
 
 #[test]
-fn process_key_is_given_as_scan_prints_it() {
+fn process_key_argument_accepts_scan_output() {
     let node = Node::start(1);
     let (binary, dir) = (r"k\x00\xff\n", r"C:\\new");
     for key in [binary, dir, "\"q\"", "it's", "-5"] {
@@ -50,7 +50,7 @@ fn process_value_is_taken_literally() {
 }
 
 #[test]
-fn process_arguments_are_read_as_they_are_printed() {
+fn process_arguments_round_trip_through_text() {
     let node = Node::start(1);
     upload(&node, "bank");
     upload(&node, "echo");
@@ -118,7 +118,7 @@ fn panic_is_reported_again(node: Node) {
 }
 
 #[test]
-fn process_component_is_named_by_the_beginning_of_its_hash() {
+fn process_component_is_resolved_by_hash_prefix() {
     let node = Node::start(1);
     upload(&node, "echo");
     let listed = node.ok(&["function", "list"]);

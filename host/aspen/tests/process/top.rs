@@ -8,7 +8,7 @@ use crate::server::{ASPEN, is_here, path, run};
 use crate::txn::Node;
 
 #[test]
-fn process_top_shows_the_cluster_on_a_terminal_and_leaves_it() {
+fn process_top_shows_the_cluster_on_a_terminal_and_exits() {
     let node = Node::start(2);
     let (code, _, errors) = run(&node.dir, &["top"]);
     assert!(code == 2 && errors.contains("aspen status --watch"), "{errors}");
@@ -69,7 +69,7 @@ impl Drop for Terminal {
 }
 
 #[test]
-fn process_top_has_details_hot_keys_and_faults_in_80_by_24() {
+fn process_top_fits_details_hot_keys_and_faults_in_80_by_24() {
     if !is_here(Command::new("tmux").arg("-V").output().is_ok(), "tmux") {
         return;
     }

@@ -96,7 +96,7 @@ impl Node {
 }
 
 #[test]
-fn process_txn_commits_or_names_every_key_in_the_way() {
+fn process_txn_commits_or_reports_every_conflicting_key() {
     let node = Node::start(1);
     node.ok(&["put", "a", "1"]);
     let done = node.ok(&["txn", "read a version 1", "read b absent", "set b 'x'", "get b"]);
@@ -154,7 +154,7 @@ fn process_txn_reads_files_and_standard_input() {
 }
 
 #[test]
-fn process_lease_holds_keys_until_it_is_over() {
+fn process_lease_holds_keys_until_it_ends() {
     let node = Node::start(1);
     assert_eq!(node.ok(&["lease", "grant", "1h", "--key", "lock/a"]), "lease 0:1");
     node.ok(&["put", "lock/a", "me", "--lease", "0:1"]);
@@ -177,7 +177,7 @@ fn process_lease_holds_keys_until_it_is_over() {
 }
 
 #[test]
-fn process_lease_of_one_shard_takes_no_key_of_another() {
+fn process_lease_rejects_keys_of_another_shard() {
     let node = Node::start(8);
     let grant = |key: &str| node.ok(&["lease", "grant", "1h", "--key", key]);
     let mine = grant("a");
@@ -220,7 +220,7 @@ fn process_key_with_a_ttl_expires() {
 }
 
 #[test]
-fn process_scan_continues_with_its_token() {
+fn process_scan_resumes_from_its_token() {
     let node = Node::start(1);
     node.ok(&["txn", "set k1 1", "set k2 2", "set k3 3", "set other 4"]);
     let (code, output, note) = node.run(&["scan", "k", "--limit", "2", "--keys-only"]);

@@ -83,7 +83,7 @@ fn process_verify_reports_the_diverged_replica_and_a_remedy() {
 }
 
 #[test]
-fn process_verify_names_a_node_that_is_down() {
+fn process_verify_reports_a_node_that_is_down() {
     let directory = tempfile::tempdir().unwrap();
     let dirs = [1, 2, 3].map(|n| directory.path().join(format!("n{n}")));
     let [first, second, third] = &dirs;

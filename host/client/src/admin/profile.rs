@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn newest_profile_is_one_that_all_nodes_know() {
+    fn newest_profile_is_one_that_all_nodes_support() {
         let newest = |nodes: &[NodeStatus]| {
             Profiles::of(&nodes.iter().collect::<Vec<_>>()).newest.map(ProfileId::get)
         };

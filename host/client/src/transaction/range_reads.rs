@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_read_one_after_the_other_are_one() {
+    fn consecutive_range_reads_are_merged() {
         let range = |start: &'static str, end: &'static str| KeyRange::from(start..end);
         check(true, &vec![range("a", "c"); 8], &[(range("a", "c"), 12)]);
         check(true, &[range("a", "f"), range("b", "c")], &[(range("a", "f"), 6)]);
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_read_at_the_same_time_keep_their_revisions() {
+    fn concurrent_range_reads_keep_their_revisions() {
         let range = |start: &'static str, end: &'static str| KeyRange::from(start..end);
         let both = [(range("b", "c"), 5), (range("a", "f"), 6)];
         check(false, &[range("b", "c"), range("a", "f")], &both);

@@ -1,7 +1,7 @@
 //! Differential tests of our value conversions against those of `wasm-wave`.
 //!
 //! Guarantees that `wasm-wave` parses our output, and that input it accepts has the same meaning
-//! here. `wave_differs_on_purpose` lists the exceptions.
+//! here. `wave_deviations_are_intentional` lists the exceptions.
 
 use aspen_core::function::Type;
 use aspen_core::val::Val;
@@ -131,7 +131,7 @@ proptest! {
     }
 
     #[test]
-    fn text_of_wasm_wave_means_the_same(
+    fn wasm_wave_output_parses_to_the_same_value(
         (ty, val) in any_typed_val(),
         // The enclosing `some` or `ok` may be omitted.
         case in 0..3,
@@ -158,7 +158,7 @@ prop_assert!(float && print(&want).contains("inf"), "{}: {}", text, error);
 }
 
 #[test]
-fn wave_differs_on_purpose() {
+fn wave_deviations_are_intentional() {
     let check = |ty: Type, text: &str, ours: Option<&str>, theirs: Option<&str>| {
         let val = parse_wave("x", &ty, text).ok();
         assert_eq!(val.as_ref().map(print).as_deref(), ours, "ours: {text}");

@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn batch_is_pinned_and_a_single_entry_is_none() {
+    fn batch_format_is_pinned_and_a_single_entry_is_not_a_batch() {
         let encoded = [entry(1), entry(2)].map(|entry| encode(&entry));
         assert_eq!(encode_batch(&encoded), [&[0x80, 2], &encoded[0][..], &encoded[1]].concat());
         assert_eq!(encode_batch(&encoded[..1]), encoded[0]);

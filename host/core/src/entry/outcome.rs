@@ -205,7 +205,7 @@ mod tests {
     use crate::codec::encode;
 
     #[test]
-    fn kind_of_an_outcome_is_known_by_its_first_bytes() {
+    fn outcome_kind_is_identified_by_its_first_bytes() {
         let check = |outcome: Outcome, kind| assert_eq!(Outcome::kind_of(&encode(&outcome)), kind);
         check(Outcome::Refused(Refusal::TooManyLeases), OutcomeKind::Refused);
         check(

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fault_is_explained_by_the_last_line_of_its_call() {
+    fn fault_is_explained_by_the_last_log_line_of_its_call() {
         let check = |fault: GuestFault, lines: &[&str], text: &str| {
             let lines: Vec<String> = lines.iter().map(|line| line.to_string()).collect();
             assert_eq!(fault.explained(&lines), text);

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn histogram_knows_a_value_to_a_quarter() {
+    fn histogram_is_accurate_to_25_percent() {
         for value in (0..2_000).chain([1 << 40, u64::MAX - 1, u64::MAX]) {
             let mut seen = Histogram::default();
             seen.count(value);
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn quantile_is_of_all_that_were_counted() {
+    fn quantile_covers_all_samples() {
         let mut seen = Histogram::default();
         assert_eq!((seen.quantile(990), seen.mean()), (0, 0));
         (0..90).for_each(|_| seen.count(2));

@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn component_breaks_callers_of_functions_that_are_gone_or_have_other_types() {
+    fn removed_or_retyped_functions_are_breaking_changes() {
         let function = |name: &str, param: &str, ty, result| {
             let params = vec![Field { name: param.into(), ty }];
             FunctionSignature { name: name.into(), params, result }
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn signature_reads_like_wit() {
+    fn signature_is_displayed_as_wit() {
         let field = |name: &str, ty| Field { name: name.into(), ty };
         let signature = FunctionSignature {
             name: "transfer".into(),

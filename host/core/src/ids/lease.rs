@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lease_id_is_printed_as_it_is_read_and_reports_its_shard() {
+    fn lease_id_round_trips_through_text_and_reports_its_shard() {
         let named = [("7:2", Some(7)), ("0:1", Some(0)), ("255:300", Some(255))];
         for (text, shard) in named.into_iter().chain([("l2", None), ("0", None)]) {
             let id: LeaseId = text.parse().unwrap();

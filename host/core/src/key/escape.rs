@@ -90,7 +90,7 @@ mod tests {
     use crate::key::Key;
 
     #[test]
-    fn printed_key_is_read_back() {
+    fn key_round_trips_through_text() {
         let letters = "\u{e9}\u{4e2d}\u{301}\u{202e}\u{80}";
         let bytes: Vec<u8> = (0..=255).chain(*br"\x00 \n").chain(letters.bytes()).collect();
         let key = Key::new(bytes.clone()).unwrap();

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn change_log_keeps_its_bytes_and_forgets_the_oldest() {
+    fn change_log_evicts_the_oldest_changes_at_its_size_limit() {
         let mut log = log(u64::MAX, 1 << 20);
         for revision in 1..=3000 {
             log.record(&set(revision, revision), Timestamp::new(revision));
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn change_log_keeps_its_time_and_forgets_without_changes_too() {
+    fn change_log_expires_by_age_even_when_idle() {
         let mut log = log(1000, u64::MAX);
         for revision in 1..=5000 {
             log.record(&set(revision, revision), Timestamp::new(revision));
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn change_log_that_was_off_begins_where_it_is_turned_on() {
+    fn reenabled_change_log_starts_at_the_current_revision() {
         let mut log = log(1000, 1000);
         let (off, on) = (Retention { ms: 0, bytes: 1 }, Retention::default());
         log.retain(off, Revision::new(7), Timestamp::new(7));

@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn repeat_gets_the_first_outcome_until_acknowledged() {
+    fn retry_gets_the_first_outcome_until_acknowledged() {
         let mut sessions = open();
         assert_eq!(sessions.status(&request(1, 0), &Caller::LOCAL), RequestStatus::New);
         sessions.keep(&request(1, 0), Timestamp::new(1), Bytes::from_static(b"one"));
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_sessions_close_by_entry_time() {
+    fn idle_sessions_expire_by_entry_time() {
         let mut sessions = open();
         sessions.expire(Timestamp::new(SESSION_IDLE_MS));
         assert_eq!(sessions.len(), 1);

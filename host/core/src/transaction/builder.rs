@@ -146,7 +146,7 @@ mod tests {
     use crate::view::Record;
 
     #[test]
-    fn chain_becomes_read_and_write_set_in_order() {
+    fn builder_produces_read_and_write_sets_in_order() {
         let seen = Record {
             value: Value::try_from("x").unwrap(),
             version: Version::new(2),

@@ -189,7 +189,7 @@ mod tests {
     use crate::ids::Revision;
 
     #[test]
-    fn version_after_a_write_is_that_of_the_record_it_leaves() {
+    fn version_after_a_write_matches_the_resulting_record() {
         let key = Key::try_from("k").expect("within the limit");
         let value = Value::try_from("v").expect("within the limit");
         let written = |before: Option<&Record>| {

@@ -77,7 +77,7 @@ fn access_list_changes_are_atomic() {
 }
 
 #[test]
-fn principal_has_the_permissions_of_its_roles_until_its_time_is_over() {
+fn principal_has_the_permissions_of_its_roles_until_it_expires() {
     let mut list = AccessList::founded([caller(1)]);
     let now = Timestamp::new(1_000);
     for change in [role("a", &["read:a/*"]), role("b", &["write:b/*", "read:a/*"])] {
@@ -119,7 +119,7 @@ fn principal_has_the_permissions_of_its_roles_until_its_time_is_over() {
 }
 
 #[test]
-fn key_scope_of_a_name_is_that_of_all_its_patterns() {
+fn key_scope_of_a_name_combines_all_matching_patterns() {
     let mut list = AccessList::founded([caller(1)]);
     let patterns =
         |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<Pattern>>();

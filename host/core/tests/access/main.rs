@@ -245,7 +245,7 @@ fn kind(request: &Request) -> u8 {
 }
 
 #[test]
-fn each_request_needs_its_permissions_and_no_other() {
+fn each_request_requires_exactly_its_permissions() {
     let mut kinds = BTreeSet::new();
     for (request, needs) in requests().into_iter().chain(commands()).chain(about_nodes()) {
         kinds.insert(kind(&request));
@@ -277,7 +277,7 @@ fn each_request_needs_its_permissions_and_no_other() {
 }
 
 #[test]
-fn component_by_its_hash_has_no_name_to_be_allowed() {
+fn calling_a_component_by_hash_requires_admin() {
     let by_hash = write(Command::Call(call(&format!("sha256:{}", hash()), vec![])));
     let needs = |held: &[&str], request| authorize(&grant(held), request).unwrap_err().to_string();
     assert_eq!(needs(&["call", "deploy", "write"], &by_hash), "admin");
@@ -287,7 +287,7 @@ fn component_by_its_hash_has_no_name_to_be_allowed() {
 }
 
 #[test]
-fn permission_is_read_as_it_is_printed() {
+fn permission_round_trips_through_text() {
     let check = |text: &str, want: &str| assert_eq!(permission(text).to_string(), want, "{text}");
     check("read", "read");
     check("read:*", "read");
@@ -326,7 +326,7 @@ fn any_bytes() -> impl Strategy<Value = Vec<u8>> {
 proptest! {
     /// The keys are all short strings over a few bytes, including those next to the range's.
     #[test]
-    fn pattern_around_a_range_has_its_keys_and_is_the_narrowest(
+    fn enclosing_pattern_is_the_narrowest_that_covers_a_range(
         start in any_bytes(),
         end in any_bytes(),
         has_end in any::<bool>(),

@@ -36,7 +36,7 @@ fn quota(prefix: &str, keys: u64) -> Quota {
 }
 
 #[test]
-fn quota_takes_its_last_key_and_byte_and_no_more() {
+fn quota_is_enforced_at_the_exact_key_and_byte_limit() {
     let shard = &mut Shard::new();
     limit(shard, "a*", 2, 10);
     assert!(fits(shard, &[set("a1", "123"), set("a2", "123"), set("b", "outside")]));
@@ -54,7 +54,7 @@ fn quota_takes_its_last_key_and_byte_and_no_more() {
 }
 
 #[test]
-fn quota_binds_functions_and_gets_expired_keys_back() {
+fn quota_applies_to_functions_and_reclaims_expired_keys() {
     let shard = &mut Shard::new();
     limit(shard, "*", 9, 4);
     limit(shard, "lo*", 9, 99);
@@ -67,7 +67,7 @@ fn quota_binds_functions_and_gets_expired_keys_back() {
 }
 
 #[test]
-fn quota_counts_old_keys_in_steps_while_they_change() {
+fn quota_counts_existing_keys_incrementally_during_writes() {
     let shard = &mut Shard::new();
     for part in 0..9 {
         shard.transact(vec![], (0..1000).map(|n| set(&format!("a{part}{n:03}"), "")).collect());
@@ -126,7 +126,7 @@ fn quotas_of_a_shard_are_bounded() {
 }
 
 #[test]
-fn quota_with_a_wrong_count_is_found() {
+fn incorrect_quota_usage_is_detected() {
     let (shard, mut quotas) = (&mut Shard::new(), Quotas::default());
     assert!(fits(shard, &[set("b", "")]));
     ["a*", "b*"].into_iter().for_each(|prefix| quotas.restore(quota(prefix, 1)));

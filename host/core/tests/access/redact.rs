@@ -55,7 +55,7 @@ fn naming(text: &str) -> Vec<Response> {
 }
 
 #[test]
-fn host_names_only_keys_that_the_client_may_touch() {
+fn host_reveals_only_keys_that_the_client_may_access() {
     let held = ["call:shop", "observe", "read:own*"];
     for response in naming("secret") {
         let bytes = encode(&redacted(&held, response.clone()));

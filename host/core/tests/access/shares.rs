@@ -84,7 +84,7 @@ fn lease_is_restricted_to_its_owner_and_administrators() {
 }
 
 #[test]
-fn tenant_holds_a_quarter_of_the_leases_also_across_shards() {
+fn tenant_is_limited_to_a_quarter_of_the_leases_even_across_shards() {
     let shard = &mut Shard::new();
     let (due, owner) = (Timestamp::new(1 << 40), owner("eve"));
     for number in 0..share_of(LEASES_MAX) as u64 - 1 {
@@ -124,7 +124,7 @@ fn tenant_revokes_one_full_lease_at_a_time() {
 }
 
 #[test]
-fn tenant_displaces_only_its_own_sessions_and_outcomes() {
+fn tenant_evicts_only_its_own_sessions_and_outcomes() {
     let (mut sessions, now) = (Sessions::default(), Timestamp::new(1));
     let request = |id| RequestId { session: SessionId::new(id), sequence: 1, acknowledged: 0 };
     sessions.open(SessionId::new(1), Caller::LOCAL, owner("ada"), now);
@@ -142,7 +142,7 @@ fn tenant_displaces_only_its_own_sessions_and_outcomes() {
 }
 
 #[test]
-fn tenant_holds_a_quarter_of_the_catalog_until_it_is_released() {
+fn tenant_is_limited_to_a_quarter_of_the_catalog_until_released() {
     let shard = &mut Shard::new();
     let schedule = |number: usize| {
         let mut call = call_by_name("native");
@@ -175,7 +175,7 @@ fn tenant_holds_a_quarter_of_the_catalog_until_it_is_released() {
 }
 
 #[test]
-fn large_component_replaces_the_oldest_of_its_name_in_a_full_share() {
+fn large_component_evicts_its_oldest_version_when_the_share_is_full() {
     let shard = &mut Shard::new();
     let deploy = |shard: &mut Shard, alias, byte| {
         let whole = Bytes::from(vec![byte; COMPONENT_BYTES_MAX + 1]);
@@ -222,7 +222,7 @@ fn function_touches_only_the_keys_of_its_deployer() {
 }
 
 #[test]
-fn rollback_does_not_take_the_key_scope_of_a_canary() {
+fn rollback_does_not_inherit_the_key_scope_of_a_canary() {
     let (shard, component) = (&mut Shard::new(), ComponentHash::of(b"old"));
     upload(act(shard, "ada"), "app", "old");
     upload(shard, "app", "new");

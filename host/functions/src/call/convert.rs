@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_their_type_round_trip_and_others_are_refused() {
+    fn well_typed_values_round_trip_and_others_are_rejected() {
         for (val, ty, wrong) in samples() {
             let lowered = lower(&val, &ty);
             assert_eq!(lowered.and_then(|lowered| lift(lowered, &ty)), Some(val.clone()));
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn every_nan_becomes_the_same() {
+    fn nans_are_canonicalized() {
         for bits in [f64::NAN.to_bits() | 1, (-f64::NAN).to_bits(), NAN_64] {
             let lowered = lower(&Val::F64(bits), &Type::F64).and_then(|val| lift(val, &Type::F64));
             assert_eq!(lowered, Some(Val::F64(NAN_64)));

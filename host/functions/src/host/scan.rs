@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn scan_stops_when_it_cannot_pay() {
+    fn scan_stops_when_fuel_runs_out() {
         let model = stored(&["a", "b", "c"]);
         let mut overlay = Overlay::new(Revision::new(9));
         overlay.delete(&model, key("a")).unwrap();

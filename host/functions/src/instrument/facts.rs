@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn share_grows_with_locals_operands_and_code() {
+    fn stack_share_grows_with_locals_operands_and_code() {
         let share = |wat: &str| facts(&wat::parse_str(wat).unwrap()).unwrap().functions[0].share();
         assert_eq!(share("(module (func))"), 8);
         assert_eq!(share("(module (func (param i32) (local i64 i64)))"), 11);
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn long_symbol_is_demangled_before_it_is_cut() {
+    fn long_symbol_is_demangled_before_truncation() {
         let symbol =
             "_ZN14regex_automata3nfa8thompson8compiler8Compiler10c_at_least17h28112c85855c2d3aE";
         // Subsection 1, with one name for function 0.

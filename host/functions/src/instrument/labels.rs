@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_are_exceeded_by_the_calls_of_one_module() {
+    fn stack_slots_are_counted_per_module() {
         let check = |frames: &[(&str, &str)], want: Option<u32>| {
             let frames = frames.iter().map(|(module, share)| (Some(*module), Some(*share)));
             assert_eq!(slots_exceeded(frames), want);

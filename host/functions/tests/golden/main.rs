@@ -244,16 +244,16 @@ fn check(level: Level) {
 }
 
 #[test]
-fn golden_calls_are_as_ever_unoptimised() {
+fn golden_calls_match_unoptimised() {
     check(Level::None);
 }
 
 #[test]
-fn golden_calls_are_as_ever_optimised() {
+fn golden_calls_match_optimised() {
     check(Level::Speed);
 }
 
 #[test]
-fn golden_calls_are_as_ever_on_a_portable_interpreter() {
+fn golden_calls_match_on_a_portable_interpreter() {
     check(Level::Portable);
 }

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn flood_of_unknown_keys_is_counted_and_displaces_no_denial() {
+    async fn flood_of_unknown_keys_is_counted_and_evicts_no_denial() {
         let event = |by: u32| {
             let (time, node, from, what) = Default::default();
             AuditEvent { time, node, by: by.to_string(), from, what, count: 1 }

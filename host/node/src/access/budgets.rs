@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn transaction_that_only_gets_a_key_of_a_prefix_names_the_prefix() {
+    fn read_only_transaction_counts_toward_the_prefix_budget() {
         let then = vec![Operation::Get(Key::try_from("shop/1").unwrap())];
         let command = Command::Transact(Transact { then, ..Transact::default() });
         let request = Request::Write { shard: ShardId::new(0), request: None, command };

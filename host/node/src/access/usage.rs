@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn client_over_its_budget_runs_at_its_budget() {
+    async fn client_is_throttled_to_its_budget() {
         let (meter, begun) = (meter(100), Instant::now());
         let worker = async |_| {
             while meter.admit(1).await.is_err() {}

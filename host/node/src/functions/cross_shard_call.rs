@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conflict_is_the_callers_only_if_the_caller_expected_something_of_the_key() {
+    fn conflict_reaches_the_caller_only_for_keys_with_a_precondition() {
         let key = |text| Key::try_from(text).unwrap();
         let (expected, unchanged_since) = (Expectation::Absent, Revision::default());
         let reads = vec![

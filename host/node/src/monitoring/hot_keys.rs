@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hot_key_stays_among_many_cold_ones_until_it_is_cold() {
+    fn hot_key_is_tracked_among_many_cold_ones_until_it_cools() {
         let (mut keys, key) =
             (HotKeys::default(), |number: u32| Key::new(number.to_string()).unwrap());
         (0..100_000).for_each(|number| keys.record(key(if number % 20 == 0 { 0 } else { number })));

@@ -165,7 +165,7 @@ fn valid() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn fuzz_envelopes_what_is_mutated_is_valid_before() {
+fn fuzz_envelopes_seed_corpus_is_valid() {
     valid().iter().for_each(|bytes| assert!(decode::<Envelope>(bytes).is_ok()));
 }
 
@@ -186,7 +186,7 @@ proptest! {
     }
 
     #[test]
-    fn fuzz_envelopes_mutated_answers(bytes in mutated(answers())) {
+    fn fuzz_envelopes_mutated_responses(bytes in mutated(answers())) {
         check_answers(&bytes)?;
     }
 }

@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn member_is_at_the_address_that_it_reported_last_until_the_map_has_another() {
+    fn last_reported_address_is_used_until_the_map_has_a_new_one() {
         let own = PeerAddr { id: PeerId::from_bytes([8; 32]), ..at(1) };
         let membership = Membership::new(&Identity::new(1, NodeId::new(2), 1, own));
         assert_eq!(membership.current_address(&PeerAddr { addr: at(9).addr, ..own }), own);

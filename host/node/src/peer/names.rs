@@ -8,7 +8,7 @@ use aspen_tests::serialized::names;
 use super::*;
 
 #[test]
-fn messages_between_nodes_keep_their_order() {
+fn peer_message_variants_keep_their_order() {
     let check = |found: &[&str], wanted: &str| assert_eq!(found.join(" "), wanted);
     check(names::<Envelope>(), "cluster shard message");
     check(

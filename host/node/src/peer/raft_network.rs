@@ -252,7 +252,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn snapshot_is_sent_at_its_rate() {
+    fn snapshot_transfer_is_rate_limited() {
         assert_eq!(snapshot_time(3 * SNAPSHOT_BYTES_PER_SECOND / 2), Duration::from_millis(1_500));
     }
 }

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn leads_become_even_and_stay() {
+    fn leader_distribution_converges_and_stays_balanced() {
         let check = |before: &[usize], most: usize| {
             let (after, given) = settle(before.to_vec());
             let (low, high) = (after.iter().min().unwrap(), after.iter().max().unwrap());
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn lead_goes_to_the_emptiest_that_can_take_it() {
+    fn leadership_moves_to_the_least_loaded_eligible_node() {
         let (me, n2, n3) = (NodeId::new(1), NodeId::new(2), NodeId::new(3));
         let leads = BTreeMap::from([(me, 4), (n2, 1)]);
         let (s0, s1) = (ShardId::new(0), ShardId::new(1));

@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn leader_takes_no_step_by_an_old_map() {
+    async fn leader_does_not_act_on_a_stale_map() {
         let directory = tempfile::tempdir().unwrap();
         let store = crate::open(directory.path()).await.unwrap();
         store.client().put("k", "v").await.unwrap();

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn node_alone_follows_its_machine() {
+    fn single_node_follows_its_system_clock() {
         let (machine, clock, right) = node(0);
         clock.compare(&[], 1);
         machine.set_ahead(HOUR);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_of_a_minority_change_nothing() {
+    fn minority_clock_skew_is_ignored() {
         let clock = NodeClock::new(Clock::system());
         clock.compare(&[0], 5);
         assert!(!clock.is_known() && clock.now_ms() > 0);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn time_continues_while_entries_are_ahead_of_the_clock() {
+    async fn time_advances_while_entries_are_ahead_of_the_clock() {
         let (_, node, right) = node(0);
         let shard = ShardClock::new(node);
         let ahead = Timestamp::new(right).after(HOUR as u64);
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn clock_follows_a_client_as_far_as_nodes_may_differ() {
+    fn clock_follows_a_client_only_up_to_the_maximum_skew() {
         let (_, node, right) = node(0);
         let (shard, right) = (ShardClock::new(node), Timestamp::new(right));
         let follow = |ms| shard.follow(right, right.after(ms), CLIENT_AHEAD_MAX);

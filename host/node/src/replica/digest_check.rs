@@ -253,7 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn search_asks_for_both_ends_and_what_is_between() {
+    fn search_samples_both_ends_and_the_interior() {
         assert!(between(5, 5).is_empty() && between(9, 5).is_empty());
         assert_eq!(between(5, 6), [5]);
         assert_eq!(between(5, 9), [5, 6, 7, 8]);

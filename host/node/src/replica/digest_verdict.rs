@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replica_stops_only_against_a_majority() {
+    fn replica_stops_only_if_a_majority_disagrees() {
         let check = |others: &[u64], needed: usize, expect: Verdict| {
             let digest =
                 |(n, digest): (usize, &u64)| (NodeId::new(n as u64 + 2), Digest::new(*digest));

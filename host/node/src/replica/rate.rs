@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rate_is_that_of_the_last_seconds() {
+    fn rate_covers_the_last_few_seconds() {
         let (rate, start) = (Rate::default(), Instant::now());
         let at = |second: u64| start + Duration::from_secs(second);
         assert_eq!(rate.per_second(at(0), 700), 0, "nothing is known yet");

@@ -121,17 +121,17 @@ mod tests {
     }
 
     #[test]
-    fn log_of_a_small_state_is_bounded_by_itself() {
+    fn log_of_a_small_state_has_a_fixed_bound() {
         check(&[log(0, 64, 6), log(20, 65, 6)], &[(false, 16), (true, 16)]);
     }
 
     #[test]
-    fn log_of_a_large_state_may_have_a_quarter_of_it() {
+    fn log_of_a_large_state_may_reach_a_quarter_of_its_size() {
         check(&[log(0, 2000, 8000), log(0, 2001, 8000)], &[(false, 2000), (true, 2000)]);
     }
 
     #[test]
-    fn largest_logs_give_way_when_all_are_too_long_together() {
+    fn largest_logs_are_compacted_when_the_total_exceeds_the_limit() {
         let mut logs = vec![log(8, 50, 0); 19];
         logs[3] = log(0, 60, 0);
         // This log is within the allowance for its state size.

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shard_is_busy_until_its_job_is_over() {
+    fn shard_is_busy_until_its_job_finishes() {
         let (slow, fast) = (ShardId::new(0), ShardId::new(1));
         let mut jobs = ShardJobs::default();
         assert!(jobs.is_empty() && block_on(jobs.next()).is_none());

@@ -52,7 +52,7 @@ fn changes_are_pinned() {
 }
 
 #[test]
-fn calls_in_the_past_are_pinned() {
+fn historical_calls_are_pinned() {
     let (shard, revision) = (ShardId::new(2), Revision::new(300));
     let (component, hash) = (ComponentHash::new([7; 32]), "07".repeat(32));
     let call = Call {

@@ -455,7 +455,7 @@ fn verification_is_pinned() {
 }
 
 #[test]
-fn broken_messages_are_errors() {
+fn malformed_messages_are_errors() {
     let whole = encode(&entry(commands()[1].clone()));
     for end in 0..whole.len() {
         assert!(decode::<Entry>(&whole[..end]).is_err(), "{end}");

@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn problems_name_node_and_remedy() {
+    fn problems_include_the_node_and_a_remedy() {
         let of = |id, leader| node(id, 4, leader, None);
         let away = |id| {
             format!(
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn each_loss_of_progress_fails_its_check() {
+    fn each_kind_of_stall_fails_its_check() {
         let starts = |found: String, start: &str| assert!(found.starts_with(start), "{found}");
         let of_nodes = |change: fn(&mut [NodeStatus])| failing(change, |_| ());
         let unled = |nodes: &mut [NodeStatus]| nodes[0].system.as_mut().unwrap().leader = None;
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_short_of_replicas_are_named_with_the_remedy() {
+    fn under_replicated_shards_are_reported_with_a_remedy() {
         let mut info = info(3, 2);
         let replicas = &mut info.placement.shards[1];
         replicas.now.pop();
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_in_a_row_are_named_short() {
+    fn consecutive_shards_are_printed_as_a_range() {
         let check = |shards: &[u16], expect: &str| {
             let shards: Vec<ShardId> = shards.iter().copied().map(ShardId::new).collect();
             assert_eq!(names(&shards), expect);

@@ -324,7 +324,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batch_keeps_records_that_it_read_up_to_a_bound() {
+    fn batch_read_cache_is_bounded() {
         let mut cache = ReadCache::default();
         let fitting = BATCH_CACHE_BYTES_MAX / (8 + RECORD_OVERHEAD_BYTES);
         for number in 0..fitting + 10 {

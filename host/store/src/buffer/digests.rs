@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_digests_are_bounded_and_the_latest() {
+    fn storage_only_the_latest_digests_are_retained() {
         let mut ring = DigestRing::default();
         assert_eq!((ring.window(), ring.get(0)), (None, None));
         let last = DIGESTS_MAX as u64 + 100;
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_digests_begin_again_after_a_gap() {
+    fn storage_digests_restart_after_a_gap() {
         let mut ring = DigestRing::starting(7, digest(7));
         ring.push(8, digest(8));
         assert_eq!(ring.window(), Some((7, 8)));

@@ -195,7 +195,7 @@ mod tests {
     use crate::tests::{SHARD, log_id};
 
     #[test]
-    fn storage_deletions_during_a_copy_are_kept_for_the_copy() {
+    fn storage_deletions_during_a_copy_are_queued_for_the_copy() {
         let mut compaction = Compaction {
             directory: Arc::new(LogFile("unused".into())),
             bounds: CopyBounds::default(),

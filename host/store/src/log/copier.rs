@@ -241,7 +241,7 @@ mod tests {
     use crate::tests::{SHARD, entry};
 
     #[test]
-    fn storage_copy_reads_no_large_entry_again_for_the_small_ones() {
+    fn storage_copy_does_not_reread_large_entries_for_small_ones() {
         let disks = [Arc::default(), Arc::default()];
         let [log, copy] = disks.each_ref().map(|disk| {
             let mut builder = Database::builder();

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_entry_decoder_refuses_what_it_did_not_write() {
+    fn storage_entry_decoder_rejects_invalid_input() {
         for entry in [entry(EntryPayload::Blank), entry(members())] {
             let mut bytes = vec![];
             encode_entry(&entry, &mut bytes);

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_step_deletes_little_of_many_shards_and_more_than_it_appends() {
+    fn storage_purge_step_is_bounded_but_outpaces_appends() {
         let db = Database::builder().create_with_backend(Power::on(&Arc::default())).unwrap();
         let mut purging = Purging::default();
         let (shards, bytes) = ([0, 1, 2, 3].map(ShardId::new), LOG_PURGE_BYTES / 2);
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_steps_read_little_more_than_they_delete_and_rarely_sync() {
+    fn storage_purge_has_low_read_amplification_and_rarely_syncs() {
         const LARGE: u64 = 24;
         let (disk, mut builder) = (Arc::default(), Database::builder());
         builder.set_cache_size(LOG_PAGE_CACHE_BYTES);

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_tail_keeps_what_is_not_on_disk() {
+    fn storage_tail_retains_unpersisted_entries() {
         let mut tail = Tail::default();
         let large = LOG_CACHE_BYTES_MAX / 2;
         let first = tail.append(&[entry(1, 1, large), entry(1, 2, large), entry(1, 3, large)]);
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_tail_replaces_a_truncated_end() {
+    fn storage_tail_replaces_a_truncated_suffix() {
         let mut tail = Tail::default();
         tail.append(&[entry(1, 1, 10), entry(1, 2, 10), entry(1, 3, 10)]);
         tail.truncate(Some(log_id(1, 1)));

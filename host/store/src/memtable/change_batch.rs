@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batches_hold_their_change_sets_and_join_to_an_encoded_list() {
+    fn batches_hold_their_change_sets_and_concatenate_into_an_encoded_list() {
         let set = |number| ChangeSet {
             shard: ShardId::new(1),
             revision: Revision::new(number),

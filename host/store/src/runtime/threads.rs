@@ -100,7 +100,7 @@ mod tests {
     const LONG: Duration = Duration::from_secs(60);
 
     #[test]
-    fn storage_threads_run_workers_side_by_side_and_survive_a_panic() {
+    fn storage_threads_run_workers_concurrently_and_survive_a_panic() {
         let threads = Threads::start("test", 2, 1 << 20, || ()).unwrap();
         threads.spawn(async { panic!("on purpose") });
         threads.spawn(async { panic!("on purpose") });
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_threads_run_each_of_many_workers_as_often_as_it_is_woken() {
+    fn storage_threads_run_every_worker_on_each_wakeup() {
         const WORKERS: usize = 100;
         const ROUNDS: usize = 200;
         let threads = Threads::start("test", 4, 1 << 20, || ()).unwrap();

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn snapshot_that_waits_is_woken_by_the_first_confirmation_of_its_entry() {
+    fn pending_snapshot_wakes_on_the_first_confirmation_of_its_entry() {
         let confirmation = Confirmation::default();
         confirmation.begin();
         let mut waiting = Box::pin(confirmation.of(5));

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn snapshot_of_a_large_state_waits_for_as_much_log() {
+    fn snapshot_threshold_scales_with_state_size() {
         let (due, large) = (SnapshotDue::default(), 100 << 20);
         assert!(due.take(SMALL_STATE_BYTES), "a small state is always due");
         assert!(!due.take(large));

@@ -152,7 +152,7 @@ pub mod tests {
     pub const OWNER: Owner = Owner { identity: ME, shard: SHARD };
 
     #[test]
-    fn storage_state_of_a_newer_binary_is_not_corruption() {
+    fn storage_state_from_a_newer_binary_is_not_reported_as_corrupt() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.db");
         create(&path, &OWNER).unwrap();

@@ -178,7 +178,7 @@ mod tests {
     use crate::state::schema;
 
     #[test]
-    fn storage_sessions_load_as_stored_and_forgotten_outcomes_are_cleaned_up() {
+    fn storage_sessions_round_trip_and_discarded_outcomes_are_cleaned_up() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.db");
         schema::create(&path, &schema::tests::OWNER).unwrap();

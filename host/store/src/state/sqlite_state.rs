@@ -339,7 +339,7 @@ mod tests {
 
     /// A reader with an old view blocks the checkpoint, so the rest of the WAL must be kept.
     #[test]
-    fn storage_state_keeps_everything_through_a_checkpoint_in_pieces() {
+    fn storage_state_survives_an_incremental_checkpoint() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.db");
         schema::create(&path, &schema::tests::OWNER).unwrap();
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_state_on_a_full_disk_keeps_the_last_whole_flush() {
+    fn storage_state_on_a_full_disk_keeps_the_last_complete_flush() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.db");
         schema::create(&path, &schema::tests::OWNER).unwrap();

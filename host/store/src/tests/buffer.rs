@@ -105,7 +105,7 @@ fn open() -> Parts {
 }
 
 #[test]
-fn storage_counts_the_memory_of_records_and_of_change_sets_apart() {
+fn storage_tracks_record_and_change_set_memory_separately() {
     let Parts { mut state, _dir, .. } = open();
     let (key, value) = (Key::try_from("key").unwrap(), Value::new(vec![0; 1_000]).unwrap());
     let (version, revision, lease) = (Version::new(1), Revision::new(1), LeaseId::NONE);
@@ -143,7 +143,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
 
     #[test]
-    fn storage_memtables_over_a_file_read_like_the_model(
+    fn storage_memtables_over_a_file_match_the_model(
         steps in vec(step(), 1..60),
         range in range(),
         limit in prop_oneof![Just(usize::MAX), 1..4usize],

@@ -25,6 +25,6 @@ fn storage_passes_the_openraft_suite() {
 
 #[cfg(madsim)]
 #[test]
-fn storage_simulated_runtime_passes_the_suite_of_openraft() {
+fn storage_simulated_runtime_passes_the_openraft_suite() {
     openraft_rt::testing::Suite::<crate::Runtime>::test_all();
 }

@@ -192,7 +192,7 @@ fn storage_acknowledged_log_writes_survive_power_failure() {
 }
 
 #[test]
-fn storage_log_on_a_full_disk_refuses_and_recovers_when_there_is_space() {
+fn storage_log_rejects_writes_on_a_full_disk_and_recovers_once_space_is_freed() {
     run(async {
         let disks = Disks::default();
         let log = disks.open();

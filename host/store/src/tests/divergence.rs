@@ -36,7 +36,7 @@ fn mark_of(dir: &Path) -> Option<Divergence> {
 }
 
 #[test]
-fn storage_digest_of_each_entry_is_kept_from_the_start_on() {
+fn storage_digest_of_each_entry_since_startup_is_retained() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let (machine, reader, digests) = filled(dir.path()).await;
@@ -52,7 +52,7 @@ fn storage_digest_of_each_entry_is_kept_from_the_start_on() {
 }
 
 #[test]
-fn storage_quarantined_replica_applies_nothing_and_stays_so() {
+fn storage_quarantine_blocks_apply_and_persists() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let (mut machine, reader, _) = filled(dir.path()).await;
@@ -68,7 +68,7 @@ fn storage_quarantined_replica_applies_nothing_and_stays_so() {
 }
 
 #[test]
-fn storage_diverged_replica_begins_from_a_snapshot_before_the_difference() {
+fn storage_diverged_replica_restarts_from_a_snapshot_before_the_divergence() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let (machine, reader, digests) = filled(dir.path()).await;
@@ -144,7 +144,7 @@ fn storage_fetched_snapshot_replaces_a_diverged_state() {
 }
 
 #[test]
-fn storage_log_gives_up_only_what_contradicts_the_state() {
+fn storage_log_discards_only_entries_that_contradict_the_state() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let mut log = open_log(dir.path()).unwrap().shard(SHARD);

@@ -112,7 +112,7 @@ async fn receive(
 }
 
 #[test]
-fn storage_fuzz_snapshot_arrives_whole_or_not_at_all() {
+fn storage_fuzz_snapshot_transfer_is_atomic() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     run(async {
         let (mut leader, _leader_reader) = open_state(from.path());

@@ -78,7 +78,7 @@ fn storage_acknowledged_journal_writes_survive_power_failure() {
 }
 
 #[test]
-fn storage_journal_takes_the_syncs_until_it_is_full() {
+fn storage_journal_absorbs_syncs_until_it_is_full() {
     run(async {
         let disks = Disks::default();
         let log = disks.open();
@@ -99,7 +99,7 @@ fn storage_journal_takes_the_syncs_until_it_is_full() {
 
 /// Stale records remain in the file, first from an older generation and then from an earlier run.
 #[test]
-fn storage_journal_brings_no_replaced_entry_back() {
+fn storage_journal_does_not_resurrect_replaced_entries() {
     run(async {
         let dir = tempfile::tempdir().unwrap();
         let log = open_log(dir.path()).unwrap();

@@ -83,7 +83,7 @@ fn storage_log_truncates_replaces_and_purges_in_order() {
 
 /// Otherwise, startup would fail to find the entry.
 #[test]
-fn storage_log_never_says_that_an_entry_is_committed_which_it_does_not_hold() {
+fn storage_log_never_reports_a_missing_entry_as_committed() {
     let mut tail = Tail::default();
     let first = tail.append(&[entry(1, 1, 10)]);
     let second = tail.append(&[entry(1, 2, 10)]);
@@ -118,7 +118,7 @@ fn storage_long_log_is_purged_in_chunks() {
 }
 
 #[test]
-fn storage_log_streams_what_left_the_cache() {
+fn storage_log_streams_entries_evicted_from_the_cache() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let mut shard = open_log(dir.path()).unwrap().shard(SHARD);
@@ -148,7 +148,7 @@ fn storage_log_of_another_node_is_refused() {
 }
 
 #[test]
-fn storage_log_is_opened_once() {
+fn storage_log_cannot_be_opened_twice() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let _log = open_log(dir.path()).unwrap();
@@ -238,7 +238,7 @@ fn storage_log_of_another_format_is_refused_with_the_remedy() {
 }
 
 #[test]
-fn storage_log_that_went_backwards_keeps_its_promise_until_it_has_caught_up() {
+fn storage_rolled_back_log_keeps_its_promised_id_until_it_catches_up() {
     let dir = tempfile::tempdir().unwrap();
     let promised_after = async |index, acknowledged| {
         let log = open_log(dir.path()).unwrap();
@@ -260,7 +260,7 @@ fn storage_log_that_went_backwards_keeps_its_promise_until_it_has_caught_up() {
 /// A removed replica leaves only its vote and last log position. If it returns, it starts with an
 /// empty log. Other shards are unaffected.
 #[test]
-fn storage_log_forgets_all_but_what_it_promised() {
+fn storage_log_reset_keeps_only_its_promises() {
     let dir = tempfile::tempdir().unwrap();
     let other = ShardId::new(1);
     run(async {

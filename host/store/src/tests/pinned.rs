@@ -72,7 +72,7 @@ fn storage_pinned_views_survive_batches_flushes_and_snapshots() {
 }
 
 #[test]
-fn storage_gate_of_a_pinned_view_holds_apply_back() {
+fn storage_gate_of_a_pinned_view_blocks_apply() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let (mut machine, reader) = open_state(dir.path());

@@ -131,7 +131,7 @@ impl Replica {
 }
 
 #[test]
-fn storage_replica_restarts_where_it_was() {
+fn storage_replica_resumes_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let replica = Replica::start(dir.path()).await;

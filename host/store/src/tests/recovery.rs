@@ -101,7 +101,7 @@ fn storage_corrupt_state_is_set_aside_and_rebuilt_from_the_log() {
 
 /// An index repeats the content of rows, and has no checksums.
 #[test]
-fn storage_key_that_changed_in_the_index_of_leases_is_corruption() {
+fn storage_corrupt_key_in_the_lease_index_is_detected() {
     let places = |bytes: &[u8]| {
         let at = bytes.windows(6).enumerate();
         at.filter(|(_, found)| found == b"leased").map(|(at, _)| at).collect::<Vec<_>>()
@@ -191,7 +191,7 @@ fn storage_state_behind_the_purged_log_is_restored_from_its_snapshot() {
 }
 
 #[test]
-fn storage_state_behind_the_log_is_applied_again_at_start() {
+fn storage_state_behind_the_log_is_replayed_at_startup() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let mut log = open_log(dir.path()).unwrap().shard(SHARD);

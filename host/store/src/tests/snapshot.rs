@@ -31,7 +31,7 @@ pub fn send(
 }
 
 #[test]
-fn storage_snapshot_moves_a_state_to_another_replica() {
+fn storage_snapshot_transfers_state_to_another_replica() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     run(async {
         let (mut leader, leader_reader) = open_state(from.path());
@@ -88,7 +88,7 @@ fn storage_snapshot_of_a_large_state_waits_until_the_log_has_grown() {
 }
 
 #[test]
-fn storage_snapshot_corrupt_in_transit_is_refused() {
+fn storage_snapshot_corrupted_in_transit_is_rejected() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     run(async {
         let (mut leader, _) = open_state(from.path());
@@ -164,7 +164,7 @@ fn storage_snapshot_stays_readable_when_a_newer_one_replaces_it() {
 }
 
 #[test]
-fn storage_receiver_knows_its_snapshot_by_length_and_checksum() {
+fn storage_receiver_identifies_a_snapshot_by_length_and_checksum() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let (_machine, reader) = open_state(dir.path());
@@ -175,7 +175,7 @@ fn storage_receiver_knows_its_snapshot_by_length_and_checksum() {
 }
 
 #[test]
-fn storage_snapshot_is_outgrown_only_by_a_much_smaller_state() {
+fn storage_snapshot_is_oversized_only_if_the_state_is_much_smaller() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let (mut machine, reader) = open_state(dir.path());

@@ -32,7 +32,7 @@ fn entries(sizes: &[usize]) -> Vec<RaftEntry> {
 }
 
 #[test]
-fn storage_log_takes_the_space_of_its_entries() {
+fn storage_log_size_is_proportional_to_its_entries() {
     for bytes in [5_000, 64 << 10, 100_000, 1 << 20] {
         let dir = tempfile::tempdir().unwrap();
         let count = (16 << 20) / bytes;
@@ -159,7 +159,7 @@ fn storage_state_reclaims_the_space_of_deleted_rows() {
 }
 
 #[test]
-fn storage_write_ahead_log_is_emptied_when_a_view_ends() {
+fn storage_write_ahead_log_is_truncated_when_a_view_is_released() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let (mut machine, reader) = open_state(dir.path());

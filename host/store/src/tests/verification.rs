@@ -43,7 +43,7 @@ fn file(dir: &Path) -> Connection {
 }
 
 #[test]
-fn storage_value_that_changed_with_its_checksum_changes_the_hash() {
+fn storage_altered_value_with_a_valid_checksum_changes_the_hash() {
     let (good, bad) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     run(async {
         let mut hashes = vec![];

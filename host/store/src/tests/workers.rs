@@ -11,7 +11,7 @@ use crate::runtime::Pool;
 const MANY: usize = 1_000;
 
 #[test]
-fn storage_workers_that_wait_leave_the_threads_to_others() {
+fn storage_waiting_workers_release_their_threads() {
     let (answers, answered) = blocking::channel();
     let mut workers = vec![];
     for number in 0..MANY {

@@ -120,7 +120,7 @@ mod tests {
 2 getrandom v0.4.3 | (*)";
 
     #[test]
-    fn crates_that_need_care_are_found_with_the_way_to_them() {
+    fn problematic_crates_are_reported_with_their_dependency_path() {
         let crates = Crates::read(LIST);
         assert_eq!(crates.0.len(), 11);
         assert_eq!(crates.own().collect::<Vec<_>>(), ["shop", "aspen-guest"]);

@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn refusal_names_the_part_and_the_remedy() {
+    fn rejection_reports_the_offending_part_and_a_remedy() {
         let check = |module: &[u8], words: &[&str]| {
             let error = encode(module).unwrap_err().to_string();
             for word in words {
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn export_that_replaces_a_function_of_the_compiler_is_refused() {
+    fn export_that_shadows_a_compiler_builtin_is_rejected() {
         let export = |name: &str, body: &str| {
             let rest = format!(r#"(func $f (export "{name}") (result f64) (f64.const 3)) {body}"#);
             encode(&module(&rest, &format!("export {name}: func() -> f64;")))

@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conditions_are_taken_from_flags_for_the_machine() {
+    fn cfg_options_are_extracted_from_host_flags() {
         let check = |flags: Json| {
             assert_eq!(conditions(&flags), ["--cfg=one", "--cfg=two"]);
         };
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn module_is_found_in_the_messages_of_cargo() {
+    fn module_path_is_parsed_from_cargo_messages() {
         let check = |message: &str, want: Option<&str>| {
             assert_eq!(module_of(message, Path::new("/w/bank")), want.map(PathBuf::from));
         };

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_wit_become_names_of_rust() {
+    fn wit_names_convert_to_rust_names() {
         let check = |wit: &str, as_snake: &str, as_camel: &str| {
             assert_eq!((&*snake(wit, METHODS), &*camel(wit)), (as_snake, as_camel));
         };

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_crate_has_the_versions_of_this_binary_and_no_others() {
+    fn new_crate_locks_the_same_versions_as_this_binary() {
         let new = lock("counter", "\nserde = \nwit-bindgen = ");
         let version = |lock: &str, name: &str| {
             let mut packages = lock.split(PACKAGE).skip(1).map(Package::read);

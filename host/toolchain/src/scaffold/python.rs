@@ -53,7 +53,7 @@ class CounterTest(unittest.TestCase):
     def setUp(self) -> None:
         self.shard = Harness()
 
-    def test_counter_adds_up(self) -> None:
+    def test_counter_increments(self) -> None:
         self.assertEqual(self.shard.call("add", "hits", 2), 2)
         self.assertEqual(self.shard.call("add", "hits", 3), 5)
 

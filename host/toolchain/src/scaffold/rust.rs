@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counter_adds_up() {
+    fn counter_increments() {
         let mut shard = Harness::new();
         assert_eq!(shard.invoke(Component::add, ("hits".into(), 2)), Ok(2));
         assert_eq!(shard.invoke(Component::add, ("hits".into(), 3)), Ok(5));

@@ -80,7 +80,7 @@ import { test } from 'node:test';
 import { Harness } from './aspen-guest/testing.ts';
 import type * as app from './app.ts';
 
-test('counter adds up', async () => {
+test('counter increments', async () => {
   const shard = new Harness<typeof app>();
   assert.equal(await shard.call('add', 'hits', 2n), 2n);
   assert.equal(await shard.call('add', 'hits', 3n), 5n);

@@ -24,7 +24,7 @@ pub async fn nothing_stays(cluster: &SimCluster) {
         }
     };
     if timeout(EXPIRE_WAIT, gone).await.is_err() {
-        panic!("leaks: something stays: {:?}", held(cluster).await);
+        panic!("leaks: resources were not released: {:?}", held(cluster).await);
     }
 }
 

@@ -47,7 +47,11 @@ impl Possible {
             (found, length) => found.is_none() && length.is_none(),
         };
         let found = || found.map(|record| record.value.as_bytes().len());
-        assert!(possible.iter().any(is_found), "large: {key} has {:?} of {possible:?}", found());
+        assert!(
+            possible.iter().any(is_found),
+            "large: {key} is {:?}, not in {possible:?}",
+            found()
+        );
     }
 }
 

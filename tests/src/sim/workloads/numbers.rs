@@ -35,7 +35,7 @@ async fn work(worker: Worker) {
     while worker.continues().await {
         match draw(&worker.client).await {
             Ok(drawn) => worker.log(format_args!("draws {}", HIGHEST - drawn)),
-            Err(error) => worker.log(format_args!("draws no number: {error}")),
+            Err(error) => worker.log(format_args!("no number allocated: {error}")),
         }
     }
 }

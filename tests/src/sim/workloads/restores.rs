@@ -71,7 +71,7 @@ async fn write(worker: Worker) {
             _ => txn.put(key("saved"), value()).put(key("saved"), value()),
         };
         if let Err(error) = txn.commit().await {
-            worker.log(format_args!("may not have written: {error}"));
+            worker.log(format_args!("write may have failed: {error}"));
         }
     }
 }
@@ -158,7 +158,7 @@ async fn check(client: Client, files: Files) {
     }
     let shards = client.router().shards();
     let (time, expected) = hashes[0];
-    assert_eq!(restore(&client, &files, time, shards).await, expected, "restore: another hash");
+    assert_eq!(restore(&client, &files, time, shards).await, expected, "restore: hash mismatch");
     restore(&client, &files, point(), shards % 3 + 1).await;
 
     if lose_a_segment(&files.directory().join("changes")) {

@@ -88,7 +88,7 @@ async fn look(client: &Client) -> Result<(), Error> {
     let after = runs(client).await?;
     assert!(
         before <= cents && cents <= after,
-        "schedules: {cents} calls were done, and counted {before} before and {after} after"
+        "schedules: {cents} calls ran, but the count was {before} before and {after} after"
     );
     Ok(())
 }

@@ -125,7 +125,7 @@ impl WatchCopy {
     fn take(&mut self, set: &ChangeSet) {
         let (shard, revision) = (set.shard, set.revision);
         let before = self.reported.insert(shard, revision);
-        assert!(before < Some(revision), "watches: {shard} tells {revision} after {before:?}");
+        assert!(before < Some(revision), "watches: {shard} sent {revision} after {before:?}");
         for change in &set.changes {
             let key = &change.key;
             let reported = change.before.as_ref().and_then(|before| before.record());

@@ -56,7 +56,7 @@ async fn nothing_locked(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_cross_shard_commits_everywhere_or_names_every_conflict() {
+async fn cluster_cross_shard_commits_everywhere_or_reports_every_conflict() {
     let (cluster, client) = cluster().await;
     let [a, b, c] = [0, 1, 2].map(|shard| key(shard, "k"));
     let put = client.transaction().put(&a, "1").put(&b, "1").expect_absent(&c);
@@ -196,7 +196,7 @@ async fn cluster_cross_shard_retries_are_idempotent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_cross_shard_a_function_is_called_as_on_one() {
+async fn cluster_cross_shard_call_behaves_like_a_single_shard_call() {
     let (cluster, client) = cluster().await;
     client.functions().upload("bank", component("bank")).await.unwrap();
     let account = |shard: u16| key(shard, "account/").trim_start_matches("account/").to_string();
@@ -253,7 +253,7 @@ async fn cluster_cross_shard_a_function_is_called_as_on_one() {
 /// Workers write while a cross-shard range has too few keys. Each writes a different key, but none
 /// may miss another's write.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_cross_shard_a_range_is_read_with_its_absent_keys() {
+async fn cluster_cross_shard_range_read_covers_absent_keys() {
     const WANTED: usize = 6;
     let (cluster, client) = cluster().await;
     let mut workers = JoinSet::new();
@@ -304,7 +304,7 @@ async fn cluster_cross_shard_a_range_is_read_with_its_absent_keys() {
 /// Two customers on different shards take turns buying, each waiting for the other's
 /// acknowledgment. A function that sums all customers must observe that order.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_cross_shard_a_function_reads_a_range_of_all_shards_at_one_point_in_time() {
+async fn cluster_cross_shard_function_scans_all_shards_at_one_point_in_time() {
     let (cluster, client) = cluster().await;
     client.functions().upload("purchases", component("purchases")).await.unwrap();
     let customer = |shard: u16| {
@@ -360,7 +360,7 @@ async fn cluster_cross_shard_a_function_reads_a_range_of_all_shards_at_one_point
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_cross_shard_refuses_what_touches_too_many() {
+async fn cluster_cross_shard_rejects_too_many_participants() {
     let cluster = Cluster::with_shards(1, 20, Timing::default()).await;
     let client = cluster.client().await;
     let router = ShardRouter::new(20).unwrap();

@@ -88,7 +88,7 @@ async fn must_hold(client: &Client, keys: u64, rounds: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn placement_any_node_serves_every_key_of_five() {
+async fn placement_any_of_five_nodes_serves_every_key() {
     let (cluster, client) = five_nodes(8).await;
     let info = settled(&client).await;
     let counts: BTreeSet<usize> = info.placement.counts().into_values().collect();
@@ -278,7 +278,7 @@ async fn placement_wait_does_not_trust_a_single_node() {
 
 /// A node without a replica of the requested shard responds with the nodes that have one.
 #[tokio::test(flavor = "multi_thread")]
-async fn placement_old_map_is_answered_with_the_new_one() {
+async fn placement_request_with_a_stale_map_gets_the_new_map() {
     let (cluster, client) = five_nodes(4).await;
     let info = settled(&client).await;
     let ticket: Ticket = cluster.ticket().parse().unwrap();
@@ -329,7 +329,7 @@ async fn answers(requests: impl IntoIterator<Item = Request>) -> Vec<Response> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn placement_takes_no_node_with_an_older_binary() {
+async fn placement_rejects_a_node_with_an_older_binary() {
     let address = || format!("{}@127.0.0.1:1", "07".repeat(32));
     let older = [
         Request::Place(PlacementChange::AddNode { address: address() }),
@@ -372,7 +372,7 @@ async fn placement_map_cannot_be_read_through_the_audit_range() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn placement_two_nodes_with_one_identity_do_not_run() {
+async fn placement_duplicate_node_identity_is_rejected() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     settled(&client).await;
@@ -441,7 +441,7 @@ async fn placement_node_of_another_cluster_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn placement_request_for_what_is_not_there_names_it() {
+async fn placement_error_identifies_the_missing_target() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;
     let refused = |error: Error| error.to_string();

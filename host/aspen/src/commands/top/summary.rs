@@ -410,7 +410,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_have_as_many_digits_as_say_something() {
+    fn numbers_are_rounded_to_significant_digits() {
         let found = [0.0, 0.04, 0.25, 9.96, 12.4, 99_999.0, 123_456.0, 5e7, 3e12].map(short);
         assert_eq!(found, ["0", "0", "0.2", "10.0", "12", "99999", "123k", "50M", "3000G"]);
         assert_eq!(

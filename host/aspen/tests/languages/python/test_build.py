@@ -15,7 +15,7 @@ class BuildTest(unittest.TestCase):
         self.assertEqual(Harness().call("evaluate", "pinned.VERSION"), "'1.0'")
         self.assertEqual(pinned.VERSION, "1.0")
 
-    def test_component_has_no_package_of_the_machine(self) -> None:
+    def test_component_excludes_system_packages(self) -> None:
         self.assertEqual(Harness().call("evaluate", "SEES_PIP"), "False")
 
     def test_packages_follow_changes_of_the_requirements(self) -> None:

@@ -35,12 +35,12 @@ class DifferencesTest(unittest.TestCase):
         self.check_values({"sys.version_info[:2]": (3, 14), "struct.calcsize('l')": 4})
         self.check_faults({"random.sample(range(10**10), 3)": "^OverflowError"})
 
-    def test_module_state_is_that_of_the_build_in_every_call(self) -> None:
+    def test_module_state_is_reset_for_every_call(self) -> None:
         for _ in range(2):
             self.assertEqual(self.value("CALLS.append(1)\nlen(CALLS)"), 1)
         self.assertAlmostEqual(self.value("BUILD_TIME"), time.time(), delta=86400)
 
-    def test_standard_library_finds_the_modules_that_it_imports_late(self) -> None:
+    def test_standard_library_lazy_imports_work(self) -> None:
         self.check_values(
             {
                 "datetime.datetime.strptime('2026-12-26', '%Y-%m-%d').day": 26,
@@ -94,10 +94,10 @@ class DifferencesTest(unittest.TestCase):
         self.assertEqual(self.value(RANDOM_SOURCES), first)
         self.assertEqual(self.value("len({context.random().random() for _ in range(5)})"), 5)
 
-    def test_generator_with_an_explicit_seed_repeats(self) -> None:
+    def test_generator_with_an_explicit_seed_is_deterministic(self) -> None:
         self.assertEqual(self.value("SEEDED.random()"), self.value("random.Random(7).random()"))
 
-    def test_missing_system_raises_an_exception_that_says_so(self) -> None:
+    def test_unavailable_os_feature_raises_a_clear_exception(self) -> None:
         self.check_faults(
             {
                 "import colorsys\n0": "^ModuleNotFoundError.*add `import colorsys` at the top",
@@ -118,12 +118,12 @@ class DifferencesTest(unittest.TestCase):
     def test_coroutine_that_is_never_awaited_faults(self) -> None:
         self.check_faults({"async def debit(): pass\ndebit()\n0": "debit was never awaited"})
 
-    def test_json_is_no_deeper_than_the_other_sdks_read(self) -> None:
+    def test_json_depth_limit_matches_the_other_sdks(self) -> None:
         nested = "store.put_json('k', eval('[' * {0} + ']' * {0}))"
         self.value(nested.format(127))
         self.check_faults({nested.format(128): "more than 127 levels"})
 
-    def test_random_function_of_sqlite_repeats(self) -> None:
+    def test_sqlite_random_function_is_deterministic(self) -> None:
         query = "sqlite3.connect(':memory:').execute('select random()').fetchone()"
         self.assertEqual(self.value(query), self.value(query))
 
@@ -166,7 +166,7 @@ class DifferencesTest(unittest.TestCase):
         order = "wit_world.Order(1, 'a', 2**53 + 1, *[None] * 8)"
         self.check_faults({order: "unit_price is 9007199254740993"}, "return_order")
 
-    def test_error_passes_a_context_manager_and_may_be_a_subclass(self) -> None:
+    def test_error_propagates_through_a_context_manager_and_may_be_a_subclass(self) -> None:
         for code in ["with managed(): raise Err('no')", "class No(Err): pass\nraise No('no')"]:
             with self.assertRaises(Err) as refused:
                 self.shard.call("return_unit", code + "\n0")

@@ -38,7 +38,7 @@ class HarnessTest(unittest.TestCase):
         shard.principal, shard.roles = "ada", ["clerk", "admin"]
         self.assertEqual(shard.call("tour", "t", 0), "ada admin clerk")
 
-    def test_limits_end_the_call(self) -> None:
+    def test_exceeding_a_limit_aborts_the_call(self) -> None:
         shard = Harness()
         for args in ["'', ''", "'k' * 1025, ''", "'k', bytes((1 << 20) + 1)"]:
             with self.assertRaisesRegex(Fault, "length|bytes"):
@@ -66,7 +66,7 @@ class HarnessTest(unittest.TestCase):
         self.assertEqual(shard.call("same-u32", 1 << 31), 1 << 31)
         self.assertEqual(shard.call("same_s64", -5), -5)
 
-    def test_wrong_argument_is_named(self) -> None:
+    def test_wrong_argument_is_reported_by_name(self) -> None:
         wrong = replace(ORDER, path=[(Point(128, 0.0), True)])
         with self.assertRaisesRegex(OverflowError, r"argument order.path\[0\]\[0\].x is 128"):
             Harness().call("echo", wrong, False)

@@ -79,7 +79,7 @@ class VectorsTest(unittest.TestCase):
                 expected = case["tag"].encode(), value(case["parts"])
                 self.assertEqual(repr(parts(key)), repr(expected))
 
-    def test_value_that_would_come_back_changed_is_refused_with_its_path(self) -> None:
+    def test_value_that_would_not_round_trip_is_rejected_with_its_path(self) -> None:
         for encode in (formats.encode_record, formats.encode_json):
             for item in [(1, 2), {1}, Counter("a"), bytearray(1), 1j]:
                 with self.assertRaisesRegex(TypeError, r"^value\['a'\]\[1\] must be"):
@@ -93,7 +93,7 @@ class VectorsTest(unittest.TestCase):
         self.assertRaisesRegex(ValueError, "duplicate", formats.decode_record, one_and_true)
         self.assertRaisesRegex(ValueError, "duplicate", formats.decode_json, b'{"a":1,"a":2}')
 
-    def test_deepest_value_that_is_written_is_read(self) -> None:
+    def test_deepest_writable_value_round_trips(self) -> None:
         deep: list[Any] = []
         for _ in range(formats.NESTING_MAX - 1):
             deep = [deep]

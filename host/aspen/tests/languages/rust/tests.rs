@@ -16,7 +16,7 @@ fn assert_faults(result: Result<impl Debug, Fault>, text: &str) {
 }
 
 #[test]
-fn every_wit_type_crosses_exactly() {
+fn every_wit_type_round_trips() {
     let row = Row {
         type_: Some(String::new()),
         unit_price: f64::NEG_INFINITY,
@@ -52,7 +52,7 @@ fn overflow_faults_and_only_ok_commits() {
 }
 
 #[test]
-fn context_is_what_the_test_sets() {
+fn context_is_set_by_the_test() {
     let mut shard = Harness::new().with("key", "");
     shard.set_time(5).set_seed(u64::MAX).set_caller([7; 32]).set_principal("ada", &["b", "a"]);
     let who = r#"(7, Some("ada"), ["a", "b"])"#;
@@ -84,7 +84,7 @@ fn cross_shard_call_has_the_limit_of_a_transaction() {
 }
 
 #[test]
-fn decimal_is_read_back() {
+fn decimal_round_trips() {
     let mut shard = Harness::new();
     shard.invoke(Probes::add_decimal, ("0.10".into(),));
     assert_eq!(shard.invoke(Probes::add_decimal, ("0.20".into(),)), "0.30");
@@ -111,7 +111,7 @@ fn computed_nan_is_positive() {
 }
 
 #[test]
-fn statics_start_again_in_each_call() {
+fn statics_are_reset_for_each_call() {
     let mut shard = Harness::new();
     assert_eq!([(), ()].map(|()| shard.invoke(Probes::count_calls, ())), [0, 0]);
     assert_eq!([(), ()].map(|()| shard.run(Probes::count_calls)), [0, 1]);

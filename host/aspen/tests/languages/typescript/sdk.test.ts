@@ -22,7 +22,7 @@ async function faults(rows: [code: string, message: RegExp][]): Promise<void> {
   }
 }
 
-test('tour gives the results of a node', async () => {
+test('tour produces the same results as on a node', async () => {
   const [first, second, refusal, last] = readJson('tour.json');
   const shard = harness();
   assert.equal(await shard.call('tour', 't', 1), first);
@@ -188,7 +188,7 @@ test('a result that does not fit its type faults and writes nothing', async () =
   assert.deepEqual(shard.scan(), []);
 });
 
-test('random numbers differ between draws and calls, and follow from the entry', async () => {
+test('random numbers differ between draws and calls, and derive from the entry', async () => {
   const sources = [
     'Math.random()',
     'context.random()()',
@@ -249,7 +249,7 @@ test('console writes to the call log', async () => {
   assert.deepEqual(shard.log, ['a 1n {b: [1, "c"]}', 'x of 2']);
 });
 
-test('uncaught exception reports its place, stack and cause', async () => {
+test('uncaught exception reports its location, stack and cause', async () => {
   const lines = readFileSync('probes.ts', 'utf8').split('\n');
   const place = (code: string) => `probes.ts:${lines.findIndex((line) => line.includes(code)) + 1}`;
   const cause = `${place('too deep')}: RangeError: too deep`;
@@ -318,7 +318,7 @@ test('localeCompare sorts ASCII as Node.js does', async () => {
   );
 });
 
-test('what needs locale data, timers or Node.js throws', async () => {
+test('APIs that need locale data, timers or Node.js throw', async () => {
   await faults([
     [`'é'.localeCompare('f')`, /localeCompare of non-ASCII text is not available/],
     [`'a'.localeCompare('b', 'sv')`, /no locale data/],

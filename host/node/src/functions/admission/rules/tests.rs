@@ -68,7 +68,7 @@ fn waits(admission: Admission) -> QueuePlace {
 }
 
 #[test]
-fn heavy_calls_take_their_part_of_the_time_and_no_more() {
+fn heavy_calls_are_limited_to_their_time_share() {
     let mut node = Node::new(1);
     node.other(SHARD);
     assert_eq!(node.arrive(1, SHARD, "heavy"), Admission::Inside);
@@ -95,7 +95,7 @@ fn heavy_calls_take_their_part_of_the_time_and_no_more() {
 }
 
 #[test]
-fn heavy_function_alone_does_not_wait() {
+fn uncontended_heavy_function_does_not_wait() {
     let mut node = Node::new(1);
     for _ in 0..20 {
         for _ in 0..IDLE_CONCURRENCY {
@@ -119,7 +119,7 @@ fn heavy_function_alone_does_not_wait() {
 }
 
 #[test]
-fn gate_opens_when_it_says() {
+fn gate_opens_at_the_reported_time() {
     let mut node = Node::new(1);
     assert_eq!(node.arrive(1, SHARD, "heavy"), Admission::Inside);
     let place = waits(loop {
@@ -141,7 +141,7 @@ fn gate_opens_when_it_says() {
 }
 
 #[test]
-fn light_functions_pass_whatever_heavy_ones_do() {
+fn light_functions_are_admitted_regardless_of_heavy_ones() {
     let mut node = Node::new(1);
     assert_eq!(node.arrive(1, SHARD, "light"), Admission::Inside, "it is not known yet");
     let waiting: Vec<QueuePlace> = (0..200)
@@ -227,7 +227,7 @@ fn shards_share_the_lanes_of_the_node() {
 }
 
 #[test]
-fn light_queries_count_on_the_shard_that_they_wait_for() {
+fn light_queries_count_toward_the_shard_they_wait_for() {
     let mut node = Node::new(4);
     node.ran(BACKGROUND, "light", Duration::from_micros(20), 9_000);
     assert_eq!(node.arrive(1, SHARD, "heavy"), Admission::Inside);
@@ -241,7 +241,7 @@ fn light_queries_count_on_the_shard_that_they_wait_for() {
 }
 
 #[test]
-fn calls_that_passed_as_light_are_paid_back() {
+fn calls_admitted_as_light_are_charged_afterwards() {
     let mut node = Node::new(1);
     node.ran(SHARD, "heavy", Duration::from_micros(20), 9_000);
     (0..10).for_each(|_| assert_eq!(node.arrive(1, SHARD, "heavy"), Admission::Light));
@@ -261,7 +261,7 @@ fn calls_that_passed_as_light_are_paid_back() {
 }
 
 #[test]
-fn what_waits_and_what_is_known_is_bounded() {
+fn queue_and_cost_history_are_bounded() {
     let mut node = Node::new(1);
     node.other(SHARD);
     assert_eq!(node.arrive(0, SHARD, "heavy"), Admission::Inside);

@@ -11,7 +11,7 @@ fn doctor(directory: &std::path::Path) -> (i32, String, String) {
 }
 
 #[test]
-fn process_doctor_reads_a_stopped_node_and_names_the_remedy() {
+fn process_doctor_inspects_a_stopped_node_and_suggests_a_remedy() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("n1");
     let node = Server::start(&["node", "--data", path(&dir), "--init", "--shards", "1"]);
@@ -91,7 +91,7 @@ fn process_node_opens_as_many_files_as_its_shards_need() {
 }
 
 #[test]
-fn process_new_node_takes_the_place_of_a_lost_one() {
+fn process_new_node_replaces_a_lost_one() {
     let directory = tempfile::tempdir().unwrap();
     let [first, second, third, fourth] = ["n1", "n2", "n3", "n4"].map(|n| directory.path().join(n));
     let _first = Server::start(&["node", "--data", path(&first), "--init", "--shards", "2"]);
@@ -118,7 +118,7 @@ fn process_new_node_takes_the_place_of_a_lost_one() {
 }
 
 #[test]
-fn process_slow_requests_are_logged_with_the_places_of_their_time() {
+fn process_slow_requests_are_logged_with_a_latency_breakdown() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("n1");
     let data = ["node", "--data", path(&dir), "--init", "--shards", "1", "--slow", "0"];
@@ -133,7 +133,7 @@ fn process_slow_requests_are_logged_with_the_places_of_their_time() {
 }
 
 #[test]
-fn process_request_has_one_id_from_the_client_to_apply() {
+fn process_request_id_propagates_from_client_to_apply() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("n1");
     let log = ["--log", "aspen::request=debug", "--log-format", "json"];
@@ -154,7 +154,7 @@ fn process_request_has_one_id_from_the_client_to_apply() {
 }
 
 #[test]
-fn process_files_that_cannot_be_written_are_refused_before_anything_is_done() {
+fn process_unwritable_files_are_rejected_up_front() {
     let directory = tempfile::tempdir().unwrap();
     let [dir, note, nowhere] = ["n1", "note", "none/file"].map(|name| directory.path().join(name));
     std::fs::write(&note, "precious").unwrap();
@@ -173,7 +173,7 @@ fn process_files_that_cannot_be_written_are_refused_before_anything_is_done() {
 }
 
 #[test]
-fn process_status_of_a_client_over_its_budget_invents_no_outage() {
+fn process_status_reports_no_false_outage_to_a_client_over_its_budget() {
     let directory = tempfile::tempdir().unwrap();
     let [dir, ticket] = ["n1", "ticket"].map(|name| directory.path().join(name));
     let _node = Server::start(&["node", "--data", path(&dir), "--init", "--shards", "1"]);

@@ -15,7 +15,7 @@ use crate::content::{
     BASE, BEFORE, DAY, DELIVERED, PAIRS, SCHEDULE_AFTER, SHARDS, account, bank, part, reported,
     tags, transfer,
 };
-use crate::maker::Kind;
+use crate::generate::Kind;
 use crate::reading;
 
 /// Exercises the directory, closes it, and reopens it twice: as before, and as an application

@@ -66,7 +66,7 @@ fn process_function_knows_the_principal_of_its_caller() {
 }
 
 #[test]
-fn process_quota_counts_old_keys_and_refuses_every_way_to_write() {
+fn process_quota_counts_existing_keys_and_covers_every_write_path() {
     let node = Node::start(3);
     let lines = (0..5000)
         .map(|n| format!("{}\n", json!({ "key": format!("account/{{t}}{n:04}"), "value": "" })));
@@ -107,7 +107,7 @@ fn process_quota_counts_old_keys_and_refuses_every_way_to_write() {
 }
 
 #[test]
-fn process_name_that_demands_a_signature_takes_no_other_component() {
+fn process_alias_that_requires_a_signature_rejects_other_components() {
     let node = Node::start(2);
     let bank = write(&node, "bank.wasm", guests::component("bank"));
     let who = write(&node, "who.wasm", wat::parse_str(WHO).unwrap());
@@ -156,7 +156,7 @@ fn process_name_that_demands_a_signature_takes_no_other_component() {
 }
 
 #[test]
-fn process_invitation_lets_one_node_in_once() {
+fn process_invitation_admits_one_node_once() {
     let node = Node::start(1);
     let join =
         |name, ticket| Server::try_start(&["node", "--data", &node.file(name), "--join", ticket]);
@@ -190,7 +190,7 @@ fn process_invitation_lets_one_node_in_once() {
 }
 
 #[test]
-fn process_audit_log_has_each_change_once_and_counts_refusals() {
+fn process_audit_log_records_each_change_once_and_counts_denials() {
     let node = Node::start(3);
     node.does("auth role reader read");
     let added: Json = node.does("auth add ada --role reader --json").parse().unwrap();
@@ -294,7 +294,7 @@ fn process_audit_log_is_a_range_that_administrators_scan_and_watch() {
 }
 
 #[test]
-fn process_budget_of_a_prefix_holds_back_all_its_clients_and_no_other_key() {
+fn process_prefix_budget_throttles_all_clients_on_that_prefix_only() {
     let node = Node::start(2);
     node.does("auth role all read write");
     node.does("auth role none read:other");

@@ -107,7 +107,7 @@ fn component_changes() -> [(ComponentRef, Command, bool); 9] {
 }
 
 #[test]
-fn txn_call_across_shards_is_decided_only_for_the_component_that_is_meant() {
+fn txn_cross_shard_call_commits_only_for_the_intended_component() {
     let (a, b) = (key(0, "a"), key(1, "b"));
     let wanted = transact(vec![], vec![set(&a, "1"), set(&b, "1")]);
     let answer = |named: &ComponentRef, component| {
@@ -163,7 +163,7 @@ fn txn_call_across_shards_is_decided_only_for_the_component_that_is_meant() {
 
 /// Even a transient refusal is cached once it has been reported to the client.
 #[test]
-fn txn_concluded_request_keeps_what_would_pass_otherwise() {
+fn txn_retry_of_a_concluded_request_returns_the_recorded_outcome() {
     let mut world = World::new();
     let request = Some(RequestId { session: SessionId::new(1), sequence: 1, acknowledged: 0 });
     let full = Outcome::Refused(Refusal::TooManyPrepared);
@@ -175,7 +175,7 @@ fn txn_concluded_request_keeps_what_would_pass_otherwise() {
 
 /// A late conclusion has no effect if the client has moved on or its session is closed.
 #[test]
-fn txn_conclusion_that_nobody_waits_for_is_not_kept() {
+fn txn_late_conclusion_is_discarded() {
     let mut world = World::new();
     let request = |session, sequence, acknowledged| {
         Some(RequestId { session: SessionId::new(session), sequence, acknowledged })

@@ -45,7 +45,7 @@ async fn write(client: Client, key: String, is_over: Arc<AtomicBool>) -> Duratio
 /// transferring leadership and regained it through balancing, and idle clients dialed the stopped
 /// node.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_clean_stop_of_a_node_stalls_no_client() {
+async fn cluster_graceful_shutdown_stalls_no_client() {
     let timing = Timing { election: ELECTION, ..Timing::default() };
     let mut cluster = Cluster::with_shards(3, SHARDS, timing).await;
     let (busy, idle) = (cluster.client().await, cluster.client().await);
@@ -80,7 +80,7 @@ async fn cluster_clean_stop_of_a_node_stalls_no_client() {
 /// Regression test: an idle shard's leadership was transferred to a newly started node, which
 /// cannot lead until it has written an entry. The shard stalled until the next election.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_restart_of_all_nodes_in_turn_leaves_idle_shards_a_leader() {
+async fn cluster_idle_shards_have_a_leader_after_a_rolling_restart() {
     let timing = Timing { election: ELECTION, ..Timing::default() };
     let mut cluster = Cluster::with_shards(3, SHARDS, timing).await;
     let client = cluster.client().await;
@@ -134,7 +134,7 @@ async fn cluster_stale_reads_continue_without_a_majority() {
 /// With three nodes, the last one becomes leader and knows its own staleness. With five, it remains
 /// a follower.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_follower_knows_its_age_though_nobody_has_read() {
+async fn cluster_follower_tracks_its_staleness_without_reads() {
     let mut cluster = Cluster::with_replicas(5, 1, 5, Timing::default()).await;
     let client = cluster.client().await;
     client.put("k", "v").await.unwrap();
