@@ -26,7 +26,7 @@ async def main():
         for account in [str(n), f"{n}b"]:
             await client.call("bank", "open", account, 1_000, key=f"account/{account}")
         while time.monotonic() < end:
-            await client.call("bank", "transfer", str(n), f"{n}b", 1, key=key, across=True)
+            await client.call("bank", "transfer", str(n), f"{n}b", 1, key=key, cross_shard=True)
             await asyncio.gather(client.put(f"order/{n}", "paid"), client.get(key), client.get(f"order/{n}"))
     await asyncio.gather(*map(work, range(8)))
 

@@ -152,7 +152,7 @@ fn client_gen_reports_errors() {
     };
     world("export f: func() -> nothing-known;", "w.wit:1:");
     world("import i;", "world w exports no function");
-    world("export i;", "exports interface a:b/i: export functions from the world itself");
+    world("export i;", "exports interface a:b/i; export functions directly from the world");
     world("export f: async func();", "function \"f\" cannot be called: it is asynchronous");
     world(
         "resource r; export f: func(r: borrow<r>);",

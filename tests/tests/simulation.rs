@@ -105,7 +105,7 @@ fn simulation_is_deterministic_for_a_seed() {
     for seed in [1, 2, 3, 7] {
         let (first, again) = (trace(seed, "first"), trace(seed, "again"));
         if let Some((a, b)) = first.lines().zip(again.lines()).find(|(a, b)| a != b) {
-            panic!("seed {seed} did otherwise, first at:\n{a}\n{b}");
+            panic!("seed {seed} is not deterministic; first difference:\n{a}\n{b}");
         }
         assert_eq!(first.len(), again.len());
         hashes.insert(seahash::hash(first.as_bytes()));
@@ -273,7 +273,7 @@ fn simulation_finds_every_injected_bug() {
         };
         let seeds = report.passed + 1;
         println!("{} found after {seeds} seeds: {}", bug.name(), headline(&failure.what));
-        assert!(!failure.what.contains("hangs"), "found by a promise, not by the clock");
+        assert!(!failure.what.contains("hangs"), "expected a violation, not a timeout");
     }
 }
 

@@ -37,7 +37,7 @@ function exactNumber(_key: string, value: unknown, context?: { source: string })
 }
 
 /**
- * Checks a value and returns a copy that JSON.stringify writes exactly. The engine's own serializer
+ * Validates a value and returns a copy that JSON.stringify serializes losslessly. The engine's own serializer
  * costs a small fraction of the fuel of one in JavaScript.
  */
 function prepare(value: unknown, depth: number): unknown {

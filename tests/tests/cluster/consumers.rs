@@ -107,7 +107,8 @@ async fn cluster_stalled_consumer_commits_nothing() {
         assert_eq!(conflict.kind(), ErrorKind::Conflict);
         assert_eq!(next.recv().await.unwrap(), effect);
     }
-    next.commit(other.transaction().expect_absent("effect")).await.unwrap();
+    let conflict = next.commit(other.transaction().expect_absent("effect")).await.unwrap_err();
+    assert_eq!(conflict.kind(), ErrorKind::Conflict);
     next.commit(other.transaction().put("seen", "x")).await.unwrap();
     next.close().await;
 

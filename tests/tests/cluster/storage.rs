@@ -129,7 +129,7 @@ async fn storage_missing_log_is_not_recreated() {
     cluster.stop_node(0).await;
     std::fs::remove_file(cluster.directory(0).join("log.redb")).unwrap();
     let refused = cluster.try_start_node(0).await.err().unwrap().to_string();
-    assert!(refused.contains("log.redb is missing: remove the node"), "{refused}");
+    assert!(refused.contains("log.redb is missing; remove the node"), "{refused}");
     cluster.stop().await;
 }
 

@@ -300,7 +300,7 @@ async fn cluster_scan_resumes_from_a_token() {
     }
     let foreign = ScanToken::new(7, KeyRange::all(), false);
     let error = client.resume_scan_page(&foreign, ScanOptions::default()).await.unwrap_err();
-    assert!(error.to_string().contains("of cluster"), "{error}");
+    assert!(error.to_string().contains("belongs to cluster"), "{error}");
     assert_eq!("scan1-00".parse::<ScanToken>(), Err(TokenError::Corrupt));
     // Values that do not fit in one response are rejected, but can be read individually.
     let large: Vec<String> = (0..5).map(|n| format!("large/{n}")).collect();

@@ -163,7 +163,7 @@ const STALE_READ: &str = r#"stale read: each before the next: T1, T2, T1
       set x "b": v2
   T2 (process 0, 5..9, committed)
       get x: "a" (v1 r1, created r1)
-  T1 before T2: T1 was over at 4, T2 began at 5
+  T1 before T2: T1 ended at 4, T2 began at 5
   T2 before T1: T2 saw x from before T1 wrote it at s0:r2"#;
 
 /// With repeated creates and deletes, an absent read is ambiguous unless timing resolves it.

@@ -12,7 +12,7 @@ fn check(source: &Source) -> Vec<String> {
     let mut findings = vec![];
     for (line, text) in (1..).zip(source.text.lines()) {
         let found = words().into_iter().filter(|word| text.contains(word));
-        findings.extend(found.map(|word| format!("{}:{line}: {word} may not stand", source.path)));
+        findings.extend(found.map(|word| format!("{}:{line}: {word} is not allowed", source.path)));
     }
     findings
 }
@@ -27,6 +27,6 @@ fn each_banned_word_is_found() {
     for word in words() {
         let text = format!("//! A file.\n\nfn work() {{ {word}) }}\n");
         let found = check(&Source { path: "a.rs".into(), text });
-        assert_eq!(found, [format!("a.rs:3: {word} may not stand")]);
+        assert_eq!(found, [format!("a.rs:3: {word} is not allowed")]);
     }
 }

@@ -109,7 +109,7 @@ fn process_backup_restores_everything() {
     assert!(shown.contains("of 2h left, 1 keys") && shown.contains("held"), "{shown}");
     assert_eq!(names(&same), names(&node.dir));
     let back = ok(&same, &["function", "rollback", "other"]);
-    assert!(back.starts_with(&format!("other is now sha256:{first},")), "{back}");
+    assert!(back.starts_with(&format!("other is now sha256:{first} (was")), "{back}");
     assert_eq!(ok(&same, &["call", "bank", "balance", "ada", "--key", "account/ada"]), "7");
     assert!(ok(&same, &["function", "schedules"]).contains("later"));
     ok(&same, &["cluster", "verify"]);

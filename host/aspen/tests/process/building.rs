@@ -109,7 +109,7 @@ fn build_numbers(directory: &Path) -> PathBuf {
         aspen_in(&source, &["build"])
     };
     for (feature, refusal) in [
-        (r#", "rng-getrandom""#, "uuid has no source of randomness in a function: add the feature"),
+        (r#", "rng-getrandom""#, "uuid has no source of randomness in a function; to use the log"),
         (r#", features = ["custom"]"#, "getrandom 0.2 has no source of randomness in a function"),
     ] {
         let (code, _, errors) = build_without(feature);

@@ -62,7 +62,7 @@ fn process_directory_with_missing_files_is_refused() {
         }
         let (code, errors) = refused(&[&["--data", path(&half)], args].concat());
         assert!(
-            code == 1 && errors.contains(&format!("{names} is missing: remove the node")),
+            code == 1 && errors.contains(&format!("{names} is missing; remove the node")),
             "{errors}"
         );
         std::fs::remove_dir_all(&half).unwrap();

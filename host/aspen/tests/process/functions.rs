@@ -176,7 +176,7 @@ fn process_dry_run_replays_past_calls() {
     let same = try_with("bank-next", &[]);
     let want = [
         "3 calls: 0 with a different result, 0 with different writes, 0 with different fuel \
-         usage; 1.00 of the fuel",
+         usage; fuel ratio 1.00",
         "skipped 1 calls whose arguments were too large to retain",
         "skipped 1 calls made by schedules",
     ];

@@ -55,7 +55,7 @@ fn process_rotation_and_release_keep_the_name_of_a_principal() {
     node.fails("auth rotate ada", 1, "already has two valid keys");
     assert!([&old, &new].iter().all(|ticket| with(ticket, "get code").0 == 0));
     node.does("auth rotate ada --finish");
-    assert_eq!((with(&old, "get code").0, with(&new, "get code").0), (1, 0));
+    assert_eq!((with(&old, "get code").0, with(&new, "get code").0), (9, 0));
     node.fails("auth rotate founder --overlap 0s", 1, "cannot revoke your own permissions");
     let initial_admin = node.does("auth rotate founder");
     assert_eq!(with(&initial_admin, "auth rotate founder --finish").0, 0);

@@ -173,7 +173,7 @@ fn process_invitation_admits_one_node_once() {
 
     let key = node.does(&format!("auth new-key {}", node.file("n3/node.key")));
     let named = node.does(&format!("auth invite n3 --node-key {key}"));
-    refused("other", &named, "takes the permission join:");
+    refused("other", &named, "requires the permission join:");
     let _third = join("n3", &named).unwrap();
 
     // The disk of a removed node has its key and its ticket.
@@ -203,7 +203,7 @@ fn process_audit_log_records_each_change_once_and_counts_denials() {
     node.does("put a secret");
     let node = node.crash();
     node.fails("auth remove-role reader", 1, "is still assigned to ada");
-    (0..3).for_each(|_| assert_eq!(with(ada, "put a 1").0, 1));
+    (0..3).for_each(|_| assert_eq!(with(ada, "put a 1").0, 9));
     assert!(with(ada, "auth audit").2.contains("permission admin"));
     node.does("auth remove ada");
     assert_eq!(with(ada, "get a").0, 9);
@@ -217,7 +217,7 @@ fn process_audit_log_records_each_change_once_and_counts_denials() {
         "principal ada, roles reader",
         "retention 2000 ms",
         "role reader removed",
-        "rejected: role reader removed: role reader is held",
+        "rejected: role reader removed: role reader is still assigned",
         "principal ada removed",
     ];
     let changes = events("change");

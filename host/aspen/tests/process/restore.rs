@@ -91,7 +91,7 @@ fn process_restore_pauses_schedules_until_they_are_unpaused() {
     new.fails("get account/ada", 4, "not found");
     assert!(new.does("function schedules --json").contains(r#""paused":true"#));
     let reported = new.run(&["cluster", "doctor"]).1;
-    assert!(reported.contains("paused schedules: opening: `aspen cluster unpause`"), "{reported}");
+    assert!(reported.contains("paused schedules: opening; resume them with `aspen cluster unpause`"), "{reported}");
     assert_eq!(new.does("cluster unpause"), "schedule opening resumed");
     has_run("opening");
     assert_eq!(new.does("call bank balance ada --key account/ada"), "7");
@@ -161,7 +161,7 @@ fn process_consumer_resumes_after_a_restore_without_silently_skipping_changes() 
     );
     let reported = new.run(&["cluster", "doctor"]).1;
     assert!(
-        reported.contains("paused consumers: fast, slow: `aspen cluster unpause`"),
+        reported.contains("paused consumers: fast, slow; resume them with `aspen cluster unpause`"),
         "{reported}"
     );
     let (code, output, errors) = new.run(&["cluster", "unpause"]);

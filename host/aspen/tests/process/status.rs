@@ -125,7 +125,7 @@ fn process_status_refreshes_until_interrupted() {
     (0..3).for_each(|_| assert!(until("cluster is healthy").is_some()));
     // The cluster may go down and come back.
     server.interrupt();
-    assert!(until("no response from the cluster").is_some());
+    assert!(until("request timed out after 1s").is_some());
     let _server = Server::start(&["node", "--data", path(&dir)]);
     assert!(until("cluster is healthy").is_some());
     watch.kill().unwrap();

@@ -150,7 +150,7 @@ fn process_txn_reads_files_and_standard_input() {
     assert_eq!(node.run(&["txn", "#"]), (2, String::new(), "aspen: transaction is empty".into()));
     assert_eq!(node.run(&["txn", "get a", "--file", file]).0, 2);
     let refused = "aspen: TTL is 0 ms; the valid range is 1 to 315360000000".to_string();
-    assert_eq!(node.run(&["txn", "grant ttl 0s"]), (1, String::new(), refused));
+    assert_eq!(node.run(&["txn", "grant ttl 0s"]), (2, String::new(), refused));
 }
 
 #[test]

@@ -84,7 +84,7 @@ pub async fn run(
                 args: &own.args,
                 // Treat every key as local.
                 shard: ShardId::new(0),
-                router: ShardRouter::new(1).expect("one shard is allowed"),
+                router: ShardRouter::new(1).expect("1 is a valid shard count"),
                 revision: is_injected(Bug::GuessedRevision).then(|| header.revision.next()),
                 time,
                 seed,

@@ -77,7 +77,7 @@ impl ReplicaOpener {
             shard,
             // The system group has its own keyspace.
             router: match shard {
-                ShardId::SYSTEM => ShardRouter::new(1).expect("one shard is allowed"),
+                ShardId::SYSTEM => ShardRouter::new(1).expect("1 is a valid shard count"),
                 _ => self.router,
             },
             identity: self.identity.store(),

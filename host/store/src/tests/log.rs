@@ -232,7 +232,7 @@ fn storage_log_of_another_format_is_refused_with_the_remedy() {
     });
     for text in [identity, entry] {
         assert!(text.contains("log.redb cannot be read by this binary"), "{text}");
-        assert!(text.contains("has format 77") && text.contains("this binary reads"), "{text}");
+        assert!(text.contains("has format 77") && text.contains("this binary supports"), "{text}");
         assert!(text.ends_with(aspen_core::codec::FORMAT_REMEDY), "{text}");
     }
 }

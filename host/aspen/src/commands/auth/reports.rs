@@ -21,8 +21,7 @@ pub async fn full_list(client: &Client) -> Result<AccessList, Failure> {
     if epoch == 0 || list.is_whole() {
         return Ok(list);
     }
-    let refused = ErrorReply::Denied { needs: Permission::Admin };
-    Err(Failure::Refused { message: refused.to_string() })
+    Err(aspen_client::Error::from(ErrorReply::Denied { needs: Permission::Admin }).into())
 }
 
 /// Prints roles, principals and key scopes.
