@@ -399,8 +399,8 @@ impl Link {
         let text = match error {
             // A dead peer's connection would have timed out sooner.
             NetError::Deadline { sent: true, after, .. } if *after > IDLE_TIMEOUT => format!(
-                "{} is reachable but returned no result within {after:?}; the request is slow or \
-                 the shard has no quorum",
+                "{} is reachable but returned no result within {after:.1?}; the request is slow \
+                 or the shard has no quorum",
                 node.addr
             ),
             error => error.to_string(),

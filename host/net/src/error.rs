@@ -37,7 +37,7 @@ pub enum NetError {
         reason: String,
     },
     /// No reply within the deadline.
-    #[snafu(display("no reply from {} after {after:?}", peer.addr))]
+    #[snafu(display("no reply from {} after {after:.1?}", peer.addr))]
     Deadline {
         peer: PeerAddr,
         /// The deadline.

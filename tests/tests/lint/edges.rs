@@ -5,13 +5,17 @@ use std::fs;
 use crate::sources::{assert_none, root};
 
 /// The `host` crates, each with the name prefixes of its forbidden dependencies.
-const ABSENT: [(&str, &[&str]); 6] = [
+const ABSENT: [(&str, &[&str]); 10] = [
     ("core", &["aspen-", "tokio", "rand", "wasmtime", "rusqlite"]),
     ("store", &["aspen-functions", "aspen-net", "aspen-node", "aspen-client", "wasmtime"]),
     ("functions", &["aspen-store", "aspen-net", "aspen-node", "aspen-client", "tokio"]),
     ("net", &["aspen-store", "aspen-functions", "aspen-node", "aspen-client"]),
     ("client", &["aspen-store", "aspen-functions", "aspen-node", "wasmtime", "rusqlite"]),
     ("node", &["iroh"]),
+    ("protocol", &["aspen-store", "aspen-functions", "aspen-net", "tokio"]),
+    ("server", &["aspen-backup", "aspen-toolchain", "clap"]),
+    ("backup", &["aspen-server", "aspen-toolchain", "clap"]),
+    ("toolchain", &["aspen-store", "aspen-node"]),
 ];
 
 /// The names of a manifest's production dependencies, for all targets.
