@@ -11,7 +11,8 @@ use core::cell::Cell;
 
 const PAGE_BYTES: usize = 64 << 10;
 
-/// Freed blocks below this address are not reused: it costs less fuel to leave them.
+/// Freed blocks below this address are not reused, because leaking them costs less fuel than
+/// tracking them.
 const REUSE_FROM: usize = 256 << 10;
 
 /// The number of size classes, up to `isize::MAX` bytes: see [`class`].
@@ -30,15 +31,16 @@ struct Bump {
 // SAFETY: threads are not part of the WebAssembly that Aspen accepts, so nothing is ever shared.
 unsafe impl Sync for Bump {}
 
-/// For each size class the first free block, or 0. A free block starts with the address of the
-/// next.
+/// The head of the free list for each size class, or 0 if the list is empty. Each free block starts
+/// with the address of the next one.
 struct FreeLists([Cell<usize>; CLASSES]);
 
 // SAFETY: as for `Bump`.
 unsafe impl Sync for FreeLists {}
 
-/// Returns the size class of a block that is not empty, and the size of that class: a multiple of 8
-/// up to 128 bytes, then eight steps for each doubling, so that rounding wastes at most an eighth.
+/// Returns the size class of a non-empty block and the block size of that class. Sizes are
+/// multiples of 8 up to 128 bytes. Above that, there are eight classes per power of two, so
+/// rounding wastes at most one eighth.
 fn class(size: usize) -> (usize, usize) {
     let last = size.wrapping_sub(1);
     let shift = (last | 64).ilog2() - 3;
@@ -59,13 +61,13 @@ impl Bump {
         if self.next.get() == 0 {
             self.next.set(&raw const __heap_base as usize);
         }
-        // The host limits memory to far less than 2 GiB, and an alignment is at most that.
+        // The host limits memory to far less than 2 GiB, and an alignment never exceeds 2 GiB.
         let mask = align.wrapping_sub(1);
         self.next.get().wrapping_add(mask) & !mask
     }
 
-    /// Makes the last block start at `start` and have `size` bytes. Returns null if memory is
-    /// exhausted.
+    /// Places the last block of the heap at `start` with a length of `size` bytes. Returns null if
+    /// memory is exhausted.
     fn place(&self, start: usize, size: usize) -> *mut u8 {
         match start.checked_add(size) {
             Some(end) if reach(end) => {
@@ -100,7 +102,7 @@ impl Bump {
         if at as usize + size == self.next.get() {
             self.next.set(at as usize);
         } else {
-            // SAFETY: a class has at least 8 bytes.
+            // SAFETY: the smallest size class is 8 bytes.
             unsafe { at.cast::<usize>().write_unaligned(FREE.0[class].replace(at as usize)) };
         }
     }

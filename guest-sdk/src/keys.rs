@@ -39,7 +39,7 @@ const FALSE: u8 = 0x26;
 const TRUE: u8 = 0x27;
 /// Follows a zero byte inside a string; a zero byte without it ends the string.
 const ESCAPE: u8 = 0xff;
-/// The longest integer.
+/// Maximum length of an encoded integer, in bytes.
 const INTEGER_BYTES_MAX: u8 = 8;
 
 /// A key or key prefix consisting of a tag and parts.

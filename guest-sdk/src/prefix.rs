@@ -1,4 +1,4 @@
-//! The end of the range of keys that begin with a prefix.
+//! Computes the exclusive upper bound of a key prefix.
 
 /// Returns the first key beyond all keys that begin with `prefix`; `None` if no such key exists.
 pub(crate) fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {

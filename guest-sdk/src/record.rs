@@ -20,7 +20,7 @@ pub struct Versioned {
 /// A key with its record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
-    /// The bytes of the whole key.
+    /// The full key.
     pub key: Vec<u8>,
     /// The value and its metadata.
     pub record: Versioned,

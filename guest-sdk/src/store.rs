@@ -85,8 +85,9 @@ pub fn below(key: &Key) -> Range {
 
 /// Returns the value of a key that [`put_as`] wrote.
 ///
-/// Fields and variants are matched by name, so they can be reordered, and added (a field as an
-/// `Option` or with `#[serde(default)]`). An integer can be read as any integer type that holds it.
+/// Fields and variants are matched by name, so you can reorder them and add new ones. A new field
+/// must be an `Option` or have `#[serde(default)]`. An integer can be read as any integer type that
+/// can represent it.
 ///
 /// # Panics
 /// If the value has another type, or a field that `T` lacks: writing `T` back would erase that

@@ -1,7 +1,7 @@
 //! Typed values: 8-byte integers, records and JSON.
 //!
-//! A value that cannot be written or read faithfully ends the call: continuing with a wrong value
-//! would be worse.
+//! If a value cannot be encoded or decoded exactly, the call is aborted rather than continuing with
+//! incorrect data.
 
 use std::any::type_name;
 use std::fmt::Display;

@@ -1,9 +1,9 @@
 //! Reads a record as any serde type.
 //!
-//! Stricter than serde's visitors, which convert: an integer is not a float, bytes are not text, an
-//! array is not a struct. An unknown field or a surplus element is an error, because writing the
-//! value back would erase it. Out of scope: the contents of internally tagged, untagged and
-//! flattened types. Serde buffers those, and applies its own rules.
+//! Unlike serde's visitors, this deserializer does not coerce integers to floats, bytes to text, or
+//! arrays to structs. An unknown field or an extra element is an error, because it would be lost
+//! when the value is written back. Out of scope: the contents of internally tagged, untagged and
+//! flattened types, which serde buffers and decodes by its own rules.
 
 use serde::de::value::BorrowedStrDeserializer;
 use serde::de::{self, Deserialize, DeserializeSeed, Error as _, Unexpected, Visitor};
@@ -121,7 +121,7 @@ fn mismatch(found: Token<'_>, expected: &dyn de::Expected) -> Error {
     Error::invalid_type(Unexpected::Other(found), expected)
 }
 
-/// Defines methods that accept only the tokens of a pattern.
+/// Defines methods that accept only tokens matching a pattern.
 macro_rules! accept {
     ($($method:ident)+, |$reader:ident, $visitor:ident| $token:pat => $visit:expr) => {$(
         fn $method<V: Visitor<'de>>(self, $visitor: V) -> Result<V::Value, Error> {

@@ -11,7 +11,7 @@ use serde::ser::{self, Serialize};
 
 use super::token::{DEPTH_MAX, Error, NULL, PREFIX, Token, check_unique};
 
-/// Holds most records, so that the buffer does not have to grow.
+/// Initial buffer capacity, large enough for most records.
 const CAPACITY: usize = 128;
 
 /// Encodes a value as a record.
@@ -46,9 +46,9 @@ struct Container<'a> {
     /// The position of the one byte that is reserved for the header.
     start: usize,
     length: usize,
-    /// The depth to return to: an enum variant opens two levels.
+    /// The nesting depth to restore on close. It is saved because an enum variant opens two levels.
     outer_depth: usize,
-    /// The positions of the keys of a map. The fields of a struct are unique already.
+    /// The positions of a map's keys, used to detect duplicates. Struct fields are already unique.
     keys: Vec<Range<usize>>,
 }
 

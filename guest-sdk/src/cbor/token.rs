@@ -1,15 +1,15 @@
-//! The tokens of a record and their bytes: scalars, and the headers of arrays and maps.
+//! Encodes and decodes the tokens of a record: scalars, array headers and map headers.
 //!
 //! Guarantees that no input makes the reader allocate or read out of bounds. Out of scope:
 //! indefinite lengths, and tags other than bignums; the reader refuses them.
 
 use std::fmt::{self, Display};
 
-/// The tag "self-described CBOR" (RFC 8949, 3.4.6). No UTF-8 text, and so no JSON, starts like
-/// this.
+/// The "self-described CBOR" tag (RFC 8949, 3.4.6). These bytes are invalid UTF-8, so a record
+/// cannot be mistaken for text or JSON.
 pub(crate) const PREFIX: [u8; 3] = [0xd9, 0xd9, 0xf7];
 
-/// The deepest nesting of arrays and maps. It bounds recursion, and is the same in all SDKs.
+/// Maximum nesting depth of arrays and maps. It bounds recursion and is the same in all SDKs.
 pub(super) const DEPTH_MAX: usize = 128;
 
 const UNSIGNED: u8 = 0x00;

@@ -96,7 +96,7 @@ impl Harness {
         self.enter(function, Result::is_ok)
     }
 
-    /// Runs native code that returns anything else: its writes are applied unless it panics.
+    /// Runs native code that does not return a `result`. Its writes are applied unless it panics.
     pub fn run<T>(&mut self, function: impl FnOnce() -> T) -> T {
         self.enter(function, |_| true)
     }

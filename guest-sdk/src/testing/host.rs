@@ -11,11 +11,11 @@ use super::limits::{
 use super::world::World;
 use crate::record::{Page, Versioned};
 
-/// Unwinds a function whose node crashes.
+/// The panic payload that unwinds a function when its simulated node crashes.
 pub(super) struct NodeCrash;
 
 thread_local! {
-    /// The world of the call that runs on this thread.
+    /// The `World` of the call running on this thread.
     static RUNNING: RefCell<Option<World>> = const { RefCell::new(None) };
 }
 
@@ -25,7 +25,7 @@ pub(super) fn enter(world: World) {
     assert!(!nested, "a function cannot call another one");
 }
 
-/// Takes the world back at the end of the call.
+/// Removes and returns this thread's `World` at the end of the call.
 pub(super) fn leave() -> World {
     let world = RUNNING.with_borrow_mut(Option::take);
     world.expect("the harness installs the world before the call")

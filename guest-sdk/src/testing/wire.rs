@@ -13,7 +13,7 @@ use serde_json::{Map, Value as Json, json};
 use crate::cbor;
 use crate::cbor::token::{PREFIX, Token};
 
-/// The reason why a call could not be made. The test shows it.
+/// An error that prevented a call. It is shown in the test failure.
 pub(super) type Error = Box<dyn std::error::Error>;
 
 /// Converts a tuple of arguments.
@@ -51,7 +51,8 @@ fn case_name(wit: &str) -> String {
     words.map(|(first, rest)| first.to_uppercase() + &rest.to_lowercase()).collect()
 }
 
-/// Splits a type into its kind and its parameters: `{"List": "U8"}`, or `"Bool"` without any.
+/// Splits a type into its kind and parameters. For example, `{"List": "U8"}` has one parameter and
+/// `"Bool"` has none.
 fn kind(ty: &Json) -> (&str, &Json) {
     match ty.as_object().and_then(|object| object.iter().next()) {
         Some((kind, inner)) => (kind, inner),
@@ -103,7 +104,7 @@ fn encode(ty: &Json, input: &mut &[u8]) -> Result<Json, Error> {
         }
         ("Record", Token::Map(length)) => {
             let mut record = Map::new();
-            // The Rust struct has its fields in the order of the WIT.
+            // The Rust struct declares its fields in the same order as the WIT record.
             for field in (0..length).map(|at| &inner[at]) {
                 Token::read(input)?;
                 record.insert(text(&field["name"])?.into(), encode(&field["ty"], input)?);
@@ -126,7 +127,7 @@ fn encode(ty: &Json, input: &mut &[u8]) -> Result<Json, Error> {
     })
 }
 
-/// Appends a value of the protocol to a record.
+/// Decodes a protocol value and appends it to a record.
 fn decode(ty: &Json, value: &Json, out: &mut Vec<u8>) -> Result<(), Error> {
     match kind(ty) {
         ("Unit", _) => Token::Null.write(out),

@@ -23,7 +23,7 @@ pub(super) struct World {
     pub first_key: Option<Vec<u8>>,
     /// Writes of the running call.
     pub writes: Writes,
-    /// After this many more host calls the node crashes.
+    /// Number of host calls remaining until the simulated crash.
     pub host_calls_left: Option<u64>,
     pub revision: u64,
     pub time_ms: u64,
@@ -155,7 +155,7 @@ fn tag(key: &[u8]) -> &[u8] {
     braces(key).map_or(key, |inside| &key[inside])
 }
 
-/// Returns the positions inside the first braces of a key, unless there are none.
+/// Returns the byte range inside the key's first pair of braces, if any.
 fn braces(key: &[u8]) -> Option<Range<usize>> {
     let start = key.iter().position(|byte| *byte == b'{')? + 1;
     let length = key[start..].iter().position(|byte| *byte == b'}')?;

@@ -185,7 +185,7 @@ pub enum DataCommand {
     Versions(Versions),
     /// Print a consistent snapshot of keys, values and versions as JSON lines or CSV.
     Export(Export),
-    /// Write keys and values from JSON lines or CSV, as `export` prints them.
+    /// Import keys and values from JSON lines or CSV in the `export` format.
     Import(Import),
 }
 
@@ -218,7 +218,7 @@ pub enum FunctionCommand {
     Schedules(Schedules),
     /// Remove a schedule.
     Unschedule(Unschedule),
-    /// Print the log lines of calls, and the calls that faulted.
+    /// Print function log output and faults.
     Logs(Logs),
     /// Show call counts, results, fuel and time for each function.
     Stats(Stats),
@@ -273,7 +273,7 @@ fn suggest_grouped(mut error: clap::Error) -> clap::Error {
     error
 }
 
-/// Returns the exit code of a command that only writes.
+/// Converts the result of printing a command's output into an exit code.
 fn done(written: std::io::Result<()>) -> ExitCode {
     match written {
         Ok(()) => ExitCode::SUCCESS,

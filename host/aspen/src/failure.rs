@@ -8,10 +8,10 @@ use aspen_protocol::ErrorReply;
 use aspen_toolchain::client_gen::error::ClientGenError;
 use aspen_toolchain::scaffold::ScaffoldError;
 
-/// A command's failure, by its exit code.
+/// A command failure, classified by exit code.
 #[derive(Debug)]
 pub enum Failure {
-    /// Refused, by the cluster or by this program: exit code 1.
+    /// The request was rejected by the cluster or the CLI: exit code 1.
     Refused {
         /// The message for the user; empty if the output already explains the failure.
         message: String,
@@ -26,7 +26,7 @@ pub enum Failure {
         /// The message for the user.
         message: String,
     },
-    /// A key, name, function or other thing does not exist: exit code 4.
+    /// A key, alias, function or other object does not exist: exit code 4.
     NotFound {
         /// The message for the user.
         message: String,

@@ -1,4 +1,4 @@
-//! The `aspen` binary: reads the command line, runs the command, gives the exit code.
+//! The `aspen` binary: parses the command line, runs the command and sets the exit code.
 
 use std::io::IsTerminal;
 use std::process::ExitCode;

@@ -89,8 +89,7 @@ impl Display for Table {
     }
 }
 
-/// Returns a time as date and time in UTC, RFC 3339; as milliseconds since 1970 if it is out of
-/// range.
+/// Formats a timestamp as RFC 3339 in UTC, or as milliseconds since 1970 if it is out of range.
 pub fn time(time: Timestamp) -> String {
     let seconds = i64::try_from(time.get() / 1000).ok();
     let time_of =

@@ -96,7 +96,7 @@ pub fn expected<T>(expected: &'static str, found: &str) -> Result<T, Problem> {
     ExpectedSnafu { expected, found }.fail()
 }
 
-/// Returns bytes as one word: bare if that is easy to read, else in quotes.
+/// Formats bytes as a single word, quoting them if needed for readability.
 pub fn word(bytes: &[u8]) -> String {
     let text = escape(bytes);
     let is_bare = !text.is_empty() && !text.contains([' ', '\\', '#']) && !text.contains("..");

@@ -30,9 +30,9 @@ pub struct Functions {
     /// Quota limits by prefix.
     pub quotas: BTreeMap<Pattern, QuotaLimit>,
     pub policy: Policy,
-    /// The changes before the listing, the oldest first.
+    /// Undo records for changes made before the catalog was listed, oldest first.
     pub undo: Vec<Undo>,
-    /// The known differences from the cluster, as sentences for the operator.
+    /// Operator-facing descriptions of the known differences between the backup and the cluster.
     pub differences: Vec<String>,
     /// The encrypted file that holds these fields instead, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -84,7 +84,7 @@ pub struct Undo {
     pub before: Before,
 }
 
-/// An item before a change. `None`: it did not exist.
+/// The state of an item before a change. `None` means that it did not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Before {

@@ -24,7 +24,7 @@ pub const CHANGES: &str = "changes";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Segment {
     pub format: u32,
-    /// The cluster, 32 hex digits.
+    /// The cluster ID, as 32 hex digits.
     pub cluster: String,
     /// The public keys for which the backup is encrypted, in order.
     pub recipients: Vec<String>,
@@ -105,7 +105,8 @@ pub fn numbers(files: &Files) -> Result<Vec<u64>, BackupError> {
     numbered(files, "segment-", ".json")
 }
 
-/// Returns the segments whose manifests can be read, the oldest first. The others are gaps.
+/// Returns the segments with readable manifests, oldest first. Unreadable segments are treated as
+/// gaps.
 pub fn readable(files: &Files) -> Result<impl DoubleEndedIterator<Item = Segment>, BackupError> {
     Ok(numbers(files)?.into_iter().filter_map(move |number| Segment::read(files, number).ok()))
 }
@@ -123,7 +124,7 @@ pub fn begins_after(files: &Files, time: u64) -> Result<bool, BackupError> {
     Ok(false)
 }
 
-/// Returns the numbers in the names of files, in order.
+/// Returns the sequence numbers parsed from matching file names, sorted.
 pub fn numbered(files: &Files, before: &str, behind: &str) -> Result<Vec<u64>, BackupError> {
     let path = files.directory();
     if !path.exists() {

@@ -21,9 +21,10 @@ use super::restore_point::{all_bases, find, ranges, with_ranges};
 /// The report for a successfully verified backup.
 #[derive(Debug)]
 pub struct CheckReport {
-    /// The cluster, 32 hex digits.
+    /// The cluster ID, as 32 hex digits.
     pub cluster: String,
-    /// The differences from the cluster that a restore of the latest point in time reports.
+    /// Known differences from the original cluster, as reported when restoring to the latest point
+    /// in time.
     pub differences: Vec<String>,
     /// The size of the newest full backup.
     pub totals: Totals,

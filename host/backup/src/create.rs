@@ -49,7 +49,7 @@ pub async fn create(
 /// The fallback if the change log no longer covers the backup's timestamp.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fallback {
-    /// Copy a snapshot read, which is slightly later than the time in the manifest.
+    /// Fall back to a snapshot read, which is slightly newer than the manifest's timestamp.
     SnapshotRead,
     /// Fail. The base of a continuous backup needs an exact time.
     None,

@@ -85,7 +85,7 @@ pub enum BackupError {
     #[snafu(display("{} has format {format}, but this binary supports format {expected}: use a \
         newer version of Aspen", path.display()))]
     Format { path: PathBuf, format: u32, expected: u32 },
-    /// A file differs from what the manifest says.
+    /// A file does not match the manifest.
     #[snafu(display("{} is corrupt: {reason}", path.display()))]
     Corrupt { path: PathBuf, reason: String },
     /// The cluster did not respond or rejected a request.
@@ -94,7 +94,7 @@ pub enum BackupError {
     /// The cluster rejected a component or alias.
     #[snafu(display("restoring {what}: {source}"))]
     Write { what: String, source: Error },
-    /// The schedules do not fit the shards of the new cluster.
+    /// The schedules would exceed the per-shard limit in the new cluster.
     #[snafu(display(
         "a shard would have {count} schedules; the limit is {}: restore with the original {shards} \
          shards",

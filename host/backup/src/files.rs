@@ -76,7 +76,7 @@ impl Files {
         &self.directory
     }
 
-    /// Creates the directory, and keeps other writers out until the returned file is dropped.
+    /// Creates the directory and locks it against other writers until the returned file is dropped.
     pub fn lock(&self) -> Result<File, BackupError> {
         let path = &self.directory;
         let opened = std::fs::create_dir_all(path).and_then(|()| File::open(path));
@@ -111,14 +111,15 @@ impl Files {
         Ok(Files { keys: Arc::new(keys), ..self.clone() })
     }
 
-    /// Fails unless [`Self::save`] wrote a file of this name, with any keys.
+    /// Checks that a file written by [`Self::save`] exists under this name, regardless of its
+    /// encryption keys.
     pub fn must_have(&self, name: &str) -> Result<(), BackupError> {
         let path = self.directory.join(self.present(name));
         ensure!(path.exists(), MissingSnafu { path });
         Ok(())
     }
 
-    /// Returns the name that a new file gets.
+    /// Returns the on-disk name for a new file.
     pub fn name(&self, name: String) -> String {
         if self.encrypts() { name + ENCRYPTED } else { name }
     }

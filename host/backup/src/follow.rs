@@ -253,7 +253,8 @@ impl Follower<'_> {
         Ok(Follower { client, files, watch, last, functions, private, shared })
     }
 
-    /// Saves a segment at intervals, until the chain is broken. Saves a last one after `stop`.
+    /// Saves segments periodically until the chain is broken. Saves a final segment when `stop`
+    /// completes.
     async fn run(
         &mut self,
         every: Duration,
@@ -311,7 +312,7 @@ impl Follower<'_> {
         Ok(change_sets)
     }
 
-    /// Saves the leases that no segment has yet.
+    /// Saves the leases that are not in an earlier segment.
     async fn leases(&mut self, number: u64, time: Timestamp) -> Result<Option<Part>, BackupError> {
         let (mut file, mut shared) = (None, BTreeSet::new());
         for shard in self.client.router().all() {
@@ -365,7 +366,7 @@ async fn base(
     let unfinished = named(last);
     let is_unfinished =
         unfinished.directory().exists() && matches!(Manifest::find(&unfinished), Ok(None));
-    // The chain may have begun again in this run, or in an earlier one.
+    // The chain may have restarted during this run or an earlier one.
     let can_resume = match Manifest::read_begun(&unfinished) {
         Ok(Some(begun)) => {
             begun.time >= since.get() && !begins_after(&files.inside(CHANGES), begun.time)?

@@ -17,8 +17,8 @@ use super::error::*;
 use super::files::Files;
 use super::manifest::{component_file, component_hash};
 
-/// Lists the catalog, with the undo records of its changes later than `after`, and saves the
-/// components that the directory lacks.
+/// Lists the catalog, including undo records for changes newer than `after`, and saves any
+/// components that are not yet in the directory.
 pub async fn copy(
     client: &Client,
     files: &Files,
@@ -34,7 +34,7 @@ pub async fn copy(
     listed.retention = client.admin().change_logs().await?.first().map(|(_, log)| log.retention);
     listed.quotas =
         client.admin().quotas().await?.into_iter().map(|it| (it.prefix, it.limit)).collect();
-    // Last, so that it covers whatever changed during the listing.
+    // Read the catalog logs last, so that they cover any changes made during the listing.
     let logs = client.router().all().map(|shard| async move {
         let changes = client.admin().catalog_log(shard, after).await?.into_iter();
         Ok::<_, Error>(changes.filter_map(move |change| Undo::new(shard, change)))
@@ -123,7 +123,7 @@ pub async fn restore(
 
 async fn restore_policy(client: &Client, policy: &Policy) -> Result<(), Error> {
     for (role, permissions) in policy.roles.clone() {
-        // The first ticket of the new cluster has this role, and must be able to issue the others.
+        // The new cluster's first ticket has this role and must be able to issue all other tickets.
         let permissions =
             if role.as_str() == "admin" { vec![Permission::Admin] } else { permissions };
         client.admin().change_access(AccessChange::SetRole { role, permissions }).await?;

@@ -33,7 +33,7 @@ pub struct Manifest {
     pub format: u32,
     /// The version of Aspen that made the backup.
     pub version: String,
-    /// The cluster, 32 hex digits.
+    /// The cluster ID, as 32 hex digits.
     pub cluster: String,
     /// The backup's timestamp: commit time in milliseconds since 1970.
     pub time: u64,
@@ -100,8 +100,8 @@ impl Manifest {
         }
     }
 
-    /// Prepares a directory for a backup that starts from the beginning. It must be empty, or hold
-    /// an unfinished backup, which is discarded.
+    /// Prepares a directory for a new backup. The directory must be empty or contain an unfinished
+    /// backup, which is discarded.
     pub fn claim(files: &Files) -> Result<(), BackupError> {
         let path = files.directory();
         let list = || -> std::io::Result<Vec<_>> { path.read_dir()?.collect() };
@@ -114,7 +114,8 @@ impl Manifest {
         let is_ours = |file| has(&["begun.", "shard-", "component-", "functions.json"], file);
         let is_begun = found.iter().any(|file| has(&["begun."], file));
         ensure!(found.is_empty() || is_begun && found.iter().all(is_ours), NotEmptySnafu { path });
-        // The marker comes first, so that no manifest outlives its files.
+        // Write the marker first, so that a crash cannot leave a valid manifest that refers to
+        // deleted files.
         files.replace(ABANDONED, &[])?;
         files.remove(BEGUN)?;
         for file in found.iter().filter(|file| file.file_name() != ABANDONED) {
@@ -251,7 +252,7 @@ fn checksum(covered: &[u8]) -> String {
     hex(&Sha256::digest(covered)) + CHECKSUM.1
 }
 
-/// Returns true for the directory that a new file system has at its root.
+/// Returns true for `lost+found`, which exists at the root of a new file system.
 pub fn is_of_disk(file: &std::fs::DirEntry) -> bool {
     file.file_name() == "lost+found"
 }

@@ -29,13 +29,13 @@ use super::manifest::Totals;
 use super::part::{LeaseEntry, PartReader};
 use super::restore_point::RestorePoint;
 
-/// Bytes of keys and values after which a part is proposed.
+/// A part is proposed once its keys and values reach this many bytes.
 const PART_BYTES: usize = 1 << 20;
 
-/// Records after which a part is proposed.
+/// A part is proposed once it has this many records.
 const PART_RECORDS: usize = 4_096;
 
-/// Leases without their keys after which a part is proposed.
+/// A part is proposed once it has this many leases that are sent separately from their keys.
 const PART_LEASES: usize = 32_768;
 
 /// Maximum expected expiry delay in milliseconds. A lease that outlived its deadline by more than
@@ -104,8 +104,8 @@ impl Floors {
     const JUMP: u64 = 1_000_000_000;
     /// 2026-01-01, in milliseconds since 1970.
     const EPOCH_MS: u64 = 1_767_225_600_000;
-    /// More than a shard can use. Revisions stay below 2^53 for 285 years, and lease numbers within
-    /// their 48 bits for 89 years.
+    /// These rates exceed what any shard can sustain. Even so, revisions stay below 2^53 for 285
+    /// years, and lease numbers fit in 48 bits for 89 years.
     const REVISIONS_PER_MS: u64 = 1_000;
     const LEASES_PER_MS: u64 = 100;
 
@@ -129,7 +129,7 @@ pub type PartSink = Box<dyn Fn(ShardId, RestoredPart) -> bool + Send>;
 pub struct Reader {
     restore_point: RestorePoint,
     router: ShardRouter,
-    /// The cluster has as many shards as before.
+    /// True if the shard count is unchanged.
     is_same: bool,
     /// The new cluster's starting counters.
     floors: Floors,
@@ -231,7 +231,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads the leases, and sends those that clients know by their ids.
+    /// Reads the leases and sends those that clients refer to by ID.
     fn read_leases(&mut self) -> Result<(), BackupError> {
         for (shard, content) in &self.restore_point.manifest.content {
             let Some(part) = &content.leases else { continue };
@@ -310,8 +310,8 @@ impl Reader {
         LeaseEntry { left_ms, ..lease }
     }
 
-    /// Returns a lease as of the restore time. An unlisted lease began and ended between two
-    /// listings, so its duration is known only if it expired the key.
+    /// Returns a lease as of the restore time. A lease that began and ended between two listings
+    /// appears in neither, so its duration is known only if its expiry deleted the key.
     fn lease(&self, shard: ShardId, key: &Key, lease: LeaseId) -> LeaseEntry {
         let ended = self.ends.get(key).map(|end| end.since(self.restore_point.time));
         let left_ms = ended.unwrap_or(UNLISTED_MS).max(1);

@@ -143,7 +143,7 @@ impl PartWriter {
     pub fn create(files: &Files, name: String) -> Result<PartWriter, BackupError> {
         let name = files.name(name);
         let (file, path) = (files.create(&name)?, files.directory().join(&name));
-        // The lowest level: four fifths of the gain for a quarter of the time.
+        // The fastest compression level gives 80% of the space savings in a quarter of the time.
         let file = GzEncoder::new(file, Compression::fast());
         let part = Part { file: name, entries: 0, bytes: 0, sha256: String::new(), file_bytes: 0 };
         Ok(PartWriter { files: files.clone(), path, file, sha: Sha256::new(), part })

@@ -45,7 +45,8 @@ const PARTS_AT_ONCE: usize = 8;
 /// Number of parts to read ahead. The single-threaded simulator reads all parts first.
 const PARTS_AHEAD: usize = if cfg!(madsim) { 1 << 20 } else { PARTS_AT_ONCE };
 
-/// The length of a suffix such as `-256000`: 256 shards have no more schedules than that.
+/// Maximum length of a name suffix. The longest is `-256000`, because 256 shards hold at most
+/// 256,000 schedules.
 const SUFFIX_BYTES_MAX: usize = 7;
 
 /// A restore point whose files have been located.
@@ -105,8 +106,8 @@ impl Restorable {
     }
 
     /// Distributes the schedules over the shards of the new cluster. Names are unique only within a
-    /// shard, so a schedule whose name is taken there gets a numeric suffix, and a line in
-    /// [`Self::differences`].
+    /// shard, so they can collide. A colliding schedule gets a numeric suffix, and the rename is
+    /// reported in [`Self::differences`].
     ///
     /// # Errors
     /// If a shard would have more than [`SCHEDULES_MAX`] schedules.

@@ -39,7 +39,7 @@ pub struct RestorePoint {
 pub type Base = (Files, Manifest);
 
 /// Returns the result of reading each completed base backup's manifest, oldest first. A standalone
-/// full backup is its own only base.
+/// full backup is treated as a single base backup.
 pub fn all_bases(files: &Files) -> Result<Vec<Result<Base, BackupError>>, BackupError> {
     // Report the underlying cause if the directory itself is missing.
     let path = files.directory();

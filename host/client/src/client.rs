@@ -31,7 +31,8 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// How long a client that failed to connect waits for its connections to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Closes a socket, in the background if necessary: an unresponsive node would cost a second.
+/// Closes a socket, finishing in the background if necessary, because an unresponsive node delays
+/// closing by a second.
 async fn close_socket(socket: Arc<IrohTransport>) {
     let closed = tokio::spawn(async move { socket.close().await });
     let _ = timeout(CLOSE_TIMEOUT, closed).await;

@@ -40,7 +40,8 @@ pub use progress::ConsumerProgress;
 /// The key prefix of all consumers.
 const TAG: &str = "{consumer/";
 
-/// An idle cursor moves after this many takeover times, before the change log drops its position.
+/// An idle cursor is advanced after this many takeover timeouts, so that its position stays within
+/// change log retention.
 const QUIET_TAKEOVERS: u32 = 6;
 
 /// The maximum time before an idle cursor is advanced.
@@ -93,7 +94,8 @@ pub struct Consumer {
     options: ConsumerOptions,
     cursor: Key,
     owner: Key,
-    /// The lease of the last ownership, which may outlive it.
+    /// The lease from this worker's most recent period as owner. It may still be live after
+    /// ownership ends.
     lease: Option<Lease>,
     ownership: Option<Ownership>,
 }
@@ -114,10 +116,10 @@ struct Ownership {
 /// The state of the change sets delivered since the cursor last moved.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PendingChanges {
-    /// There are none.
+    /// No change sets are pending.
     Done,
     Open,
-    /// Their effects conflicted.
+    /// The commit of their effects failed with a conflict.
     Conflicted,
 }
 
@@ -190,8 +192,8 @@ impl Consumer {
                 ownership.watch = watch(&self.client, &self.range, &self.options, from).await?;
                 ownership.reported = PendingChanges::Done;
             }
-            // Counted from the last move, so that neither a cancelled call nor the commits of other
-            // consumers restart the wait.
+            // Measure idle time from when the cursor last advanced, so that canceled calls and
+            // other consumers' commits do not reset the timer.
             let is_idle = ownership.reported == PendingChanges::Done;
             let quiet =
                 self.options.takeover_timeout.saturating_mul(QUIET_TAKEOVERS).min(QUIET_MAX);

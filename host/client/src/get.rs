@@ -57,7 +57,7 @@ impl Client {
             return Err(Error::invalid("key list is empty"));
         }
         match at.historical() {
-            // Boxed: large, and rarely needed.
+            // Box this future because it is large and rarely needed.
             Some(_) => Box::pin(self.read_historical(keys, at)).await,
             None => self.read(keys, at.consistency()).await,
         }

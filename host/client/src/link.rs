@@ -78,7 +78,8 @@ struct Reason {
 }
 
 impl Reason {
-    /// Returns the more informative reason. An attempt that the deadline cut short says little.
+    /// Returns the more informative reason. An attempt interrupted by the deadline provides little
+    /// information.
     fn or_earlier(self, earlier: Option<Reason>, deadline: Instant) -> Reason {
         let is_better = |earlier: &Reason| {
             if earlier.is_reported == self.is_reported {
@@ -320,8 +321,8 @@ impl Link {
                 }
                 Attempt::Throttled { refused, .. } => return Err(refused.into()),
                 Attempt::Ambiguous { why } => {
-                    // Each retry adds load, so a fixed timeout that is too short would stay too
-                    // short. Double it, as TCP does (RFC 6298, section 5.5).
+                    // Each retry adds load, so if the timeout is too short, retries with the same
+                    // timeout would also fail. Double it, as TCP does (RFC 6298, section 5.5).
                     if sent.elapsed() >= attempt {
                         attempt = attempt.saturating_mul(2);
                     }
@@ -348,7 +349,8 @@ impl Link {
         if target.shard().is_none_or(|shard| self.table().has_leader(shard)) {
             return;
         }
-        // One request refreshes for all. If that fails, the next attempt uses the cached map.
+        // One request refreshes the map on behalf of all others. If the refresh fails, the next
+        // attempt uses the cached map.
         if let Ok(_guard) = self.leader_lookup.try_lock() {
             let nodes = self.table().nodes_from_current();
             let _ = self.discover_hedged(&nodes, self.attempt / 4).await;
@@ -454,7 +456,7 @@ fn reported(refused: &ErrorReply) -> Reason {
     Reason { text: refused.to_string(), is_reported: true }
 }
 
-/// Returns a reason that says nothing about the shard.
+/// Creates a failure reason that carries no information about the shard's state.
 fn silent(text: String) -> Reason {
     Reason { text, is_reported: false }
 }

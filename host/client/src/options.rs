@@ -6,7 +6,8 @@ use aspen_core::ids::{Revision, Timestamp};
 use aspen_core::view::At;
 use aspen_protocol::Consistency;
 
-/// Bytes of keys and values that a scan buffers in total, provided two entries per shard fit.
+/// Maximum total bytes of keys and values that a scan buffers. A scan may exceed this to hold two
+/// entries per shard.
 pub const SCAN_BUFFER_BYTES: usize = 16 << 20;
 
 /// Client timeouts.

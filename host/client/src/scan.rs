@@ -285,7 +285,8 @@ impl Scan {
         Poll::Ready(Ok(()))
     }
 
-    /// Takes the next entry. Also returns true if its shard must be polled before the one after it.
+    /// Takes the next entry. The returned flag is true if the entry's shard must be polled before
+    /// another entry is taken.
     fn pop(&mut self) -> Option<(Item, bool)> {
         let left = self.left.checked_sub(1)?;
         let (key, (at, record)) =

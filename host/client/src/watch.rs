@@ -242,7 +242,7 @@ impl Watch {
         if next.is_some() {
             return Poll::Ready(Ok(next));
         }
-        // At the beginning each shard may have a page.
+        // Initially, any shard may already have a buffered page.
         if let Some(at) = self.sources.iter().position(Source::has_next) {
             self.current = at;
             return Poll::Ready(Ok(None));

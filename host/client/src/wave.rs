@@ -49,7 +49,7 @@ fn parse_wave(name: &str, ty: &Type, text: &str) -> Result<Val, WaveError> {
     read::read(ty, text).map_err(|error| WaveError { message: format!("argument {name}: {error}") })
 }
 
-/// Returns a result as text: a string as it is, any other value as WAVE.
+/// Formats a result as text. Strings are printed verbatim, and all other values as WAVE.
 pub fn text(val: &Val) -> String {
     match val {
         Val::String(text) => text.clone(),

@@ -96,7 +96,7 @@ pub fn apply<S: State>(
         }
         RequestStatus::Repeat(outcome) => {
             if let Command::Decide(decide) = &entry.command {
-                // Another attempt at the same request was faster.
+                // Another attempt at the same request completed first.
                 decide::abandon(state, &context, &decide.txn);
             }
             return Ok(AppliedEntry { outcome, called: None });
@@ -140,7 +140,7 @@ fn run<S: State>(
         Command::RunSchedule(run) => schedules::run(state, functions, context, run),
         Command::Release { owner, leases } => Ok(release(state, context, *owner, *leases)?.into()),
         Command::SetQuota { prefix, limit } => Ok(quotas::set(state, prefix, *limit)?.into()),
-        // Their work is already done, or is handled by the replica.
+        // These commands have already taken effect or are handled by the replica.
         Command::Verify | Command::Resume { .. } | Command::Noop => Ok(Outcome::Ticked.into()),
         Command::Prepare(prepare) => prepare::prepare(state, context, prepare),
         Command::Decide(decide) => decide::decide(state, context, decide),
@@ -217,7 +217,7 @@ fn release<S: State>(
     owner: Owner,
     leases: bool,
 ) -> Result<Outcome, HostError> {
-    // That owner also holds everything from before the access list.
+    // The admin owner also holds all resources allocated before the access list was created.
     if owner.is_admin() {
         return Ok(Outcome::Released);
     }
@@ -239,14 +239,14 @@ fn open_session<S: State>(state: &mut S, context: &Context) -> Outcome {
     Outcome::SessionOpened { session: header.last_session }
 }
 
-/// Expires due leases at a revision before the command's. Handles up to [`EXPIRE_KEYS_MAX`] keys
-/// and empty leases; the rest wait for the next entry.
+/// Expires due leases in a separate revision before the command runs. Handles up to
+/// [`EXPIRE_KEYS_MAX`] keys and empty leases; the rest wait for the next entry.
 fn expire_leases<S: State>(state: &mut S, shard: ShardId, now: Timestamp) -> Result<(), HostError> {
     let Some(mut lease) = first_due(state.resident(), now) else { return Ok(()) };
     let mut writer = Writer::begin(state);
     let mut gone = 0;
     loop {
-        // A lease without keys takes time too.
+        // Count an empty lease as one key, since expiring it also takes time.
         gone += writer.end_lease(lease)?.max(1);
         match first_due(writer.state().resident(), now) {
             Some(next) if (gone as usize) < EXPIRE_KEYS_MAX => lease = next,

@@ -20,7 +20,8 @@ pub enum Bug {
     ReuseInstance,
     /// Leases and sessions expire by the clock of the replica that applies the entry.
     LocalClockExpiry,
-    /// The log is deleted up to the committed entries, not up to the state on disk.
+    /// The log is purged up to the commit index instead of the last entry flushed to the state on
+    /// disk.
     PurgeEarly,
     /// A leader serves reads without confirming its leadership.
     StaleRead,
@@ -34,13 +35,14 @@ pub enum Bug {
     RunAgain,
     /// A cross-shard call commits even though its alias now points to another component.
     OldComponent,
-    /// A replica that comes back empty votes before it has its former entries.
+    /// A replica that lost its data votes before it has recovered the entries that it previously
+    /// held.
     ForgetPromise,
     /// A limited range read is validated only from the first key found.
     ShortScan,
     /// A lease id does not identify its shard.
     NamelessLease,
-    /// A leader stamps entries by its own clock, however far that is from the other nodes' clocks.
+    /// A leader timestamps entries with its own clock, regardless of its skew from the other nodes.
     UnboundedStamp,
     /// A leader without a quorum prevents the voters it can reach from electing a new one.
     HoldVoters,
@@ -102,9 +104,11 @@ pub enum Bug {
     IgnoreRollback,
     /// A restore takes schedules and quotas from the end of a segment.
     LateCatalog,
-    /// A backup counts as good if the files that it has match their checksums.
+    /// A backup passes verification if its existing files match their checksums, even if other
+    /// files are missing.
     TrustChecksums,
-    /// The time that a client sends is bounded by the shard's clock, which it has advanced.
+    /// A client's timestamp is bounded only by the shard's clock, which the same client can keep
+    /// advancing.
     ClientMovesClock,
     /// Any writer may use another principal's lease.
     OwnerlessLease,
@@ -112,7 +116,7 @@ pub enum Bug {
     OrphanSchedule,
     /// One tenant may hold all read views of a shard.
     UnsharedViews,
-    /// Errors bypass the filter for responses.
+    /// Errors bypass the response filter.
     RawErrors,
     /// A client reports a write as not applied although the reply to an attempt was lost.
     ForgetLostReply,
@@ -252,13 +256,13 @@ pub fn is_injected(bug: Bug) -> bool {
     INJECTED.load(std::sync::atomic::Ordering::Relaxed) == bug as u8
 }
 
-/// False: nothing is injected outside of the simulation.
+/// Always returns false, because bugs are injected only in the simulator.
 #[cfg(not(madsim))]
 pub const fn is_injected(_: Bug) -> bool {
     false
 }
 
-/// Reads the clock of this machine, which no replica may do.
+/// Reads the local clock, which a correct replica must never do.
 #[cfg(madsim)]
 pub(crate) fn local_clock() -> crate::ids::Timestamp {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);

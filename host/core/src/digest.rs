@@ -59,7 +59,7 @@ impl DigestBuilder {
         self
     }
 
-    /// Returns the digest of the chain with these parts.
+    /// Returns the new digest, which covers all parts added so far.
     pub fn finish(&self) -> Digest {
         Digest(self.0.finish())
     }

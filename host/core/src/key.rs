@@ -256,7 +256,8 @@ impl<K: AsRef<[u8]>> From<Range<K>> for KeyRange {
     }
 }
 
-/// From the key to the last one. Not a prefix: see [`KeyRange::prefix`].
+/// The range from this key to the end of the key space. For a prefix match, use
+/// [`KeyRange::prefix`].
 impl<K: AsRef<[u8]>> From<RangeFrom<K>> for KeyRange {
     fn from(range: RangeFrom<K>) -> Self {
         Self { start: Bytes::copy_from_slice(range.start.as_ref()), end: None }

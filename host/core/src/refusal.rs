@@ -36,7 +36,7 @@ pub enum Refusal {
     TransactionTooLarge { bytes: u64 },
     /// The keys and operands of the read set are too large.
     ReadsTooLarge { bytes: u64 },
-    /// The records that the transaction gets are too large.
+    /// The records returned by the transaction's get operations are too large.
     ResultsTooLarge {
         /// Bytes of keys and values.
         bytes: u64,
@@ -45,8 +45,8 @@ pub enum Refusal {
     RangeInverted,
     /// The ranges read hold too many keys.
     RangeTooLarge,
-    /// A range was read at a revision that this shard has not reached: the revision is another
-    /// shard's.
+    /// A range was read at a revision that this shard has not reached, so the revision must have
+    /// come from another shard.
     RevisionInFuture {
         /// The shard's revision.
         revision: Revision,
@@ -101,11 +101,11 @@ pub enum Refusal {
     TooManyShards { shards: u64 },
     /// A cross-shard transaction uses a lease, but leases are local to a shard. TTLs are allowed.
     LeaseAcrossShards,
-    /// A range read spans several shards and does not specify one.
+    /// A range read spans several shards but does not specify which shard it was read from.
     RangeAcrossShards,
     /// A cross-shard transaction gets a key after writing it.
     GetAfterWrite { key: Key },
-    /// Too many reads and writes together.
+    /// The combined number of reads and writes exceeds the limit.
     TooManyReadsAndWrites {
         /// Keys and ranges read, including gets.
         reads: u64,
@@ -129,11 +129,13 @@ pub enum Refusal {
     CallReadsTooLarge { bytes: u64 },
     /// Another principal granted the lease.
     LeaseOfAnother { lease: LeaseId },
-    /// The caller has exhausted its share of a resource, or only the reserve is left.
+    /// The caller has exhausted its share of a resource, or the remaining capacity is reserved for
+    /// administrators.
     OverShare { resource: Resource },
-    /// The leases that a tenant's transaction revokes have too many keys together.
+    /// A tenant's transaction revokes leases whose combined key count exceeds the limit.
     RevokesTooMany,
-    /// The author of the schedule was removed, has expired, or lacks a permission for it.
+    /// The principal that created the schedule was removed, has expired, or lacks a permission that
+    /// the schedule requires.
     AuthorRevoked,
 }
 
@@ -258,7 +260,7 @@ impl fmt::Display for Refusal {
 }
 
 impl Refusal {
-    /// Formats a refusal of the reads of a transaction.
+    /// Formats a refusal caused by a transaction's reads.
     fn fmt_reads(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::RangeInverted => write!(f, "range start must be less than range end"),

@@ -27,7 +27,8 @@ pub use record::Record;
 pub trait View {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError>;
 
-    /// Announces that `keys` are read next, so that a view of remote shards fetches them together.
+    /// Hints that `keys` are about to be read, so that a view backed by remote shards can fetch
+    /// them in one batch.
     fn prefetch(&self, _keys: &[Key]) -> Result<(), HostError> {
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! One call of a function: a fresh instance, its arguments, its result, its fuel.
+//! Executes one function call: creates an instance, passes the arguments, and collects the result
+//! and fuel usage.
 //!
 //! Guarantees that a call's result depends only on its input and view. Each call gets a fresh
 //! instance, so no state leaks between calls. A guest failure is a [`CallEnd`]; a machine-specific
@@ -64,7 +65,7 @@ struct Call<'a> {
     function: &'a Function,
     /// Fuel at the start.
     fuel: u64,
-    /// Memory that the call has paid for.
+    /// The amount of memory for which fuel has already been charged.
     memory_bytes: usize,
     /// The instance exists.
     is_started: bool,

@@ -79,8 +79,9 @@ pub(crate) fn examine(bytes: &[u8]) -> Result<Findings, ComponentError> {
     Ok(Findings { manifest, instance_fuel: counts.instance_fuel(class) })
 }
 
-/// Builds the error for a component that is invalid under the profile. If it would be valid with
-/// all features enabled, the error names the function or feature and the remedy.
+/// Builds the error for a component that is invalid under the profile. If the component would be
+/// valid with all features enabled, the error identifies the offending function or feature and
+/// suggests a fix.
 fn refused(bytes: &[u8], names: &[String], source: BinaryReaderError) -> ComponentError {
     let types = Validator::new_with_features(WasmFeatures::all()).validate_all(bytes);
     match types.map(|types| exports(types.as_ref(), names)) {
@@ -209,7 +210,8 @@ mod tests {
         holds("(import \"f\" (func))", "export functions from the world itself");
     }
 
-    /// Tools print and parse a component, strip it, or add metadata: the functions stay the same.
+    /// A component's functions must stay the same after other tools round-trip it through the text
+    /// format, strip it or add metadata.
     #[test]
     fn component_that_other_tools_have_changed_is_accepted() {
         let bank = include_bytes!("../tests/golden/bank.wasm");

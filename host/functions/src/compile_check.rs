@@ -80,7 +80,8 @@ pub struct CompileCheck {
     command: String,
     seconds: u64,
     mib: u64,
-    /// One process of each class at a time, so that many uploads take no more memory than one.
+    /// Allows one subprocess per class at a time, so that concurrent uploads do not multiply memory
+    /// usage.
     turns: Arc<[Mutex<()>; 2]>,
 }
 
@@ -179,7 +180,8 @@ impl CompileCheck {
         command.args([&self.command, level]).args([self.seconds, self.mib].map(|n| n.to_string()));
         // The process starts in another directory.
         command.args(keep.and_then(|keep| std::path::absolute(keep).ok()));
-        // Do not inherit the node's directory or environment. Its files are closed on exec.
+        // Do not inherit the node's working directory or environment. The node's file descriptors
+        // are closed on exec.
         command.env_clear().current_dir("/");
         command.env("RAYON_NUM_THREADS", THREADS.to_string());
         // Otherwise mimalloc takes a GiB of address space at the start, which is the whole limit.

@@ -24,7 +24,8 @@ pub const HELLO_BYTES_MAX: usize = FRAME_HEADER_BYTES + 1;
 /// Rejection reasons are truncated to this length, so that they fit in one packet.
 pub const REASON_BYTES_MAX: usize = 256;
 
-/// Nodes named by a ticket: enough to find a cluster, few enough to paste.
+/// Maximum number of nodes listed in a ticket. This is enough to locate the cluster while keeping
+/// the ticket short enough to paste.
 pub const TICKET_NODES_MAX: usize = 16;
 
 /// Ticket length in characters. The largest valid ticket (16 nodes with 253-character names, plus a
@@ -33,8 +34,8 @@ pub const TICKET_BYTES_MAX: usize = 8 << 10;
 
 // Per-process limits.
 
-/// In-flight requests per stream, enforced at both ends. Further callers wait, subject to their
-/// deadlines.
+/// Maximum number of in-flight requests per stream, enforced at both ends. Additional requests wait
+/// until a slot is free or their deadline expires.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 4_096;
 
 /// Body bytes buffered per stream in each direction: unsent requests, requests being handled, and
@@ -55,28 +56,31 @@ pub const UNADMITTED_WINDOW_BYTES: u32 = 16 << 10;
 
 /// Receive window for an admitted peer: 2 MiB sustains 20 MB/s at a 100 ms round trip.
 ///
-/// QUIC closes a connection whose stream has more than 1,024 gaps, which burst loss can cause with
-/// a larger window (observed at 16 MiB). The worst case is losing every other packet, with packets
-/// of at least 1,200 bytes.
+/// QUIC closes a connection if its stream has more than 1,024 gaps in the received data. With a
+/// larger window, a burst of packet loss can create that many gaps (observed at 16 MiB). The worst
+/// case is the loss of every other packet, with packets of at least 1,200 bytes.
 pub const RECEIVE_WINDOW_BYTES: u32 = 2 << 20;
 const _: () = assert!(RECEIVE_WINDOW_BYTES / 1_200 / 2 < 1_024);
 
-/// Bytes QUIC keeps for retransmission per connection before a writer waits.
+/// Maximum number of bytes that QUIC buffers for retransmission per connection. Writers block when
+/// the buffer is full.
 pub const SEND_WINDOW_BYTES: u64 = 4 << 20;
 
 /// Concurrent handshakes. Further connections are refused, and the peers retry.
 pub const HANDSHAKES_MAX: usize = 256;
 
-/// Admitted node connections (Raft, Snapshot), counted separately so clients cannot exhaust them.
+/// Maximum number of admitted connections from other nodes (Raft, Snapshot). They are counted
+/// separately from client connections, so that clients cannot lock nodes out.
 pub const NODE_CONNECTIONS_MAX: usize = 256;
 
-/// In-flight requests per tenant across its connections to a node, including waiting watches. At
-/// the limit, the node stops reading. This also bounds the rate of rejections, which are delayed by
-/// a second.
+/// Maximum number of in-flight requests per tenant across all of its connections to a node,
+/// including pending watches. At the limit, the node stops reading from those connections. Because
+/// each rejection is delayed by one second, this also limits the rate of rejected requests.
 pub const TENANT_REQUESTS_MAX: usize = 2 * REQUESTS_IN_FLIGHT_MAX;
 
-/// In-flight request bytes per tenant: one maximum-size frame. Rejections are not charged, so this
-/// also bounds the bytes per second that a node receives from a tenant beyond its budget.
+/// Maximum total size of a tenant's in-flight requests: one maximum-size frame. Rejected requests
+/// are not charged to the tenant's budget, so this limit also caps how many bytes per second an
+/// over-budget tenant can send to a node.
 pub const TENANT_BYTES_MAX: usize = FRAME_BYTES_MAX;
 
 /// Admitted client connections, shared among tenants. Further ones are closed as `Busy`.
@@ -85,8 +89,9 @@ pub const CLIENT_CONNECTIONS_MAX: usize = 1_024;
 /// Maximum request deadline. Longer deadlines are clamped.
 pub const DEADLINE_MAX: Duration = Duration::from_secs(3_600);
 
-/// Time allowed to connect, send the hello and be admitted. It is short because a new attempt
-/// reaches a newly started peer sooner than one whose retransmissions have backed off.
+/// Time allowed to connect, send the hello and be admitted. The timeout is short because
+/// retransmissions back off: if the peer has just started, a fresh attempt reaches it sooner than
+/// an old attempt would.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time allowed between a peer's first packet and its complete hello.
@@ -99,7 +104,8 @@ pub const INITIAL_RTT: Duration = Duration::from_millis(100);
 /// is reachable again within this time (iroh's stateless reset key does not survive a restart).
 pub const IDLE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// Interval of keep-alive packets on an idle connection: three within `IDLE_TIMEOUT`.
+/// Interval between keep-alive packets on an idle connection, chosen so that three are sent within
+/// `IDLE_TIMEOUT`.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(400);
 
 /// A peer that reads nothing for this long is disconnected, because its pending replies consume

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use aspen_core::access::{Ledger, share_of};
 use aspen_core::ids::Owner;
 
-/// A pool of slots. A clone is another handle.
+/// A pool of slots. Clones share the same pool.
 #[derive(Clone, Debug)]
 pub struct SharedPool {
     capacity: usize,
@@ -32,7 +32,7 @@ impl SharedPool {
         self.take_if(owner, |held| held.admits(owner, 1, self.capacity))
     }
 
-    /// As [`Self::take`], but a tenant's share may come from the reserve.
+    /// Like [`Self::take`], but a tenant that is within its share may also use reserved slots.
     pub fn take_reserved(&self, owner: Owner) -> Option<PoolSlot> {
         self.take_if(owner, |held| {
             held.total() < self.capacity

@@ -83,7 +83,7 @@ struct LiveSocket {
 }
 
 impl IrohTransport {
-    /// Binds the socket. Until [`serve`](Self::serve) incoming connections are refused.
+    /// Binds the socket. Incoming connections are refused until [`serve`](Self::serve) is called.
     ///
     /// Must be called within a tokio runtime; all tasks of the transport run there.
     pub fn bind(config: IrohConfig) -> BoxFuture<Result<Arc<Self>, NetError>> {
@@ -108,7 +108,7 @@ impl IrohTransport {
 
     /// Accepts peers and passes their requests to `handler`. Does nothing once closed.
     ///
-    /// Called once: a second handler is a bug and panics.
+    /// Panics if called more than once.
     pub fn serve(&self, handler: Arc<dyn Handler>) {
         let running = lock(&self.core.running);
         if running.is_some() {
@@ -180,7 +180,8 @@ impl Transport for IrohTransport {
 }
 
 impl Core {
-    /// Returns the link to `to`. If none exists, one task dials for all callers that wait.
+    /// Returns the link to `to`. If none exists, a single task dials on behalf of all waiting
+    /// callers.
     async fn link(&self, to: PeerAddr, purpose: Purpose) -> Result<Arc<Link>, NetError> {
         let outcome = self.links.find_or_begin(to, purpose, |entry| self.dial(to, purpose, entry));
         outcome?.wait().await

@@ -14,35 +14,36 @@ use crate::peer::PeerId;
 pub struct Secret([u8; 32]);
 
 impl Secret {
-    /// Makes a new one from the operating system's randomness.
+    /// Generates a key using the operating system's random number generator.
     pub fn generate() -> Self {
         Self(rand::random())
     }
 
-    /// Takes 32 bytes that were secret until now.
+    /// Creates a key from 32 bytes of secret key material.
     pub const fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// Returns the bytes, to be kept where only their owner reads.
+    /// Returns the raw key. Store it where only its owner can read it.
     pub const fn to_bytes(&self) -> [u8; 32] {
         self.0
     }
 
-    /// Returns the identity that this secret proves.
+    /// Returns the corresponding public key.
     pub fn public(&self) -> PeerId {
         PeerId::from_bytes(SigningKey::from_bytes(&self.0).verifying_key().to_bytes())
     }
 
-    /// Signs a message (RFC 8032). The message must begin with words that name its purpose.
+    /// Signs a message (RFC 8032). The message must begin with a domain separation prefix that
+    /// identifies its purpose.
     pub fn sign(&self, message: &[u8]) -> [u8; 64] {
         SigningKey::from_bytes(&self.0).sign(message).to_bytes()
     }
 }
 
 impl PeerId {
-    /// Returns true if the holder of this key made the signature of the message. Weak keys sign
-    /// nothing.
+    /// Returns true if the signature is valid for this message and key. Weak keys always fail
+    /// verification.
     pub fn has_signed(&self, message: &[u8], signature: &[u8]) -> bool {
         let key = VerifyingKey::from_bytes(self.as_bytes());
         key.and_then(|key| key.verify_strict(message, &Signature::from_slice(signature)?)).is_ok()

@@ -44,7 +44,7 @@ pub enum TicketError {
     /// The text is too long to be a ticket.
     #[snafu(display("ticket is {bytes} bytes; the limit is {limit}"))]
     TooLong {
-        /// Bytes of the text.
+        /// The length of the text in bytes.
         bytes: usize,
         /// [`TICKET_BYTES_MAX`].
         limit: usize,
@@ -52,24 +52,25 @@ pub enum TicketError {
     /// The text is not base32, or is truncated within a character group.
     #[snafu(display("ticket is corrupt or truncated: invalid base32"))]
     Encoding {
-        /// The place and the reason.
+        /// The position and kind of the decoding error.
         source: DecodeError,
     },
-    /// Bytes are missing or changed.
+    /// The checksum does not match: the ticket is truncated or corrupt.
     #[snafu(display("ticket is corrupt or truncated: checksum mismatch"))]
     Checksum,
-    /// The ticket was written by a version of Aspen that this one does not know.
+    /// The ticket uses a format version that this binary does not support.
     #[snafu(display(
         "unsupported ticket version {version}; this binary supports version {VERSION}"
     ))]
     Version { version: u8 },
-    /// The checksum is right and the content is not: the program that wrote it has a bug.
+    /// The checksum matches but the content is invalid, which indicates a bug in the application
+    /// that wrote the ticket.
     #[snafu(display("ticket is malformed"))]
     Content { source: postcard::Error },
-    /// The ticket names no node or too many.
+    /// The ticket lists no nodes, or too many.
     #[snafu(display("ticket lists {count} nodes; expected 1 to {TICKET_NODES_MAX}"))]
     Nodes {
-        /// Nodes named.
+        /// The number of nodes listed.
         count: usize,
     },
 }
@@ -158,7 +159,7 @@ fn text_of(version: u8, content: &[u8]) -> String {
 }
 
 fn checksum_of(bytes: &[u8]) -> [u8; 4] {
-    // The low half: the cast cuts on purpose.
+    // The cast deliberately truncates the hash to its low 32 bits.
     (seahash::hash(bytes) as u32).to_be_bytes()
 }
 

@@ -1,11 +1,12 @@
 //! The network interface of nodes and clients: sending and handling requests.
 //!
-//! Implementations in this repository: [`IrohTransport`](crate::IrohTransport) on real sockets, the
-//! embedded node's inside one process, and the simulator's in the tests package. The node's
-//! `MemberTransport` wraps one of them and looks up the addresses of members. All promise the same.
-//! A request is delivered at most once, to the holder of the key. Replies come in any order. No
-//! caller waits longer than the deadline. [`NetError::is_ambiguous`](crate::NetError::is_ambiguous)
-//! is false only when certain.
+//! This repository has three implementations: [`IrohTransport`](crate::IrohTransport) on real
+//! sockets, an in-process transport for the embedded node, and a simulated transport in the tests
+//! package. The node's `MemberTransport` wraps one of them and looks up member addresses. All
+//! provide the same guarantees. A request is delivered at most once, and only to the holder of the
+//! destination key. Replies may arrive in any order. No caller waits past its deadline.
+//! [`NetError::is_ambiguous`](crate::NetError::is_ambiguous) is false only if the request was
+//! definitely not executed.
 
 use std::{net::IpAddr, pin::Pin, time::Duration};
 
@@ -15,7 +16,7 @@ use bytes::Bytes;
 use crate::error::NetError;
 use crate::peer::{PeerAddr, PeerId};
 
-/// A future that is `'static`, boxed and may change threads.
+/// A boxed `'static` future that can be sent between threads.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Sends requests to peers.
@@ -23,7 +24,7 @@ pub trait Transport: Send + Sync + 'static {
     /// Returns this process's identity and the address that its socket is bound to.
     fn local(&self) -> PeerAddr;
 
-    /// Asks `to` and waits for its reply, connecting first if need be.
+    /// Sends a request to `to` and waits for the reply, connecting first if necessary.
     ///
     /// Dropping the future cancels the request, but the peer may still execute it. The reply is a
     /// slice of a larger buffer, so copy a small reply before retaining it.
@@ -39,17 +40,17 @@ pub trait Transport: Send + Sync + 'static {
     /// shutting down, so requests to them would time out. Empty for a connectionless transport.
     fn left(&self) -> Vec<PeerAddr>;
 
-    /// Returns a number that grows with each packet from a peer, acknowledgements included: a peer
-    /// that lives sends one at least every
-    /// [`KEEP_ALIVE_INTERVAL`](crate::limits::KEEP_ALIVE_INTERVAL). Always 0 for a transport that
-    /// does not count.
+    /// Returns a counter that increases with every packet received from a peer, including
+    /// acknowledgements. A live peer sends at least one packet every
+    /// [`KEEP_ALIVE_INTERVAL`](crate::limits::KEEP_ALIVE_INTERVAL). Always 0 if the transport does
+    /// not count packets.
     fn packets_from(&self, _peer: &PeerAddr, _purpose: Purpose) -> u64 {
         0
     }
 
-    /// Returns the smoothed time from a packet to its acknowledgement (RFC 9002, section 5.3);
-    /// queues at both ends count. Zero without a connection, and for a transport that does not
-    /// measure.
+    /// Returns the smoothed round-trip time (RFC 9002, section 5.3), including queuing delay at
+    /// both ends. Returns zero if there is no connection or the transport does not measure
+    /// round-trip times.
     fn round_trip(&self, _peer: &PeerAddr, _purpose: Purpose) -> Duration {
         Duration::ZERO
     }
@@ -58,9 +59,9 @@ pub trait Transport: Send + Sync + 'static {
 /// The other end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin {
-    /// The key that the peer has proved.
+    /// The peer's authenticated public key.
     pub id: PeerId,
-    /// The address from which the connection began; `None` without a socket.
+    /// The connection's initial source address, or `None` if the transport does not use sockets.
     pub ip: Option<IpAddr>,
 }
 
@@ -70,14 +71,14 @@ impl From<PeerId> for Origin {
     }
 }
 
-/// Answers requests of peers.
+/// Handles requests from peers.
 pub trait Handler: Send + Sync + 'static {
-    /// Decides if `from` may ask for this purpose; called right after the handshake. A connection
-    /// for snapshots must be admitted for Raft first. The text gives the reason and is shown to the
-    /// refused peer.
+    /// Decides whether `from` may send requests for this purpose. Called immediately after the
+    /// handshake. A snapshot connection must first be admitted for Raft. On rejection, the error
+    /// message is sent to the peer.
     fn admit(&self, from: Origin, purpose: Purpose) -> Result<(), String>;
 
-    /// Returns the owner whose share the connections and requests of an admitted client count for.
+    /// Returns the owner whose share is charged for an admitted client's connections and requests.
     fn owner(&self, _from: PeerId) -> Owner {
         Owner::ADMIN
     }
@@ -90,9 +91,10 @@ pub trait Handler: Send + Sync + 'static {
 
     /// Answers one request.
     ///
-    /// Each request runs as a task of its own. The task is dropped at its next await when the
-    /// connection ends or the transport closes: work that must be finished belongs elsewhere. A
-    /// panic is answered to the peer as [`NoReplyCause::HandlerFailed`](crate::NoReplyCause).
+    /// Each request runs in its own task. When the connection or the transport closes, the task is
+    /// canceled at its next await point, so work that must run to completion should be spawned
+    /// separately. A panic is reported to the peer as
+    /// [`NoReplyCause::HandlerFailed`](crate::NoReplyCause).
     fn handle(&self, from: Origin, purpose: Purpose, body: Bytes) -> BoxFuture<Bytes>;
 }
 
@@ -101,11 +103,11 @@ pub trait Handler: Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Purpose {
-    /// Raft messages between nodes: small and urgent.
+    /// Raft messages between nodes, which are small and latency-sensitive.
     Raft = 1,
-    /// Snapshots between nodes: bulk.
+    /// Bulk snapshot transfers between nodes.
     Snapshot = 2,
-    /// Requests of clients, and of nodes that forward for them.
+    /// Client requests, sent directly or forwarded by another node.
     Client = 3,
 }
 
@@ -118,12 +120,12 @@ impl Purpose {
         }
     }
 
-    /// Returns the byte that stands for the purpose in a hello.
+    /// Encodes the purpose as the byte sent in a hello frame.
     pub const fn to_byte(self) -> u8 {
         self as u8
     }
 
-    /// Reads the byte of a hello.
+    /// Decodes the purpose byte of a hello frame.
     pub const fn from_byte(byte: u8) -> Option<Self> {
         match byte {
             1 => Some(Self::Raft),

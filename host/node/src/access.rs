@@ -1,9 +1,9 @@
 //! Access control: connections, RBAC, budgets, signed components and the audit log.
 //!
 //! Checks read only this node's copy of the access list, so they need no network messages. A
-//! partitioned node stops serving clients when its copy expires, and a revocation is acknowledged
-//! only after every node has applied it or reached that expiry. Apply reads only what the entry
-//! records, so replicas cannot diverge.
+//! partitioned node stops serving clients when its copy expires. A revocation is acknowledged only
+//! after each node has either applied it or had its copy expire. The state machine uses only the
+//! permissions recorded in the entry, so replicas cannot diverge.
 //!
 //! Guarantees a single enforcement point: `node/serve.rs` checks every client request here, before
 //! executing it and again before responding. Out of scope: which permission a request needs

@@ -1,4 +1,4 @@
-//! The settings that a node starts from: its identity, its files, its timing and its clock.
+//! A node's startup configuration: identity, files, timing and clock.
 //!
 //! Out of scope: fixed limits (`limits.rs`) and the identity file (`directory.rs`).
 
@@ -40,7 +40,8 @@ pub struct Timing {
     pub snapshot_every: u64,
     /// Entries kept behind a snapshot.
     pub log_keep: u64,
-    /// The total log size of all shards in bytes, in addition to half their state size.
+    /// The size limit, in bytes, for the logs of all shards combined. Half of the shards' total
+    /// state size is added to this limit.
     pub log_bytes: u64,
     /// The interval between checks for reclaimable disk space.
     pub vacuum: Duration,
@@ -62,7 +63,7 @@ impl Default for Timing {
     }
 }
 
-/// The settings that a node starts from.
+/// A node's startup configuration.
 pub struct NodeConfig {
     /// The node's identity, from its directory.
     pub identity: Identity,
@@ -95,7 +96,8 @@ impl Clock {
         self.ahead_ms.fetch_add(by_ms, Ordering::Relaxed);
     }
 
-    /// Freezes entry timestamps while the clock is behind them, for output that contains times.
+    /// Freezes entry timestamps while the clock is behind them, so that output containing
+    /// timestamps is reproducible.
     pub fn stand(&self, stands: bool) {
         self.stands.store(stands, Ordering::Relaxed);
     }
@@ -132,11 +134,12 @@ pub fn raft_config(timing: &Timing, shards: u16, cluster: u128) -> Result<Config
         enable_leader_restore: Some(false),
         // A node that was cut off must not depose a working leader when it comes back.
         enable_pre_vote: Some(true),
-        // A leader without a quorum goes silent for its last lease plus one election, so that a
-        // voter connected to both it and a quorum can elect a new leader.
+        // A leader that loses its quorum stops sending heartbeats for the duration of its last
+        // lease plus one election. This lets a voter that can reach both the old leader and a
+        // quorum help elect a new leader.
         quorum_loss_probe_interval: (!is_injected(Bug::HoldVoters)).then_some(4 * election),
-        // Raft sees such a conflict only after the follower has stopped voting:
-        // `peer/raft_network.rs`.
+        // Raft learns that a follower's log has reverted only after that follower has stopped
+        // voting; see `peer/raft_network.rs`.
         allow_log_reversion: Some(true),
         ..Config::default()
     };

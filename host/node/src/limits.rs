@@ -5,18 +5,20 @@
 
 use std::time::Duration;
 
-/// Maximum entry bytes per Raft message. One additional entry still fits in an 8 MiB frame.
+/// Maximum total size of the entries in one Raft message. A message that exceeds this by one entry
+/// still fits in an 8 MiB frame.
 pub const APPEND_BYTES_MAX: usize = 1 << 20;
 
-/// Maximum size of a proposal batch. A larger entry is proposed separately, because its size
-/// outweighs the per-entry overhead.
+/// Maximum size of a proposal batch. A larger entry is proposed on its own, because batching would
+/// save little relative to its size.
 pub const PROPOSAL_BYTES_MAX: usize = 64 << 10;
 
 /// Maximum entries per Raft message.
 pub const APPEND_ENTRIES_MAX: u64 = 1024;
 
-/// How long a leader waits for more entries before sending a follower only the commit index. A
-/// client issuing back-to-back requests needs a millisecond or two.
+/// How long a leader waits for more entries before sending a follower a message that carries only
+/// the commit index. A client issuing back-to-back requests sends its next one within a millisecond
+/// or two.
 pub const COMMIT_WAIT: Duration = Duration::from_millis(5);
 
 /// Timeout for a follower to write entries. Longer than a typical disk stall.
@@ -33,7 +35,8 @@ pub const SNAPSHOT_BYTES_PER_SECOND: u64 = 64 << 20;
 /// client's attempt timeout, so that the client learns the cause.
 pub const WRITE_WAIT: Duration = Duration::from_secs(4);
 
-/// How long a read waits for a quorum to confirm the leader. Also below the client's timeout.
+/// How long a read waits for a quorum to confirm the leader. Shorter than the client's attempt
+/// timeout.
 pub const READ_WAIT: Duration = Duration::from_secs(4);
 
 /// Maximum change set bytes scanned per page, which takes tens of milliseconds. A client with a
@@ -43,19 +46,21 @@ pub const CHANGES_READ_BYTES: usize = 4 << 20;
 /// How often a request waiting for changes checks that its replica is still fresh.
 pub const CHANGES_FRESH_EVERY: Duration = Duration::from_secs(2);
 
-/// How long changes accumulate after a batch that no client was waiting for.
+/// How long a shard lets changes accumulate before checking its watches again, if the previous
+/// batch matched no watch.
 pub const CHANGES_PAUSE: Duration = Duration::from_millis(5);
 
-/// How long changes accumulate, per waiting client, after a batch that woke one of them.
+/// How long a shard lets changes accumulate before checking its watches again, if the previous
+/// batch matched a watch. This value is multiplied by the number of waiting clients.
 pub const CHANGES_PAUSE_EACH: Duration = Duration::from_micros(1);
 
-/// How often a node polls leaders for the freshness of its replicas. A stale read needs no quorum
-/// if it tolerates this age plus two heartbeats.
+/// How often a node polls the leaders to learn how up to date its replicas are. A stale read needs
+/// no quorum if its staleness bound is at least this interval plus two heartbeat intervals.
 pub const FRESH_EVERY: Duration = Duration::from_secs(1);
 
 /// The age at which a node's copy of the access list expires. A partitioned node then stops serving
-/// the listed clients, so a revocation takes effect everywhere within this time. Longer than the
-/// system group is typically without a leader.
+/// the listed clients, so a revocation takes effect everywhere within this time. This is longer
+/// than a typical leader election in the system group.
 pub const ACCESS_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// Margin added to [`ACCESS_AGE_MAX`] to allow for clock drift.
@@ -64,11 +69,12 @@ pub const ACCESS_AGE_MARGIN: Duration = Duration::from_secs(1);
 /// How long a request about the node itself waits for the latest access list.
 pub const ACCESS_TRY_WAIT: Duration = Duration::from_millis(500);
 
-/// How long a polled node waits for requests that started under old permissions. Those clients are
-/// disconnected immediately.
+/// When a node is asked to confirm an access list change, how long it waits for requests that
+/// started under the old permissions to finish. The affected clients are disconnected immediately.
 pub const ACCESS_SETTLE_WAIT: Duration = Duration::from_secs(1);
 
-/// Pause after writing denials to the audit log. A flood produces two entries per interval.
+/// Pause after writing denied requests to the audit log. Even a flood of denials produces only two
+/// log entries per interval.
 pub const AUDIT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Maximum distinct denials of each kind queued for the audit log. The rest are only counted.
@@ -78,7 +84,8 @@ pub const AUDIT_WAITING_MAX: usize = 32;
 /// and per attempt.
 pub const AUDIT_REPEAT_MS: u64 = 60_000;
 
-/// Number of keys (N) tracked for conflicts. Any key with over 1/N of the conflicts is included.
+/// Number of keys (N) for which conflicts are tracked. Any key that accounts for more than 1/N of
+/// all conflicts is included.
 pub const HOT_KEYS_MAX: usize = 64;
 
 /// Maximum events per response, which keeps it under 1 MB.
@@ -90,7 +97,8 @@ pub const CROSS_SHARD_WAIT: Duration = Duration::from_secs(4);
 /// Timeout for a shard's vote.
 pub const PREPARE_WAIT: Duration = Duration::from_secs(3);
 
-/// How long the driver tries to deliver a decision to a shard before leaving it to the sweep.
+/// How long the coordinating node tries to deliver a transaction's decision to a shard before
+/// leaving delivery to the background sweep.
 pub const FINISH_WAIT: Duration = Duration::from_secs(5);
 
 /// How long a request waits on a lock before the node queries the transaction's decision. Longer
@@ -107,20 +115,22 @@ pub const LEADER_RETRY: Duration = Duration::from_millis(50);
 /// response was lost or the node is down.
 pub const LEADER_ATTEMPT_WAIT: Duration = Duration::from_secs(2);
 
-/// A call is heavy if it exceeds both this duration and [`HEAVY_FUEL`]. A typical call takes a
-/// hundredth of this.
+/// A call is classified as heavy if it runs longer than this and also uses more fuel than
+/// [`HEAVY_FUEL`]. A typical call takes about 1% of this time.
 pub const HEAVY_TIME: Duration = Duration::from_millis(1);
 
-/// An amount of fuel that takes less than [`HEAVY_TIME`] on an idle machine.
+/// Fuel threshold for classifying a call as heavy. On an idle machine, consuming this much fuel
+/// takes less than [`HEAVY_TIME`].
 pub const HEAVY_FUEL: u64 = 1_000_000;
 
-/// While there is other work, heavy calls pause for this multiple of the previous one's duration.
-/// This gives them a fifth of the time. With a third, three two-core nodes would each spend half a
-/// core.
+/// When there is other work, each heavy call is followed by a pause of this many times its duration
+/// before the next heavy call starts. This limits heavy calls to one fifth of the time. If they
+/// were allowed one third, each node in a cluster of three two-core nodes would spend half a core
+/// on them.
 pub const HEAVY_PAUSE_FACTOR: u32 = 4;
 
-/// Maximum pause after heavy calls. Caps the debt from many concurrent calls, so that other
-/// clients' heavy calls still complete before they time out.
+/// Maximum pause after heavy calls. Without this cap, the pauses from many concurrent calls could
+/// add up until other clients' heavy calls timed out.
 pub const HEAVY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// How long a heavy call queues before the client is asked to retry. Shorter than the client's
@@ -130,8 +140,9 @@ pub const HEAVY_WAIT: Duration = Duration::from_secs(4);
 /// After this long without other work, more heavy calls may run concurrently.
 pub const IDLE_AFTER: Duration = Duration::from_secs(1);
 
-/// Concurrency multiplier for heavy calls when there is no other work. Keeps apply busy while a
-/// call is being replicated. Newly arriving work waits for these calls once.
+/// Concurrency multiplier for heavy calls when there is no other work. This keeps the apply loop
+/// busy while the next call is being replicated. When other work arrives, it incurs a one-time
+/// delay while the admitted calls finish.
 pub const IDLE_CONCURRENCY: usize = 4;
 
 /// Maximum queued heavy calls per node.
@@ -146,26 +157,28 @@ pub const CLIENTS_MEASURED_MAX: usize = 50;
 /// Number of recently called functions whose cost is cached, at about 300 bytes each.
 pub const FUNCTIONS_KNOWN_MAX: usize = 1024;
 
-/// Maximum open views per shard for consistent scans. Each retains the shard's buffered writes (at
-/// most 64 MiB, usually far less) and about 300 KiB for a connection.
+/// Maximum number of open views per shard for consistent scans. Each view pins the shard's buffered
+/// writes (at most 64 MiB, usually far less) and uses about 300 KiB for a database connection.
 pub const VIEWS_MAX: usize = 16;
 
 /// A view that is idle for this long is considered abandoned and is closed.
 pub const VIEW_IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// A view that was never read is closed sooner: the client may have opened another one meanwhile.
+/// Idle timeout for a view that has never been read. It is shorter than the normal idle timeout,
+/// because the client may already have opened a replacement view.
 pub const VIEW_UNREAD_MAX: Duration = Duration::from_secs(10);
 
-/// Maximum age of a view, because the state's write-ahead log grows while it is open. At 300,000
-/// entries per second, this is enough to read 100 million.
+/// Maximum age of a view. The limit exists because the state's write-ahead log keeps growing while
+/// a view is open. At 300,000 entries per second, this is long enough to read 100 million entries.
 pub const VIEW_AGE_MAX: Duration = Duration::from_secs(600);
 
-/// Maximum time apply is paused while all shards pin a view, which usually takes a few
-/// milliseconds. On timeout, the view is retried. Checked every [`RATE_EVERY`], so the pause may be
-/// that much longer.
+/// Maximum time for which a shard stops applying entries while a view is pinned on all shards,
+/// which usually takes a few milliseconds. On timeout, opening the view is retried. The timeout is
+/// checked every [`RATE_EVERY`], so the pause may exceed it by up to that interval.
 pub const GATE_MAX: Duration = Duration::from_secs(1);
 
-/// Timeout for the hold that keeps a shard from coordinating transactions while a view opens.
+/// Maximum time for which a shard is blocked from coordinating new transactions while a view is
+/// being opened.
 pub const HOLD_MAX: Duration = Duration::from_secs(3);
 
 /// How long a view waits for in-flight cross-shard transactions.
@@ -174,8 +187,8 @@ pub const HOLD_PATIENCE: Duration = Duration::from_secs(1);
 /// Timeout for a shard to complete one step of opening a view.
 pub const VIEW_STEP_WAIT: Duration = Duration::from_secs(2);
 
-/// Delays before each attempt to send a step to a shard. Gates that are already closed remain
-/// closed for [`GATE_MAX`].
+/// Delay before each attempt to send a shard one of the steps of opening a view. Meanwhile, shards
+/// that have already stopped applying entries stay paused for up to [`GATE_MAX`].
 pub const VIEW_STEP_PAUSES: [Duration; 3] =
     [Duration::ZERO, Duration::from_millis(250), Duration::from_millis(500)];
 
@@ -187,17 +200,19 @@ pub const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// interval plus the entry's latency.
 pub const EXPIRY_CHECK: Duration = Duration::from_millis(100);
 
-/// Per-shard share of the expiry check interval. Above 100 shards, checks become less frequent to
-/// keep idle shards cheap.
+/// The interval between expiry checks is at least this value times the number of shards. Above 100
+/// shards, checks therefore become less frequent, which keeps the overhead of idle shards low.
 pub const EXPIRY_CHECK_SHARE: Duration = Duration::from_millis(1);
 
-/// How far a timestamp that an administrator saw on other shards may advance a shard's time past
-/// the node's clock. Allows for nodes with different medians after a restart. Also the longest that
-/// a request waits for the shard's clock instead.
+/// How far past the node's clock an administrator's request may advance a shard's time. Clients
+/// send the latest timestamp that they have seen on other shards, and the shard catches up to it.
+/// The limit allows for nodes that disagree on the cluster's median clock after a restart. It is
+/// also the longest that a request waits for a shard's clock that it may not advance.
 pub const CLIENT_AHEAD_MAX: Duration = Duration::from_secs(10);
 
-/// The corresponding limit for a tenant, which can expire other clients' leases this much earlier.
-/// Exceeds clock skew under NTP, so legitimate requests rarely wait.
+/// How far past the node's clock a tenant's request may advance a shard's time. A tenant can
+/// therefore make other clients' leases expire early by at most this much. The limit exceeds
+/// typical clock skew under NTP, so legitimate requests rarely wait.
 pub const TENANT_AHEAD_MAX: Duration = Duration::from_millis(100);
 
 /// Maximum offset from the cluster's median clock that is tolerated in entry timestamps. Leases and
@@ -205,8 +220,8 @@ pub const TENANT_AHEAD_MAX: Duration = Duration::from_millis(100);
 /// milliseconds.
 pub const CLOCK_OFF_MAX: Duration = Duration::from_secs(1);
 
-/// How often a node compares clocks with its peers. In between it measures elapsed time locally,
-/// which drifts by less than a millisecond.
+/// How often a node compares its clock with its peers' clocks. Between checks, the node relies on
+/// locally measured elapsed time, which drifts by less than a millisecond.
 pub const CLOCK_CHECK: Duration = Duration::from_secs(10);
 
 /// Clock check interval until a quorum responds. Allows several tries during the first election.
@@ -216,14 +231,16 @@ pub const CLOCK_RETRY: Duration = Duration::from_millis(100);
 /// A reading is off by at most half the round-trip time.
 pub const CLOCK_WAIT: Duration = Duration::from_millis(250);
 
-/// Slew divisor used while entry time is ahead of the clocks. A one-hour lead is absorbed in 16
-/// hours, during which leases last a sixteenth longer.
+/// Controls how much entry time is slowed while it is ahead of the nodes' clocks: its rate is
+/// reduced by one divided by this value. A one-hour lead is eliminated in 16 hours, during which
+/// leases last about one sixteenth longer.
 pub const CLOCK_SLOWER: u64 = 16;
 
-/// The shortest outage that counts as a service gap. Less than a leader failover takes.
+/// The shortest outage that counts as a service gap, after which leases receive a grace period.
+/// Shorter than a leader failover.
 pub const SERVICE_GAP_MIN: Duration = Duration::from_millis(500);
 
-/// How long a leader waits for a quorum before closing a service gap.
+/// How long a leader waits for a quorum when it tries to resume service after an outage.
 pub const RESUME_WAIT: Duration = Duration::from_secs(1);
 
 /// Timeout for transferring one snapshot chunk.
@@ -232,18 +249,20 @@ pub const SNAPSHOT_CHUNK_WAIT: Duration = Duration::from_secs(10);
 /// How long a leader that is shutting down waits for another node to take over.
 pub const HANDOVER_WAIT: Duration = Duration::from_millis(1500);
 
-/// How often a node compares its leader count with its peers'. Leadership is unbalanced for this
-/// long after a node rejoins. A check takes microseconds.
+/// How often a node compares the number of shards that it leads with its peers. After a node
+/// rejoins, leadership stays unbalanced for about this long. A check takes microseconds.
 pub const BALANCING_CHECK: Duration = Duration::from_secs(1);
 
-/// Pause between a node's leadership transfers. Spreading 256 shards from one node over three takes
-/// 40 s, and clients rarely hit a leaderless shard.
+/// Pause between a node's leadership transfers. At this rate, rebalancing 256 shards from one node
+/// across three nodes takes 40 s, and clients rarely encounter a shard without a leader.
 pub const BALANCING_NEXT: Duration = Duration::from_millis(200);
 
-/// Pause after a failed leadership transfer. Outlasts any election that it triggered.
+/// Pause after a failed leadership transfer. Long enough for any election triggered by the transfer
+/// to finish.
 pub const BALANCING_BACKOFF: Duration = Duration::from_secs(10);
 
-/// Maximum lag, in entries, of a leadership transfer target. Equal to one message.
+/// Maximum number of entries by which a replica may lag and still be the target of a leadership
+/// transfer. Equal to the number of entries in one Raft message.
 pub const BALANCING_LAG_MAX: u64 = APPEND_ENTRIES_MAX;
 
 /// How often a node reconciles its replicas with the placement map during a move.
@@ -252,9 +271,9 @@ pub const PLACE_EVERY: Duration = Duration::from_millis(100);
 /// Reconciliation interval when nothing is moving. Checking 256 shards takes about 100 us.
 pub const PLACE_IDLE: Duration = Duration::from_secs(1);
 
-/// Number of passes that check only the system group after a full pass finds no work. If the node
-/// becomes leader of a shard with an unfinished change, it notices within this many [`PLACE_IDLE`]
-/// intervals.
+/// After a full reconciliation pass finds no work, this many passes check only the system group. If
+/// the node becomes leader of a shard with an unfinished placement change, it notices within this
+/// many [`PLACE_IDLE`] intervals.
 pub const PLACE_IDLE_PASSES: u32 = 10;
 
 /// Maximum shards that a leader copies concurrently. Each copy reads the shard's entire state.
@@ -284,8 +303,8 @@ pub const BOOTSTRAP_WAIT: Duration = Duration::from_secs(10);
 /// How long a node waits for a newer placement map before requesting it or retrying.
 pub const MAP_RETRY: Duration = Duration::from_millis(200);
 
-/// How much longer than the leader other replicas may take to compile an upload. A slower replica
-/// compiles when it applies the entry.
+/// Extra time that other replicas get to compile an upload, beyond the time that the leader took. A
+/// replica that misses this deadline compiles the component when it applies the entry.
 pub const COMPILE_AHEAD_WAIT: Duration = Duration::from_secs(3);
 
 /// How long a replica waits for upload parts that the leader has applied.
@@ -294,7 +313,8 @@ pub const PARTS_WAIT: Duration = Duration::from_secs(2);
 /// How often a replica polls for upload parts.
 pub const PARTS_POLL: Duration = Duration::from_millis(20);
 
-/// Timeout for fetching a peer's placement map, leader count or profiles.
+/// Timeout for fetching a peer's placement map, the number of shards that it leads, or the profiles
+/// that it supports.
 pub const PEER_QUERY_WAIT: Duration = Duration::from_secs(2);
 
 /// Maximum addresses contacted per round to announce a new address: four for each of 16 members.
@@ -304,7 +324,8 @@ pub const ANNOUNCE_ADDRESSES_MAX: usize = 64;
 /// Timeout when probing for another process running as the same node.
 pub const PROBE_WAIT: Duration = Duration::from_secs(2);
 
-/// How long a node asked to host a replica waits for the placement map that assigns it.
+/// When a node is asked to host a replica, how long it waits to receive the placement map that
+/// contains the assignment.
 pub const HOST_WAIT: Duration = Duration::from_secs(2);
 
 /// Entries between snapshots. A batch counts as one entry.
@@ -314,37 +335,40 @@ pub const SNAPSHOT_EVERY: u64 = 100_000;
 /// brief outage.
 pub const LOG_KEEP: u64 = 20_000;
 
-/// Total log size limit for a node, in addition to half the size of its states. A typical cluster's
-/// 8 shards can use what [`LOG_SINCE_PART`] and [`LOG_KEPT_PART`] allow, with half left for writes
-/// that arrive while snapshots are built.
+/// Base limit on the total size of a node's Raft logs; half of the node's total state size is added
+/// to it. In a typical cluster, all 8 shards can reach the limits set by [`LOG_SINCE_PART`] and
+/// [`LOG_KEPT_PART`], leaving about half of the space for writes that arrive while snapshots are
+/// being built.
 pub const LOG_BYTES_MAX: u64 = 1 << 30;
 
-/// Divisor of [`LOG_BYTES_MAX`] that limits a shard's log since its last snapshot to 64 MiB.
-/// Snapshotting a state of that size takes about a second.
+/// The log that a shard has written since its last snapshot is limited to [`LOG_BYTES_MAX`] divided
+/// by this value, or 64 MiB. Snapshotting a state of that size takes about a second.
 pub const LOG_SINCE_PART: u64 = 16;
 
-/// Divisor of [`LOG_BYTES_MAX`] that limits the log retained behind a snapshot to 16 MiB. That is
-/// smaller than most snapshots, which a lagging node would otherwise need.
+/// The log retained behind a snapshot is limited to [`LOG_BYTES_MAX`] divided by this value, or 16
+/// MiB. This is smaller than most snapshots, so a lagging node catches up more cheaply from the log
+/// than from a snapshot.
 pub const LOG_KEPT_PART: u64 = 64;
 
-/// The log limits on each side of a snapshot are at least the state size divided by this, so that a
-/// few writes do not trigger a copy of a large state.
+/// Scales the log limits for large shards. The limits on the log written since a snapshot and on
+/// the log retained behind it are each at least the state size divided by this value. This prevents
+/// a few writes from triggering a copy of a large state.
 pub const LOG_STATE_PART: u64 = 4;
 
 /// How often a node checks its log sizes. At 100 MB/s, the logs overshoot their limit by 25 MB.
 pub const LOG_CHECK_EVERY: Duration = Duration::from_millis(250);
 
-/// How often a node's states reclaim disk space. Each pass flushes applied writes, so that deleted
-/// rows are reclaimed even if no more writes arrive.
+/// How often a node vacuums its shards to reclaim disk space. Each pass flushes applied writes, so
+/// that deleted rows are reclaimed even if no more writes arrive.
 pub const VACUUM_EVERY: Duration = Duration::from_secs(60);
 
 /// Minimum interval between membership refreshes triggered by rejecting an unknown peer.
 pub const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Limits the heartbeats from one node to another to one per 2 ms, over all shards. With up to 75
-/// shards, each gets seven per second. Beyond that they share 500 per second, or about two each
-/// with 256. Failover then takes 2 to 3 s instead of 0.6 to 1 s (`raft_config`), but 256 idle
-/// shards remain cheap.
+/// Limits the heartbeats from one node to another to one per 2 ms across all shards. With up to 75
+/// shards, each shard sends seven heartbeats per second. With more, the shards share 500 heartbeats
+/// per second, so each of 256 shards sends about two. Failover then takes 2 to 3 s instead of 0.6
+/// to 1 s (`raft_config`), but the overhead of 256 idle shards stays low.
 pub const HEARTBEAT_SHARE: Duration = Duration::from_millis(2);
 
 /// Heartbeat intervals without contact after which a node is no longer considered the leader.
@@ -367,14 +391,15 @@ pub const DIGEST_CHECK: Duration = Duration::from_secs(1);
 /// Timeout for fetching another replica's digests.
 pub const DIGEST_WAIT: Duration = Duration::from_secs(2);
 
-/// Maximum digests per request. Searching the 65,536 that a replica keeps takes three rounds.
+/// Maximum number of digests per request. At this size, searching all 65,536 digests that a replica
+/// keeps takes three round trips.
 pub const DIGESTS_PER_REQUEST_MAX: usize = 64;
 
 /// How long a replica with no state waits before requesting a snapshot from the next peer.
 pub const FETCH_RETRY: Duration = Duration::from_secs(1);
 
-/// How long snapshot creation is unthrottled after a replica requests one. That replica tries all
-/// other nodes before retrying this one.
+/// How long snapshot creation runs unthrottled after a replica requests a snapshot. The requesting
+/// replica tries all other nodes before it asks this node again.
 pub const SNAPSHOT_BOOST: Duration = Duration::from_secs(15);
 
 /// How long a superseded snapshot is kept for a replica to fetch its next chunk. Limited because
@@ -388,8 +413,9 @@ pub const BUDGETS_MAX: usize = 256;
 /// attempt timeout.
 pub const BUDGET_WAIT: Duration = Duration::from_secs(1);
 
-/// Token bucket capacity, expressed as refill time. Fuel and response bytes are charged afterward,
-/// so this limits how many expensive requests start before the first is charged.
+/// Token bucket capacity, expressed as the time that it takes to refill. Fuel and response bytes
+/// are charged only after a request completes, so this limits how many expensive requests can start
+/// before the first one is charged.
 pub const BUDGET_BURST: Duration = Duration::from_millis(100);
 
 /// Minimum units per second for keep-alives and sessions. A client with a tiny budget must still be
@@ -399,5 +425,6 @@ pub const UPKEEP_UNITS_MIN: u32 = 100;
 /// Maximum bytes of unsent large responses per tenant on a node.
 pub const TENANT_RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// Smaller responses are exempt from the tenant limit. The transport bounds their number.
+/// Size at which a response counts toward the per-tenant limit on unsent responses. Smaller
+/// responses are exempt, because the transport already limits how many can be pending.
 pub const LARGE_RESPONSE_BYTES: usize = 16 << 10;

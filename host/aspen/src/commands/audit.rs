@@ -88,7 +88,7 @@ async fn print(client: &Client, options: &Audit) -> Result<(), Failure> {
     }
 }
 
-/// Adds all events after the number `last`, and moves `last` to the end.
+/// Appends all events numbered after `last`, and advances `last` to the end of the log.
 async fn fetch_more(
     client: &Client,
     kind: AuditKind,

@@ -109,7 +109,7 @@ pub enum AuthCommand {
         #[arg(long)]
         key: Option<PeerId>,
     },
-    /// Create and print a ticket that only allows one node to join.
+    /// Create and print a join ticket for a single node.
     Invite {
         /// A name for the ticket's principal, such as the host name.
         #[arg(value_parser = name)]
@@ -117,8 +117,8 @@ pub enum AuthCommand {
         /// How long the node has to join.
         #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration)]
         expires: Duration,
-        /// Admit only the node with this public key, printed by
-        /// `aspen auth new-key DATA/node.key` on its machine.
+        /// Admit only the node with this public key. To generate the key, run `aspen auth new-key
+        /// DATA/node.key` on that node's machine.
         #[arg(long, value_name = "KEY")]
         node_key: Option<PeerId>,
         /// Write the ticket to this new file, which only its owner can read, instead of printing
@@ -152,22 +152,22 @@ pub enum AuthCommand {
         /// The name of a current or removed principal, or the number that `holdings` prints.
         #[arg(value_parser = owner)]
         principal: Owner,
-        /// Also revoke its leases and TTLs. This deletes their keys.
+        /// Also revoke the principal's leases and TTLs, which deletes the keys attached to them.
         #[arg(long)]
         leases: bool,
     },
     /// Set an alias's key scope: the keys its functions can access, regardless of the caller.
     ///
-    /// Without one, a function may read and write the keys that its deployer could read and write
-    /// when it deployed the component.
+    /// Without a key scope, a function has the read and write access that its deployer had at the
+    /// time of deployment.
     Scope {
         /// An alias or alias prefix: `shop`, `shop-*`.
         names: Pattern,
         /// The keys that the functions may read and write.
         #[arg(required_unless_present = "everything")]
         keys: Vec<Pattern>,
-        /// Remove the key scope, so that the keys of the deployer apply: all keys for an
-        /// administrator.
+        /// Remove the key scope, so that the deployer's permissions apply. Functions deployed by an
+        /// administrator can then access all keys.
         #[arg(long, conflicts_with = "keys")]
         everything: bool,
     },
@@ -175,8 +175,8 @@ pub enum AuthCommand {
     Budget {
         /// The prefix, such as `reports/*`.
         prefix: Pattern,
-        /// Units per second, or any. One unit is a request, 4 KiB in either direction, or a million
-        /// fuel.
+        /// Work units per second, or `any` for no limit. One unit is one request, 4 KiB sent or
+        /// received, or one million fuel.
         #[arg(value_parser = |text: &str| limit(text, "any", units))]
         units: Limit<u32>,
     },
@@ -208,7 +208,7 @@ pub enum AuthCommand {
         #[arg(long, value_name = "FILE")]
         key_file: PathBuf,
     },
-    /// Print an administrator's ticket for a stopped node, when no administrator is left.
+    /// Recover lost admin access by printing an administrator ticket for a stopped node.
     ///
     /// The ticket is valid only during the node's next run.
     Rescue {
@@ -229,7 +229,8 @@ pub struct Rotate {
     /// Revoke the old key from the last rotation now, without creating a new one.
     #[arg(long, conflicts_with_all = ["overlap", "ticket", "key"])]
     pub finish: bool,
-    /// Write the ticket to this new file, which only its owner can read, instead of printing it.
+    /// Write the ticket to a new file instead of printing it. The file is readable only by its
+    /// owner.
     #[arg(long, value_name = "FILE")]
     pub ticket: Option<PathBuf>,
     /// Use this public key from `new-key` instead of generating a key pair.
@@ -244,8 +245,8 @@ pub struct Limits {
     /// default
     #[arg(long, value_name = "TIME", value_parser = |text: &str| limit(text, "never", duration))]
     pub expires: Option<Limit<Duration>>,
-    /// Work units per second on each node, or any. One unit is a request, 4 KiB in either
-    /// direction, or a million fuel. New principals are unlimited by default
+    /// Work units per second on each node, or `any` for no limit. One unit is one request, 4 KiB
+    /// sent or received, or one million fuel. New principals are unlimited by default
     #[arg(long, value_name = "UNITS", value_parser = |text: &str| limit(text, "any", units))]
     pub budget: Option<Limit<u32>>,
 }
@@ -371,7 +372,7 @@ async fn budget(
     }
 }
 
-/// Returns a new principal that may let one node join, and its secret.
+/// Returns a new principal that authorizes one node to join, along with its secret key.
 async fn invitation(
     client: &Client,
     principal: &Name,

@@ -57,18 +57,19 @@ pub struct Backup {
     pub command: Option<BackupCommand>,
 }
 
-/// How a cluster is copied.
+/// Backup throttling options.
 #[derive(Debug, Args)]
 pub struct Copying {
-    /// Maximum bytes copied per second: 16MiB, or max. By default, a backup of up to 16 shards is
-    /// throttled for its first five minutes under heavy write load
+    /// Maximum bytes copied per second, such as 16MiB, or `max` for no limit. By default, a backup
+    /// is throttled during its first five minutes if the write load is heavy and the cluster has at
+    /// most 16 shards
     #[arg(long, value_name = "BYTES", value_parser = rate)]
     pub rate: Option<u64>,
     #[command(flatten)]
     pub encryption: Encryption,
 }
 
-/// How a backup is encrypted.
+/// Backup encryption options.
 #[derive(Clone, Debug, Args)]
 pub struct Encryption {
     /// Encrypt the backup for this public key; repeat the option for more keys. A backup that is
@@ -102,7 +103,8 @@ pub struct Follow {
     /// Interval between incremental saves.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = interval)]
     pub every: Duration,
-    /// Interval between full backups; a restore reads the changes since the preceding one.
+    /// Interval between full backups. A restore replays the changes made since the preceding full
+    /// backup.
     #[arg(long, value_name = "TIME", default_value = "1d", value_parser = interval)]
     pub full_every: Duration,
     /// Remove data needed only for restore points older than this [default: keep everything]
@@ -124,8 +126,8 @@ pub struct Follow {
 pub struct Check {
     /// The backup directory.
     pub directory: PathBuf,
-    /// Check only this point in time and print its records hash, for comparison with
-    /// `aspen cluster verify --records --at`.
+    /// Check only this point in time and print the hash of its records, for comparison with `aspen
+    /// cluster verify --records --at`.
     #[arg(long, value_name = "TIME", value_parser = past)]
     pub at: Option<u64>,
     /// Secret key file for an encrypted backup.
@@ -190,7 +192,8 @@ async fn stream(client: &Client, options: &Backup) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Removes a directory in which each backup thread may still create one file.
+/// Removes the spool directory. Each backup thread may still create one more file in it during the
+/// removal.
 pub fn remove_spool(directory: &Path) {
     let is_filled = |error: std::io::Error| error.kind() == std::io::ErrorKind::DirectoryNotEmpty;
     while std::fs::remove_dir_all(directory).is_err_and(is_filled) {}
@@ -257,7 +260,7 @@ async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
     backup::follow(client, &files, follow, stop_signal(), emit).await.map_err(refused)
 }
 
-/// Returns the failure for an error about a path.
+/// Converts an error into a command failure that names the path.
 pub fn refused_at(path: &Path, error: &dyn std::fmt::Display) -> Failure {
     Failure::Refused { message: format!("{}: {error}", path.display()) }
 }
@@ -292,7 +295,7 @@ pub fn new_key(options: &NewKey) -> Result<(), Failure> {
 }
 
 impl Encryption {
-    /// Returns the directory of a backup with these recipients.
+    /// Returns a handle to the backup directory that encrypts files for the configured recipients.
     pub fn files(&self, directory: &Path) -> Files {
         let (recipients, identities) = (self.recipient.clone(), vec![]);
         Files::new(directory, Keys { recipients, identities })

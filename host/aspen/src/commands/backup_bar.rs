@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::print::{emit, size};
 use aspen_backup::{RecordsHash, Totals, format_ranges};
 
-/// The progress, on standard error if that is a terminal.
+/// A progress bar, shown on standard error only if it is a terminal.
 pub struct Bar {
     pub bar: ProgressBar,
     done: Mutex<Totals>,

@@ -48,7 +48,7 @@ pub fn new(options: &New) -> Result<(), Failure> {
     print_line(&format!("Created a {language} function in {name}/. Next:\n  {next}"))
 }
 
-/// Builds a function and writes the component if a node would accept it.
+/// Builds a function and writes the component if it passes the same validation as on a node.
 pub fn run(options: &Build) -> Result<(), Failure> {
     component(options).map(drop)
 }
@@ -97,7 +97,7 @@ fn with_reason(dir: &Path, error: &BuildError) -> String {
     }
 }
 
-/// Returns `NAME.component.wasm` of the target directory as `NAME.wasm`.
+/// Derives the output file name `NAME.wasm` from the build artifact `NAME.component.wasm`.
 fn file_name(built: &Path) -> String {
     let name = built.file_name().map(|name| name.to_string_lossy().into_owned());
     name.unwrap_or_default().replace(".component.", ".")

@@ -37,8 +37,8 @@ pub struct Call {
     /// Allow access to keys on any shard. This is slower because it uses a cross-shard transaction.
     #[arg(long)]
     pub cross_shard: bool,
-    /// Print the result, the keys and versions read, the writes and the log lines without
-    /// committing.
+    /// Run the call without committing. Print its result, the keys and versions it read, its writes
+    /// and its log lines.
     #[arg(long, conflicts_with = "cross_shard")]
     pub dry_run: bool,
     /// Print result, fuel and revision as JSON.
@@ -78,7 +78,7 @@ pub struct Query {
     pub json: bool,
 }
 
-/// Calls a function, or tries it with `--dry-run`.
+/// Calls a function. With `--dry-run`, nothing is committed.
 pub async fn call(client: &Client, options: &Call) -> Result<(), Failure> {
     let Call { name, function, args, key, cross_shard, json, dry_run: is_dry } = options;
     if *is_dry {
@@ -121,7 +121,7 @@ async fn dry_run(client: &Client, options: &Call) -> Result<(), Failure> {
         .map_or(Ok(()), |value| print_line(&format!("result  {}", wave::print(value))))
 }
 
-/// Runs a function that only reads.
+/// Runs a read-only function.
 pub async fn query(client: &Client, options: &Query) -> Result<(), Failure> {
     let Query { name, function, args, key, stale: max_age, at, json } = options;
     let mode = if at.is_some() { RunMode::DryRun } else { RunMode::Query };

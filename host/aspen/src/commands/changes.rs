@@ -38,7 +38,7 @@ pub struct Watch {
     /// [default: now].
     #[arg(long, value_name = "POSITION", value_parser = place)]
     pub from: Option<WatchFrom>,
-    /// Print the value before each change too.
+    /// Also print the previous value of each changed key.
     #[arg(long, visible_alias = "prev")]
     pub before: bool,
     /// Omit the values.
@@ -190,7 +190,7 @@ pub async fn watch(
     Ok(())
 }
 
-/// Prints cuts until Ctrl-C or until `timeout`.
+/// Prints commits in time order with watermarks, until Ctrl-C or `timeout`.
 async fn watch_cuts(
     mut cuts: OrderedWatch,
     options: &Watch,
@@ -252,7 +252,7 @@ pub async fn versions(client: &Client, options: &Versions) -> Result<(), Failure
     Ok(())
 }
 
-/// Shows the retention and the extent of the change logs, or changes the retention.
+/// Shows the retention settings and how much history the change logs hold, or updates the settings.
 pub async fn retention(client: &Client, options: &Retain) -> Result<(), Failure> {
     let logs = client.admin().change_logs().await?;
     let present = logs.first().map_or_else(Retention::default, |(_, log)| log.retention);
@@ -260,8 +260,8 @@ pub async fn retention(client: &Client, options: &Retain) -> Result<(), Failure>
         (None, None) => logs,
         (time, size) => {
             let ms = time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-            // Setting either limit enables the change log, so a 0 in the other reverts to the
-            // default.
+            // Setting either limit enables the change log, so the other limit is reset to its
+            // default if it is 0.
             let or_default = |present, usual| if present == 0 { usual } else { present };
             let usual = Retention::default();
             let ms = ms.unwrap_or_else(|| or_default(present.ms, usual.ms));
@@ -355,7 +355,7 @@ fn cause_text(cause: &Cause) -> String {
     }
 }
 
-/// Returns a change set, with the records before the changes if they were asked for.
+/// Formats a change set as JSON, including the previous records if requested.
 fn set_json(set: &ChangeSet, has_before: bool) -> Json {
     let ChangeSet { shard, revision, time, cause, changes } = set;
     let cause = match cause {

@@ -69,7 +69,7 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     if problems.is_empty() {
         Ok(())
     } else {
-        // The output says what is wrong.
+        // The problems have already been printed.
         Err(Failure::Refused { message: String::new() })
     }
 }
@@ -92,7 +92,7 @@ fn paused_line(kind: &str, found: Result<Vec<String>, Error>) -> Option<String> 
     let mut paused = match found {
         Ok(paused) if paused.is_empty() => return None,
         Ok(paused) => paused,
-        // The permission to observe is enough for all other checks.
+        // All other checks need only the `observe` permission.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => return None,
         Err(error) => return Some(format!("cannot list paused {kind}: {error}")),
     };

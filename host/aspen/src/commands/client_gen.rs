@@ -17,8 +17,8 @@ pub struct ClientGen {
     /// comments.
     #[arg(required_unless_present = "uploaded")]
     pub source: Option<PathBuf>,
-    /// Use an uploaded component, given as an alias or sha256: and a hash. It has no type names, so
-    /// types are named after their first use.
+    /// Use an uploaded component, given as an alias or as sha256: followed by a hash. Type names
+    /// are not available, so each type is named after its first use.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["source", "world"])]
     pub uploaded: Option<String>,
     /// The WIT world, if there are several.

@@ -71,7 +71,8 @@ pub enum Cluster {
         /// The node's number, as `members` shows it.
         #[arg(value_parser = node_number)]
         node: u64,
-        /// Remove a healthy node even if another is down, or none can take its replicas.
+        /// Remove a healthy node even if another node is down or its replicas cannot be moved
+        /// elsewhere.
         #[arg(long)]
         force: bool,
         /// Do not wait until the node is removed.
@@ -84,7 +85,7 @@ pub enum Cluster {
     /// Enable the latest function profile and protocol once all nodes run a new version of Aspen.
     /// Nodes cannot be downgraded afterward.
     Upgrade {
-        /// Use this profile instead.
+        /// Enable this function profile instead of the latest.
         #[arg(long)]
         profile: Option<u32>,
         /// Print as JSON.
@@ -100,7 +101,7 @@ pub enum Cluster {
         #[arg(long)]
         json: bool,
     },
-    /// Move a shard's replica to another node while it stays online.
+    /// Move a replica to another node while the shard stays online.
     Move {
         /// The shard's number.
         #[arg(value_parser = shard_number)]
@@ -108,7 +109,8 @@ pub enum Cluster {
         /// The destination node.
         #[arg(long, value_parser = node_number)]
         to: u64,
-        /// The source node [default: the shard's node with the most replicas]
+        /// The source node [default: of the nodes hosting this shard, the one with the most
+        /// replicas]
         #[arg(long, value_parser = node_number)]
         from: Option<u64>,
         /// Do not wait until the move is complete.
@@ -123,7 +125,7 @@ pub enum Cluster {
 /// Interval between progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Shards that are shown without `--shards`: as many as fit a screen.
+/// Maximum number of shards listed without `--shards`, chosen to fit on one screen.
 const SHARDS_SHOWN: usize = 16;
 
 /// Runs one of the commands.

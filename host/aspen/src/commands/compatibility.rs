@@ -21,7 +21,7 @@ pub struct Compatibility {
 }
 
 impl Compatibility {
-    /// Refuses a component that breaks the callers of `name`, and shows the difference.
+    /// Rejects a component that would break callers of `name`, and shows the interface changes.
     pub async fn check(
         &self,
         client: &Client,

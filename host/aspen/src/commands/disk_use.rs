@@ -39,7 +39,7 @@ pub async fn print(
     print_line(&format!("\ndisk usage\n{table}"))
 }
 
-/// Prints the same as JSON.
+/// Prints disk usage as JSON.
 pub async fn print_json(client: &Client) -> Result<(), Failure> {
     let responses = answers(client.admin().disk_usage().await)?;
     let nodes = responses.iter().map(|(address, disk)| match disk {

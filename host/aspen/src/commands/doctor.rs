@@ -38,12 +38,12 @@ pub struct Doctor {
 /// writes.
 const FREE_MIN: u64 = 256 * 1024 * 1024;
 
-/// Milliseconds that entries may be ahead of a correct clock; clients and other nodes can add a few
-/// seconds.
+/// Maximum time by which entry timestamps may be ahead of a correct clock, in milliseconds. Clients
+/// and other nodes can advance them by a few seconds.
 const AHEAD_MAX_MS: u64 = 60_000;
 
-/// Open files per replica: three state connections with two each, one shared file and a snapshot.
-/// The measured total for 256 shards is 1,818.
+/// Open files per replica: two for each of the three state database connections, one shared file
+/// and one snapshot. The measured total for 256 shards is 1,818.
 const FILES_PER_REPLICA: u64 = 8;
 
 /// Open files per node, excluding replicas: the log, sockets, threads and uploads.

@@ -31,7 +31,7 @@ pub fn print_effects(did: &DryRun) -> Result<(), Failure> {
     log.iter().try_for_each(|line| print_line(&format!("log     {line}")))
 }
 
-/// Returns them as JSON.
+/// Returns the reads, writes and log lines as JSON.
 pub fn effects_json(did: &DryRun) -> Json {
     let reads = did.reads.iter().map(
         |(key, version)| json!({ "key": bytes_json(key.as_bytes()), "version": version.get() }),

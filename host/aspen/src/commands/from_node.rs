@@ -1,5 +1,5 @@
-//! `aspen backup from-node`: quorum-loss recovery. Makes a backup from the data directories of
-//! stopped nodes, and reports what it may lack.
+//! `aspen backup from-node`: quorum-loss recovery. Creates a backup from the data directories of
+//! stopped nodes and reports possible data loss.
 
 use std::path::{Path, PathBuf};
 
@@ -38,14 +38,15 @@ const DOUBTS_LISTED_MAX: usize = 100;
 #[derive(Clone, Debug, Args)]
 #[command(after_help = HELP)]
 pub struct FromNode {
-    /// The data directories of stopped nodes, then a new directory for the backup. It needs space
-    /// for a copy of each shard besides the backup.
+    /// The data directories of stopped nodes, followed by a new backup directory. The backup
+    /// directory needs enough space for the backup plus a copy of each shard.
     #[arg(required = true, value_name = "DIRECTORY")]
     pub directories: Vec<PathBuf>,
     /// Only report each node's progress on each shard. All arguments are then data directories.
     #[arg(long)]
     pub dry_run: bool,
-    /// Save the other shards even if no directory has a replica of some shard. Its keys are lost.
+    /// Create the backup even if some shards have no surviving replica. The keys on those shards
+    /// are lost.
     #[arg(long)]
     pub allow_missing_shards: bool,
     #[command(flatten)]
@@ -103,7 +104,7 @@ fn claim(options: &FromNode) -> Result<(Files, std::fs::File), Failure> {
         both.is_some_and(|(backup, data)| backup.starts_with(data))
     };
     if data.iter().any(is_inside) {
-        // This removes it only if it is empty.
+        // The directory is removed only if it is empty.
         let _ = std::fs::remove_dir(backup);
         return Err(refused_at(
             backup,
@@ -128,7 +129,7 @@ async fn work(options: &FromNode, files: Option<&Files>, scratch: &Path) -> Resu
         None => survey(data, &sources, options.json).await,
     };
     for source in sources {
-        // It is a copy.
+        // The log is only a copy, so errors on close can be ignored.
         let _ = source.log.close().await;
     }
     done
@@ -172,7 +173,7 @@ async fn save(
     Ok(())
 }
 
-/// Returns what the recovered state may lack.
+/// Describes the data that may be missing from the recovered state.
 fn differences(recovered: &Recovered) -> Vec<String> {
     let lost = |RecoveredShard { shard, node, time, .. }: &RecoveredShard| {
         format!("{shard} was recovered from {node}: writes since {} may be lost", exact_time(*time))
@@ -237,7 +238,8 @@ fn unreadable(data: &Path, error: &(dyn std::error::Error + 'static)) -> Failure
     Failure::Refused { message }
 }
 
-/// The remedy of a storage error is to remove the replica. Here it may be the last copy.
+/// Strips the suggested fix from a storage error. It advises removing the replica, which here may
+/// be the last copy.
 fn without_remedy(error: &str) -> &str {
     error.split_once(" remove th").map_or(error, |(cause, _)| cause.trim_end_matches([':', ';']))
 }

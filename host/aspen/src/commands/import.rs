@@ -72,8 +72,8 @@ type ParsedLine = Result<Option<(Key, Value)>, String>;
 /// Lines per batch. With `--if-absent`, each line takes two operations.
 const BATCH_LINES: u64 = TXN_OPS_MAX as u64 / 2;
 
-/// Bytes after which a batch ends. Its last line may have the largest value, and a key may count
-/// twice.
+/// Batch size threshold, in bytes. It allows for a final line with a maximum-size value, and for
+/// keys being counted twice.
 const BATCH_BYTES: usize = (TXN_BYTES_MAX - VALUE_BYTES_MAX) / 4;
 
 /// Writes every line. A malformed line stops the import and is reported.
@@ -101,7 +101,8 @@ pub async fn found(data: &Path, options: &Import) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns once the node's disk has failed. A client would keep waiting for another node.
+/// Waits until the node's disk fails. Without this check, the client would keep waiting for another
+/// node.
 pub async fn wait_for_disk_failure(node: &ShardedRaftNode) -> Failure {
     loop {
         if let Some(reason) = node.disk_failure() {
@@ -168,7 +169,7 @@ async fn import(
     Ok((written, if options.if_absent { lines - written } else { 0 }))
 }
 
-/// Gives the lines of one batch to `take`. Returns false at the end of the input.
+/// Passes each line of one batch to `take`. Returns false at the end of the input.
 fn read_batch(
     entries: &mut impl Iterator<Item = ParsedLine>,
     mut take: impl FnMut(Key, Value),
@@ -232,8 +233,8 @@ fn entry(key: Vec<u8>, value: Vec<u8>) -> ParsedLine {
     Ok(Some((key, Value::new(value).map_err(|error| error.to_string())?)))
 }
 
-/// Reads a line; `None` if it is empty, or the token at the end of a scan. Counts a line with a
-/// lease in `leased`.
+/// Parses a line. Returns `None` for an empty line or the token that ends a scan. Increments
+/// `leased` if the line has a lease.
 fn parse(line: &str, leased: &Cell<u64>) -> ParsedLine {
     if line.trim().is_empty() {
         return Ok(None);

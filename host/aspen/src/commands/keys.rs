@@ -51,7 +51,8 @@ pub struct Get {
     /// The key. Use \x00 for an arbitrary byte and \\ for a backslash.
     #[arg(allow_negative_numbers = true, value_parser = key)]
     pub key: Key,
-    /// Print only the raw value, as when piping; on a terminal, a newline is appended.
+    /// Print only the raw value, which is the default when output is piped. On a terminal, a
+    /// newline is appended.
     #[arg(long, conflicts_with = "json")]
     pub raw: bool,
     /// Allow data up to this old (such as 5s), so that any replica can respond. `any` also allows a
@@ -234,12 +235,12 @@ pub async fn delete(client: &Client, options: &Delete) -> Result<(), Failure> {
 /// The last line of an export that has failed.
 pub const INCOMPLETE_EXPORT: &str = "incomplete export";
 
-/// Reads the age that a stale read allows: a duration, or `any`.
+/// Parses the maximum staleness of a read: a duration, or `any`.
 fn max_age(text: &str) -> Result<Duration, String> {
     if text == "any" { Ok(Duration::MAX) } else { duration(text) }
 }
 
-/// Prints what a deletion of a range would remove.
+/// Prints how much data a range deletion would remove.
 async fn count_range(client: &Client, range: KeyRange, as_json: bool) -> Result<(), Failure> {
     let mut scan = client.scan(range, ScanOptions::default()).await?;
     let (mut keys, mut bytes) = (0, 0);

@@ -35,7 +35,7 @@ pub enum Lease {
     Show(NamedLease),
 }
 
-/// A lease that exists.
+/// Arguments that identify an existing lease.
 #[derive(Debug, Args)]
 pub struct NamedLease {
     /// The lease ID printed by `grant`, such as 7:2.

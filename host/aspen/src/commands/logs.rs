@@ -54,7 +54,8 @@ pub async fn logs(client: &Client, options: &Logs) -> Result<(), Failure> {
     };
     loop {
         let notes = client.functions().logs(named.as_deref(), &mut position).await?;
-        // A removed alias may still have log records. If there are none, the alias must exist.
+        // A removed alias may still have log records, so check that the alias exists only if none
+        // were found.
         if let (Some(name), true, true) = (name, notes.is_empty(), most == *calls) {
             names::hash_of(client, name).await?;
         }
@@ -79,7 +80,7 @@ fn call_text(record: &CallNote) -> String {
     let print_line =
         |lines: &[String]| lines.iter().map(|line| format!("{before}: {line}\n")).collect();
     let CallEndKind::Faulted(fault) = ended else { return print_line(lines) };
-    // The line with the cause is part of the fault's text.
+    // The log line that gives the cause is printed as part of the fault message.
     let said = lines.len() - usize::from(fault.cause(lines).is_some());
     let text: String = print_line(&lines[..said]);
     format!("{text}{before} faulted: {}\n", fault.explained(lines))

@@ -1,4 +1,4 @@
-//! `aspen cluster metrics`, and the file that a node keeps for its machine's collector.
+//! `aspen cluster metrics`, and the metrics file that a node writes for the textfile collector.
 
 use std::path::Path;
 use std::time::Duration;
@@ -19,8 +19,8 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(10);
 /// `aspen cluster metrics`
 #[derive(Debug, Args)]
 pub struct Metrics {
-    /// Print OpenMetrics 1.0 instead of the text format 0.0.4, which `promtool` and the textfile
-    /// collector read.
+    /// Print OpenMetrics 1.0. The default is Prometheus text format 0.0.4, which `promtool` and the
+    /// textfile collector read.
     #[arg(long)]
     pub openmetrics: bool,
 }
@@ -76,7 +76,7 @@ struct RemoveOnDrop<'a>(&'a Path);
 
 impl Drop for RemoveOnDrop<'_> {
     fn drop(&mut self) {
-        // It may not have been written.
+        // The file may not exist yet.
         let _ = std::fs::remove_file(self.0);
     }
 }

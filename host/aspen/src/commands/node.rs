@@ -32,8 +32,8 @@ pub struct Node {
     /// Join a cluster using this ticket (a string, a file or a node's directory).
     #[arg(long, value_name = "TICKET")]
     pub join: Option<String>,
-    /// IP address and port to listen on. An existing node moves there and notifies the others
-    /// [default: the current address; for a new node, 127.0.0.1 and a free port]
+    /// IP address and port to listen on. If this changes an existing node's address, the node
+    /// notifies its peers [default: the current address; for a new node, 127.0.0.1 and a free port]
     #[arg(long, value_name = "IP:PORT")]
     pub listen: Option<SocketAddr>,
     /// Host name or IP address, with an optional port, that other nodes and clients use to reach
@@ -61,7 +61,8 @@ pub struct Node {
     pub replicas: Option<u8>,
 }
 
-/// Runs the node until a signal stops it. Joining may take `timeout`.
+/// Runs the node until it is stopped by a signal. `timeout` limits the time spent joining the
+/// cluster.
 pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failure> {
     keep_files_private();
     compile_apart();

@@ -24,7 +24,7 @@ Examples:
   # Remove a quota
   aspen auth quota '{acme}/*' --remove";
 
-/// The interval for polling a count.
+/// Polling interval while existing keys are being counted.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// `aspen auth quota`

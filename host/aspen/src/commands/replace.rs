@@ -55,7 +55,7 @@ pub async fn replace_node(server: &Server, replaced: Option<NodeId>, ticket: Opt
     std::future::pending().await
 }
 
-/// Returns false if the node was removed before.
+/// Removes a node. Returns false if it was already removed.
 async fn remove(node: NodeId, ticket: &Ticket) -> Result<bool, Box<dyn std::error::Error>> {
     let client = Client::connect_with(ticket, Options::default()).await?;
     let is_member = client.admin().cluster().await?.placement.nodes.contains_key(&node);

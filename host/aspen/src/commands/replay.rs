@@ -18,7 +18,7 @@ use crate::print::{print_line, time as print_time, vals};
 /// `aspen debug replay`
 #[derive(Debug, Args)]
 pub struct Replay {
-    /// The shard's number, as `logs` prints it: s3.
+    /// The shard number as printed by `logs`, such as s3.
     #[arg(value_parser = shard_number)]
     pub shard: u16,
     /// The entry's index, as printed by `logs`. Batched requests share an index, and all are shown.
@@ -26,7 +26,7 @@ pub struct Replay {
     /// A stopped node's directory, or a copy of it. The directory is not modified.
     #[arg(long)]
     pub data: PathBuf,
-    /// Print as JSON, a line for each request.
+    /// Print one JSON object per request.
     #[arg(long)]
     pub json: bool,
 }

@@ -57,7 +57,7 @@ pub struct Restore {
     #[arg(long, default_value_t = REPLICATION_FACTOR_DEFAULT)]
     pub replicas: u8,
     /// Pause schedules until `aspen cluster unpause`; use this when testing a backup. Consumers are
-    /// always paused, as are schedules in a cluster with an access list.
+    /// always paused. Schedules are also always paused if the original cluster had an access list.
     #[arg(long)]
     pub paused: bool,
     /// Print time, keys and bytes as JSON.
@@ -84,7 +84,7 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     let Restore { directory, data, to, key_file, shards, replicas, paused, json } = options;
     let files = Files::new(directory, secret_keys(key_file.as_deref())?);
     let mut restore_point = Restorable::find(&files, to.map(Timestamp::new)).map_err(refused)?;
-    // Creating the cluster reports an invalid number of shards.
+    // An invalid shard count is reported later, when the cluster is created.
     if let Some(Ok(router)) = shards.map(ShardRouter::new) {
         restore_point.place_schedules(router).map_err(refused)?;
     }
@@ -97,7 +97,7 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
             restore_point.components()
         );
     }
-    // The new cluster cannot know which authors of schedules the old one had revoked.
+    // The old cluster may have revoked a schedule's author, and the new cluster has no way to know.
     let paused = *paused || !policy.roles.is_empty();
     let fill = async |node: &ShardedRaftNode| {
         tokio_real::select! {
@@ -129,7 +129,7 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Prints the commands that issue new credentials, with the limits that the principals had.
+/// Prints the commands that reissue each principal's credentials with its original limits.
 fn print_credentials(policy: &Policy) {
     if policy.principals.is_empty() {
         return eprintln!("access control is disabled: the new ticket has full access");

@@ -89,7 +89,7 @@ pub fn run(options: &Sign) -> Result<(), Failure> {
 }
 
 impl SignatureOption {
-    /// Gives the cluster the signature, if there is one.
+    /// Sends the signature to the cluster, if one was given.
     pub async fn send(
         &self,
         client: &Client,

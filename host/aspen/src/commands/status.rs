@@ -60,10 +60,10 @@ pub struct Status {
     pub metrics_file: Option<PathBuf>,
 }
 
-/// Shards that are shown without `--shards`: as many as fit a screen.
+/// Maximum number of shards listed without `--shards`, chosen to fit on one screen.
 const SHARDS_SHOWN: usize = 16;
 
-/// The time that leaders have to report the extent of their change logs.
+/// Timeout for querying leaders about the history retained in their change logs.
 const HORIZON_WAIT: Duration = Duration::from_secs(4);
 
 /// Prints the status once or repeatedly.
@@ -78,7 +78,7 @@ pub async fn run(client: &Client, options: &Status) -> Result<(), Failure> {
         match poll_once(sample(client, options)).await {
             // The cluster may come back.
             Err(Failure::NotReached { message }) => print_line(&format!("aspen: {message}"))?,
-            // The problems are printed.
+            // The problems have already been printed.
             Err(Failure::Refused { message }) if message.is_empty() => {}
             sampled => sampled?,
         }
@@ -114,7 +114,7 @@ async fn sample(client: &Client, options: &Status) -> Result<(), Failure> {
     if diagnosis.problems().is_empty() {
         Ok(())
     } else {
-        // The output says what is wrong.
+        // The problems have already been printed.
         Err(Failure::Refused { message: String::new() })
     }
 }
@@ -126,7 +126,8 @@ pub async fn observe(client: &Client) -> Result<Observation, Failure> {
     Ok(observation)
 }
 
-/// Writes the number of problems of each check. The check `reachable` fails if no node answers.
+/// Writes the number of problems found by each check. The `reachable` check fails if no node
+/// responds.
 fn write_metrics(file: &Path, diagnosis: Option<&Diagnosis<'_>>) {
     let count = |check: &Check| Some((check.name, (check.find)(diagnosis?).len()));
     let reachable = ("reachable", usize::from(diagnosis.is_none()));
@@ -206,7 +207,8 @@ fn print_horizon(logs: &[(ShardId, ChangeLogStatus)]) -> Result<(), Failure> {
     }
 }
 
-/// Returns a line about profiles if a shard has an old one: usually all shards have the newest.
+/// Returns a notice if any shard uses an outdated function profile. Normally all shards use the
+/// latest.
 pub fn old_profiles(profiles: &Profiles) -> Option<String> {
     let Profiles { present, newest, .. } = profiles;
     let newest = newest.filter(|newest| present.iter().any(|profile| profile < newest));

@@ -57,7 +57,7 @@ pub async fn run(options: &Test) -> Result<(), Failure> {
     let engine = TestEngine::new(&component.into());
     let engine = Arc::new(engine.map_err(|error| failed("compile the component", &error))?);
     let stop = stop_signal();
-    // Only this user can enter the directory, and so reach the socket.
+    // The directory's permissions restrict the socket to the current user.
     let private = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o700)).tempdir();
     let private = private.map_err(|error| failed("create a temporary directory", &error))?;
     let socket = private.path().join("engine");
@@ -111,7 +111,8 @@ fn listen(socket: &Path, engine: Arc<TestEngine>) -> io::Result<()> {
     thread::Builder::new().spawn(accept).map(drop)
 }
 
-/// Returns the fuel of each function, preceded by that of each call if `lists_calls`.
+/// Formats the fuel usage of each function. If `lists_calls` is set, individual calls are listed
+/// first.
 fn report(calls: &[TestCall], lists_calls: bool) -> String {
     if calls.is_empty() {
         return "no test called the component".into();

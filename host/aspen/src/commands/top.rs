@@ -38,7 +38,7 @@ const FIRST_WAIT: Duration = Duration::from_millis(300);
 /// Timeout for fetching log lines, so that a leaderless shard does not delay the other metrics.
 const LOG_WAIT: Duration = Duration::from_secs(1);
 
-/// Calls whose log lines are shown.
+/// Maximum number of calls whose log lines are shown.
 const CALLS_MAX: usize = 200;
 
 /// Displays the cluster until the user quits.
@@ -113,7 +113,7 @@ async fn show(
         let mut log = CallLog::default();
         loop {
             let (sampled, ()) = tokio::join!(poll_once(sample(client)), log.fetch_more(client));
-            // The receiver lives as long as this.
+            // The receiver outlives this loop.
             let _ = reported
                 .send(sampled.map(|sample| Sample { notes: log.notes.clone(), ..sample }))
                 .await;

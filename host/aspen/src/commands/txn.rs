@@ -1,4 +1,4 @@
-//! `aspen txn`: a transaction as text, and its result.
+//! `aspen txn`: runs a transaction given as text and prints its result.
 
 use std::io::Read;
 use std::path::PathBuf;

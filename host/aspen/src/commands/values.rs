@@ -72,7 +72,7 @@ pub fn interval(text: &str) -> Result<Duration, String> {
     interval.ok_or_else(|| "expected a duration of at least 100ms, such as 5s, 10m or 1d".into())
 }
 
-/// Returns the time by this machine's clock.
+/// Returns the current time from the local clock.
 pub fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp::new(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
@@ -131,7 +131,7 @@ pub fn name(text: &str) -> Result<Name, String> {
     Name::new(text).map_err(|error| error.to_string())
 }
 
-/// Reads a file that an argument names.
+/// Reads a file given as a command-line argument.
 pub fn read_file(file: &Path) -> Result<Vec<u8>, Failure> {
     let unread = |error| format!("cannot read {}: {error}", file.display());
     std::fs::read(file).map_err(|error| Failure::Usage { message: unread(error) })

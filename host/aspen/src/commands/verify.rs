@@ -29,8 +29,8 @@ pub struct Verify {
     /// Verify this shard only [default: all, one after the other]
     #[arg(value_parser = shard_number)]
     pub shard: Option<u16>,
-    /// Print the hash of all records instead, as `backup`, `backup check` and `restore` print it.
-    /// Reads every record.
+    /// Read every record and print their combined hash instead. `backup`, `backup check` and
+    /// `restore` print the same hash.
     #[arg(long, conflicts_with = "shard")]
     pub records: bool,
     /// Hash the records as of this time: 5m (ago) or 2030-01-31T08:00:00.250Z [default: now]
@@ -41,7 +41,7 @@ pub struct Verify {
     pub json: bool,
 }
 
-/// Digits of a hash that are shown; JSON has all digits.
+/// Number of hash digits shown in text output. JSON output has the full hash.
 const DIGITS: usize = 16;
 
 /// Verifies one shard, or all.
@@ -61,7 +61,7 @@ pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
         None => router.all().collect(),
     };
     let mut table = Table::new("shard, >entry, >keys, >size, hash, replicas");
-    // On standard error, and only on a terminal.
+    // The progress bar is drawn on standard error, and only if it is a terminal.
     let bar = ProgressBar::no_length();
     let style = ProgressStyle::with_template("{msg} {bar:40} {pos}/{len} keys {per_sec}");
     bar.set_style(style.map_err(|error| Failure::Refused { message: error.to_string() })?);
@@ -124,7 +124,7 @@ fn check_results(all: &[ShardVerification]) -> Result<(), Failure> {
     }
 }
 
-/// Returns the nodes that differ in a shard, and the remedy.
+/// Describes which of a shard's replicas differ and how to repair them.
 fn difference(verified: &ShardVerification) -> Option<String> {
     let (differing, shard) = (verified.differing(), verified.shard);
     if differing.is_empty() {

@@ -1,4 +1,4 @@
-//! Converts the strings and numbers that the packages pass to the Rust client's types.
+//! Converts string and numeric arguments from the language packages into Rust client types.
 
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ use crate::arguments::{invalid, milliseconds};
 /// A way to run a function.
 #[derive(Clone, Debug)]
 pub enum CallKind {
-    /// In the log of one shard, if the preconditions hold.
+    /// Through one shard's log, if the preconditions hold.
     Call(Vec<Read>),
     /// As a cross-shard transaction.
     CrossShard,

@@ -15,7 +15,8 @@ use crate::arguments::{invalid, milliseconds};
 /// A client and its embedded store, if any, which closes with it.
 pub struct Connection {
     client: Client,
-    /// Locked while the store shuts down, so that every caller of `close` waits for that.
+    /// Held while the store shuts down, so that every caller of `close` waits for shutdown to
+    /// finish.
     store: Arc<Mutex<Option<Embedded>>>,
     is_closed: watch::Sender<bool>,
     /// The runtime that shuts down a store that was never closed.
@@ -47,7 +48,8 @@ impl Connection {
         let directory = std::path::absolute(directory);
         let directory =
             directory.map_err(|error| invalid(format!("invalid directory: {error}")))?;
-        // Use a separate task, so that the store is closed after opening if the caller cancels.
+        // Use a separate task, so that the store finishes opening and is then closed even if the
+        // caller cancels.
         let opened = spawn(async move {
             let store = aspen_node::open_sharded(directory, shards).await.map_err(open_error)?;
             Ok(Connection::new(store.client(), Some(store)))
@@ -72,13 +74,13 @@ impl Connection {
                 None => client.close().await,
             }
         });
-        // A panic was reported when it happened.
+        // If the task panicked, the panic has already been reported.
         let _ = closing.await;
     }
 
     /// Completes when [`Connection::close`] has been called.
     pub(crate) async fn closed(&self) {
-        // Fails only without a sender, and `self` holds one.
+        // This fails only if the sender is dropped, and `self` owns the sender.
         let _ = self.is_closed.subscribe().wait_for(|is_closed| *is_closed).await;
     }
 }

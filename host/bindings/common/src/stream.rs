@@ -124,8 +124,9 @@ impl Stream<Versions> {
 
 /// A watch or a consumer.
 ///
-/// An application can cancel a wait after its result has left Rust. Each request therefore states
-/// how many change sets the application has received, and the last one is kept for redelivery.
+/// An application can cancel a wait after Rust has already returned the result. Each request
+/// therefore includes the number of change sets received so far, and the last change set is kept
+/// for redelivery.
 pub struct Feed {
     source: FeedSource,
     /// The number of change sets read from the source.
@@ -192,7 +193,8 @@ impl Stream<Feed> {
         Ok(Self::feed(connection, FeedSource::Consumer(Box::new(consumer))))
     }
 
-    /// Returns the change set that follows the first `received`; `None` if the stream is closed.
+    /// Returns the next change set, given that the caller has `received` so far. Returns `None` if
+    /// the stream is closed.
     pub async fn recv(&self, received: u64) -> Result<Option<Delivery>, Error> {
         self.until_closed(async {
             let mut source = self.source.lock().await;

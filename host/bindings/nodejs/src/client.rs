@@ -347,7 +347,7 @@ impl Client {
             let is_error = value.is_err();
             let (Ok(value) | Err(value)) = value;
             let value = value.map(|value| encode_vals(&[value])).transpose();
-            // Every other kind promises that the call was not applied.
+            // All other error kinds guarantee that the call was not applied.
             let value =
                 value.map_err(|it| Error::new(ErrorKind::OutcomeUnknown, it.to_string()))?;
             let value = value.map(|value| value.to_vec().into());

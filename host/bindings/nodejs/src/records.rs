@@ -87,7 +87,7 @@ pub fn change_set(set: &ChangeSet, token: Option<String>) -> JsChangeSet {
     }
 }
 
-/// Everything that a call would do.
+/// The effects that a call would have.
 #[napi(object, js_name = "DryRun")]
 pub struct JsDryRun {
     pub reads: Vec<JsRead>,

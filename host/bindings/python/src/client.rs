@@ -47,7 +47,8 @@ pub fn connect(
     })
 }
 
-/// The first process that opened a store. Its state and function threads do not survive a fork.
+/// The ID of the first process that opened a store. The threads that manage state and run functions
+/// do not survive a fork.
 static OPENED_BY: AtomicU32 = AtomicU32::new(0);
 
 /// Opens the store in a directory, or creates one with the given shard count.

@@ -263,7 +263,8 @@ struct AbortTask(AbortHandle);
 #[pymethods]
 impl AbortTask {
     fn __call__(&self, _future: &Bound<'_, PyAny>) {
-        // No effect on a task that has delivered its result: it has no await point left.
+        // Aborting has no effect once the task has delivered its result, because no await points
+        // remain.
         self.0.abort();
     }
 }

@@ -104,7 +104,7 @@ fn integer<'a, 'py, T>(object: &'a Object<'py>, ty: &Type) -> PyResult<T>
 where
     T: FromPyObject<'a, 'py>,
 {
-    // `__index__` marks the integers of other libraries, such as NumPy's.
+    // Integer types from other libraries, such as NumPy, implement `__index__`.
     let is_integer = object.is_instance_of::<PyInt>() || object.hasattr("__index__")?;
     if object.is_instance_of::<PyBool>() || !is_integer {
         return type_error(object, format!("int ({ty})"));

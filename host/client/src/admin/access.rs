@@ -17,7 +17,7 @@ use crate::arguments::to_name;
 use crate::error::Error;
 use crate::handles::Admin;
 
-/// How long a node may take to change the list, since it waits for partitioned nodes.
+/// Timeout for an access list change. It allows time for the node to wait for partitioned peers.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Admin<'_> {
@@ -61,7 +61,7 @@ impl Admin<'_> {
     }
 
     /// Limits the work units per second that each node spends on a prefix; `None` removes the
-    /// limit. One unit is a request, 4 KiB in either direction, or a million fuel.
+    /// limit. One unit is one request, 4 KiB sent or received, or one million fuel.
     pub async fn set_budget(
         self,
         prefix: &Pattern,

@@ -25,8 +25,8 @@ impl Admin<'_> {
     }
 
     /// Like [`Self::add_node`], but called by the joining node, which proves that it holds
-    /// `secret`. The `operator` key is an administrator while the node is a member. Also returns
-    /// the keys that are administrators until the cluster has an access list.
+    /// `secret`. The `operator` key has administrator access while the node is a member. Also
+    /// returns the keys that have administrator access until an access list is created.
     pub async fn join_node(
         self,
         address: &PeerAddr,
@@ -51,8 +51,9 @@ impl Admin<'_> {
         Ok((node, clients.iter().map(|key| PeerId::from_bytes(*key.as_bytes())).collect()))
     }
 
-    /// Moves a node's replicas to other nodes where possible, then removes it. Rejected for a
-    /// healthy node while another is down, or if no node can take its replicas.
+    /// Moves a node's replicas to other nodes where possible, then removes the node. Removing a
+    /// healthy node is rejected if another node is down or if the replicas cannot be moved
+    /// elsewhere.
     ///
     /// # Errors
     /// `NotFound` if the node does not exist; `FailedPrecondition` if the change is not safe.
@@ -69,7 +70,8 @@ impl Admin<'_> {
         self.place(PlacementChange::RemoveNode { node, force: true }).await.map(|_| ())
     }
 
-    /// Moves a replica of a shard to the node `to`; from the fullest node, if `from` is `None`.
+    /// Moves a shard's replica to the node `to`. If `from` is `None`, the source is the node with
+    /// the most replicas.
     ///
     /// # Errors
     /// `NotFound` if the node does not exist; `FailedPrecondition` if the change is not safe.

@@ -22,7 +22,7 @@ impl Admin<'_> {
             .map(|_| ())
     }
 
-    /// Returns the extent of the change log of each shard.
+    /// Returns the range of history retained in each shard's change log.
     pub async fn change_logs(self) -> Result<Vec<(ShardId, ChangeLogStatus)>, Error> {
         self.client
             .read_all_shards(|shard| async move {

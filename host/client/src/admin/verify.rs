@@ -60,7 +60,8 @@ pub enum VerificationError {
         /// The last entry that it has applied.
         applied: LogIndex,
     },
-    /// The replica read no keys within the timeout, because its node is verifying others.
+    /// The replica read no keys within the timeout, because its node is busy verifying other
+    /// replicas.
     #[snafu(display("replica made no progress in {waited:?}"))]
     Stalled {
         /// The longest time that the client waits.
@@ -89,7 +90,8 @@ pub struct VerifyProgress {
 }
 
 impl ShardVerification {
-    /// Returns the hash that a majority of the replicas has; replicas without a hash count too.
+    /// Returns the hash shared by a majority of replicas. Replicas without a hash count toward the
+    /// total.
     pub fn majority(&self) -> Option<&StateHash> {
         let hashes = || self.replicas.iter().filter_map(|replica| replica.found.as_ref().ok());
         let count = |hash: &StateHash| hashes().filter(|other| *other == hash).count();
@@ -237,7 +239,8 @@ mod tests {
         check(&[Some(1), Some(1), Some(1)], Some(1), &[], true);
         check(&[Some(1), Some(2), Some(1)], Some(1), &[2], false);
         check(&[Some(1), Some(1), None], Some(1), &[], false);
-        // One hash out of three proves nothing; two different hashes do.
+        // A single hash from three replicas is inconclusive, but two different hashes prove
+        // divergence.
         check(&[Some(1), None, None], None, &[], false);
         check(&[Some(1), None, Some(2)], None, &[1, 3], false);
         check(&[Some(1), Some(2)], None, &[1, 2], false);

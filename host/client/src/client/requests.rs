@@ -24,7 +24,8 @@ use crate::session::Session;
 /// that long plus 3 s for the other replicas. An earlier retry would restart the work.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// The same for an upload of more than 2 MiB: six minutes, and as long for the other replicas.
+/// Timeout for an upload larger than 2 MiB. It allows six minutes for the leader to compile and
+/// another six for the other replicas.
 const LARGE_UPLOAD_TIMEOUT: Duration = Duration::from_secs(750);
 
 impl Client {
@@ -142,7 +143,8 @@ impl Client {
                 Outcome::Refused(Refusal::SequenceForgotten) => {
                     return Err(Error::unknown("request is older than the deduplication window"));
                 }
-                // The session does not record these, so an earlier attempt can still be applied.
+                // The session does not record these refusals, so an earlier attempt may still be
+                // applied.
                 Outcome::Refused(refusal) if refusal.is_transient() && delivery.repeated => {
                     return Err(Error::unknown(refusal));
                 }

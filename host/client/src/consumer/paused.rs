@@ -52,8 +52,8 @@ impl Admin<'_> {
         Ok(paused)
     }
 
-    /// Returns all consumer cursors. Skips effect keys with the same tags, of which there may be
-    /// millions.
+    /// Returns all consumer cursors. Skips application keys that share a consumer's tag, since
+    /// there may be millions of them.
     pub(super) async fn cursors(self) -> Result<Vec<Item>, Error> {
         let first = || ScanOptions::default().limit(1);
         let (mut rest, mut cursors) = (KeyRange::prefix(TAG), vec![]);

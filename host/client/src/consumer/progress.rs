@@ -14,11 +14,11 @@ use crate::watch::{WatchFrom, WatchOptions};
 pub enum ConsumerProgress {
     /// No changes are pending.
     Current,
-    /// The commit time of the oldest change that it has not committed.
+    /// The commit time of the oldest change that the consumer has not acknowledged.
     Behind(Timestamp),
-    /// The change log has dropped changes that it has not committed.
+    /// The change log has dropped changes that the consumer has not acknowledged.
     Expired,
-    /// It waits for an operator after a restore.
+    /// The consumer is paused after a restore until an operator resumes it.
     Paused,
 }
 
@@ -44,7 +44,7 @@ impl Admin<'_> {
             let progress = match self.client.watch(range, options).await {
                 Err(error) if error.kind() == ErrorKind::Compacted => ConsumerProgress::Expired,
                 watch => {
-                    // A new watch has the first page of each shard already.
+                    // A new watch has already fetched the first page from each shard.
                     let mut watch = watch?;
                     let sets = std::iter::from_fn(|| watch.recv().now_or_never()?.ok());
                     let oldest = sets.filter_map(without_consumers).map(|set| set.time).min();

@@ -1,4 +1,4 @@
-//! Components and the aliases that point to them: listing, describing, pointing, removing.
+//! Lists, describes, updates and removes aliases and their components.
 //!
 //! Changes are applied shard by shard. After a partial failure, repeat the request to finish.
 
@@ -51,9 +51,10 @@ impl Functions<'_> {
             .await
     }
 
-    /// Assigns `name` a component from the history of the alias `source`, like [`Self::set_alias`],
-    /// or like [`Self::canary`] if `percent` is set. Unlike those, it keeps the component's default
-    /// key scope from `source` when an administrator calls it.
+    /// Points `name` to a component from the history of the alias `source`. Behaves like
+    /// [`Self::set_alias`], or like [`Self::canary`] if `percent` is set, with one difference: when
+    /// an administrator calls it, the component keeps the default key scope that it had under
+    /// `source`.
     ///
     /// # Errors
     /// `NotFound` if `source` does not have the component.

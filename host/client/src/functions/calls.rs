@@ -162,7 +162,7 @@ impl Client {
         let ran = self.run_query(call, ReadAt::Latest, true).await?;
         match ran.dry_run {
             Some(_) => Ok(ran.into()),
-            // It is absent only for a refusal.
+            // The effects are absent only if the call was refused.
             None => reply(ran.outcome, vec![]).and(Err(Error::protocol())),
         }
     }

@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::functions::calls::to_component;
 use crate::handles::Functions;
 
-/// The position up to which log lines were read, on each shard. The default is before all lines.
+/// The read position in each shard's call log. The default is the start of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogPosition(BTreeMap<ShardId, LogIndex>);
 

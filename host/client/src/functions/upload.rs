@@ -124,7 +124,7 @@ impl Functions<'_> {
         }
     }
 
-    /// Sends the parts that the shard does not have; the shard says where to continue.
+    /// Sends the parts that the shard is missing, resuming from the offset that it reports.
     async fn send_parts(
         self,
         shard: ShardId,

@@ -9,9 +9,9 @@
 //!                                    `- do you lead? n2 no, n3 no, n2 yes
 //! ```
 //!
-//! Guarantees that a slow leader keeps its requests, since it still acknowledges packets. A node
-//! reports only its own leadership, and only if a quorum confirmed it recently. One request polls
-//! on behalf of the whole link.
+//! Guarantees that requests to a slow leader are not abandoned, since it still acknowledges
+//! packets. A node reports only its own leadership, and only if a quorum confirmed it recently. One
+//! request polls on behalf of the whole link.
 
 use std::time::Duration;
 
@@ -29,9 +29,10 @@ use super::{Attempt, Link, silent};
 /// Time without packets before a leader is suspected; less than the shortest election.
 const SILENT_AFTER: Duration = Duration::from_millis(500);
 const _: () = assert!(KEEP_ALIVE_INTERVAL.as_millis() < SILENT_AFTER.as_millis());
-/// Round trips added to [`SILENT_AFTER`]. Packets from a distant or overloaded leader arrive late.
-/// Clients that suspect it connect to all other nodes, and the handshakes overload those too. At
-/// round-trip times of 125 ms or more, the connection timeout detects a dead leader first.
+/// Number of round trips added to [`SILENT_AFTER`], because packets from a distant or overloaded
+/// leader arrive late. If clients wrongly suspect the leader, they connect to all other nodes, and
+/// the handshakes overload those nodes too. At round-trip times of 125 ms or more, the connection
+/// timeout detects a dead leader first.
 const SILENT_ROUND_TRIPS: u32 = 8;
 /// The interval between packet checks, and the initial leader polling interval, which doubles up to
 /// [`POLL_INTERVAL_MAX`].
@@ -65,7 +66,7 @@ impl Link {
     async fn leader_changed(&self, shard: ShardId, leader: &PeerAddr) {
         let started = Instant::now();
         sleep(POLL_DELAY).await;
-        // Boxed: large, and rarely needed.
+        // Box this future because it is large and rarely needed.
         Box::pin(self.poll_for_successor(shard, leader, started)).await;
     }
 

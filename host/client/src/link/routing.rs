@@ -48,7 +48,7 @@ impl Target {
 pub struct RoutingTable {
     /// The epoch of the map that `nodes` and `replicas` came from; 0 before the first map.
     epoch: u64,
-    /// The epoch of a map that was announced and not seen yet.
+    /// The epoch of a map that is known to exist but has not been fetched yet.
     announced: u64,
     nodes: Vec<PeerAddr>,
     /// Each shard's replicas at that epoch; empty before the first map.

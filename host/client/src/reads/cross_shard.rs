@@ -60,7 +60,8 @@ impl Client {
         let second = parts.iter().zip(&first).map(|((shard, keys), read)| {
             let expected = |record: &Option<Record>| match record {
                 Some(record) => Expectation::from(record),
-                // Still being absent is not enough: the key may have been created and deleted.
+                // Checking that the key is still absent is not enough, because it may have been
+                // created and deleted in between.
                 None => Expectation::UnchangedSince(read.revision),
             };
             let records = keys.iter().zip(&read.records);

@@ -132,7 +132,7 @@ impl Source {
         let Some(rest) = self.rest.clone() else { return Poll::Ready(Ok(false)) };
         self.fetch(client, wanted);
         let fetch = self.fetch.as_mut().ok_or_else(Error::protocol)?;
-        // The task panics only with a bug, and is aborted only by a drop.
+        // The task panics only if there is a bug, and is aborted only when its handle is dropped.
         let page = ready!(fetch.0.poll_unpin(context)).map_err(|_| Error::protocol());
         self.fetch = None;
         let (Page { revision, items, more }, holder) = page??;

@@ -71,7 +71,7 @@ impl OpenView {
         shards: &[ShardId],
         holders: BTreeMap<ShardId, Holder>,
     ) -> Result<OpenView, Error> {
-        // A node closes its part on all shards.
+        // One request closes the view on all of a node's shards.
         let views: BTreeSet<Holder> = holders.values().copied().collect();
         let (in_use, over) = oneshot::channel::<()>();
         let client = client.clone();

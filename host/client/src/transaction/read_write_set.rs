@@ -32,7 +32,7 @@ pub struct ReadWriteSet {
     pub present: CurrentRecords,
     /// The revision at which all reads are valid.
     pub revision: Revision,
-    /// The first error of a write, which `put` and `delete` do not report themselves.
+    /// The first write error, saved here because `put` and `delete` do not return errors.
     pub error: Option<Error>,
     /// The current records, set when an earlier read is invalidated.
     pub changed: Option<CurrentRecords>,

@@ -51,7 +51,7 @@ impl Component {
     }
 }
 
-/// A function and its arguments, without the key that decides its shard.
+/// A function call with its arguments, before the routing key is set.
 #[derive(Debug)]
 #[must_use = "a call needs a key and an await to run: `.key(..).await`"]
 pub struct Call<T, E = Infallible> {

@@ -116,7 +116,7 @@ impl FromPayload for Infallible {
     }
 }
 
-/// Types that are one case of [`Val`] each.
+/// Implements conversions for types that map to a single [`Val`] variant.
 macro_rules! plain {
     ($($rust:ty, $case:ident, $wit:literal, $from:expr;)*) => { $(
         impl FromVal for $rust {

@@ -6,10 +6,10 @@
 //! batch  [ up to 12:00:03                ] [ up to 12:00:07 ]
 //! ```
 //!
-//! Guarantees that a copy that applies batches in order matches a past state of the store after
-//! each batch. Cross-shard transactions are never split, and a client's commit never appears
-//! without its earlier ones. A batch costs one log entry per shard, unless the shard already has
-//! later entries.
+//! Guarantees that a copy built by applying batches in order matches a past state of the store
+//! after each batch. Cross-shard transactions are never split, and a commit is never delivered
+//! before the same client's earlier commits. A batch costs one log entry per shard, unless the
+//! shard already has later entries.
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ pub struct OrderedWatch {
     waiting: Option<Timestamp>,
     /// The position in each shard's change log.
     positions: Vec<(ShardId, ChangesFrom)>,
-    /// Change sets that were read and are later than the last batch.
+    /// Buffered change sets that are newer than the last batch.
     later: Vec<ChangeSet>,
     /// Signals that something changed.
     changes: Watch,

@@ -55,7 +55,7 @@ impl Future for Fetch {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Arrival> {
         let at = self.at;
-        // The task panics only with a bug, and is aborted only by a drop.
+        // The task panics only if there is a bug, and is aborted only when its handle is dropped.
         let page = self.page.poll_unpin(context);
         page.map(|page| Arrival { at, page: page.unwrap_or_else(|_| Err(Error::protocol())) })
     }
@@ -139,7 +139,7 @@ impl Source {
         self.page = page.sets.into_iter();
     }
 
-    /// Starts to fetch the page after the last one taken, after a pause.
+    /// Starts fetching the next page after a delay.
     pub fn fetch(&self, client: &Client, at: usize, pause: Duration) -> Fetch {
         let from = ChangesFrom::After(self.through);
         let request = ChangesRequest { from, ..self.request.clone() };

@@ -24,8 +24,9 @@ use crate::error::{Error, ErrorKind};
 /// Keys per step. Applying them blocks the shard's other writes for about a millisecond.
 const STEP_KEYS: usize = 128;
 
-/// Bytes of keys and values that one step removes, unless its first record is larger. The change
-/// log keeps the old values of a revision only up to a limit, and historical reads need them.
+/// Maximum bytes of keys and values deleted per step, though a step always deletes at least one
+/// record. Historical reads need the old values, and the change log limits their total size per
+/// revision.
 const STEP_BYTES: usize = 1 << 20;
 
 /// Keys fetched per request. Request overhead dominates, and reads do not block other clients.
@@ -120,7 +121,7 @@ fn reserve_slot(next_step: &Mutex<Instant>) -> Instant {
     *next
 }
 
-/// Returns the request for the records of the next steps.
+/// Builds the request that fetches the next records to delete.
 fn first_keys(shard: ShardId, range: KeyRange) -> ScanRequest {
     let (reads, consistency, view) = (vec![], Consistency::Linearizable, None);
     let (limit, bytes) = (PAGE_KEYS, u32::MAX);

@@ -62,7 +62,8 @@ impl Grant {
         self.permissions.iter().any(|held| held.includes(wanted))
     }
 
-    /// Fails with the permission unless the grant has it.
+    /// Checks that the grant has a permission, and otherwise returns the missing permission as the
+    /// error.
     pub fn must(&self, wanted: Permission) -> Result<(), Permission> {
         if self.allows(&wanted) { Ok(()) } else { Err(wanted) }
     }
@@ -87,7 +88,7 @@ impl Grant {
         self.must(Permission::Write(Pattern::all()))
     }
 
-    /// Fails unless the client may write some key.
+    /// Fails unless the client may write at least one key.
     pub fn write_any(&self) -> Result<(), Permission> {
         let writes = |held: &Permission| matches!(held, Permission::Write(_) | Permission::Admin);
         if self.permissions.iter().any(writes) { Ok(()) } else { self.write_all() }
@@ -104,7 +105,8 @@ impl Grant {
         let component = Pattern::of_name(name.as_str());
         let wanted = Permission::Run { mode, component, function: Pattern::of_name(function) };
         self.must(wanted).map_err(|mut needs| {
-            // No permission can name such a function, and the client could not decode one that did.
+            // This function name is not valid in a permission, so the client could not decode a
+            // denial that contained it.
             if let Permission::Run { function, .. } = &mut needs
                 && (function.begin().is_empty() || check_names(function).is_err())
             {
@@ -114,7 +116,7 @@ impl Grant {
         })
     }
 
-    /// Returns the client as the deployer of a component, with the keys that it may touch.
+    /// Returns the deployer record for this client, including the keys that it may access.
     pub fn deployer(&self, owner: Owner) -> Tenant {
         let mut tenant = Tenant::from(owner);
         for permission in &self.permissions {
@@ -165,7 +167,7 @@ impl Grant {
         self.must(Permission::Deploy(Pattern::of_name(name.as_str())))
     }
 
-    /// Fails unless the client may upload components under some name.
+    /// Fails unless the client may upload components under at least one name.
     pub fn deploy_any(&self) -> Result<(), Permission> {
         let deploys = |held: &Permission| matches!(held, Permission::Deploy(_) | Permission::Admin);
         let is_allowed = self.permissions.iter().any(deploys);

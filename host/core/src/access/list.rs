@@ -44,8 +44,8 @@ pub struct Principal {
     pub roles: Vec<Name>,
     /// The time at which the key expires; `None` means never.
     pub until: Option<Timestamp>,
-    /// The limit in work units per second per node; `None` means unlimited. One unit is a request,
-    /// 4 KiB in either direction, or a million fuel.
+    /// The limit in work units per second per node; `None` means unlimited. One unit is one
+    /// request, 4 KiB sent or received, or one million fuel.
     pub budget: Option<u32>,
 }
 
@@ -124,7 +124,7 @@ pub enum AccessError {
          rotate {principal} --finish`"
     ))]
     Rotating { principal: Name },
-    /// An invitation is used once per key, so a new key would make it usable again.
+    /// Invitations cannot be rotated. Their use is tracked by key, so a new key would allow reuse.
     #[snafu(display("{principal} is an invitation: create a new one with `aspen auth invite`"))]
     Invitation { principal: Name },
     /// Only rotation can change a principal's key, so permissions are not reassigned by mistake.
@@ -352,7 +352,7 @@ impl AccessList {
         } else if let Some(principal) = holder {
             return KnownKeySnafu { principal }.fail();
         } else {
-            // Without an overlap the caller wants every earlier key gone.
+            // A zero overlap revokes all earlier keys.
             let has_two = until > now && held.previous.is_some_and(|it| it.until > now);
             ensure!(!has_two, RotatingSnafu { principal: principal.clone() });
             Some(PreviousKey { key: held.key, until })

@@ -38,8 +38,8 @@ pub enum Permission {
     Sign(Pattern),
 }
 
-/// A way to run a function. No mode implies another: a function that counts failed attempts relies
-/// on its writes, and only a call commits them.
+/// A way to run a function. Permission for one mode does not imply another. For example, a function
+/// that counts failed attempts could be bypassed in a mode that does not commit its writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RunMode {
     /// `call`: the writes commit.

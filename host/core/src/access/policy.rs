@@ -15,7 +15,8 @@ use crate::key::Pattern;
 /// The access policy of a cluster. A cluster without an access list has no roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    /// The roles. An alias that a role may sign requires signed components.
+    /// The roles. If any role has `sign` permission for an alias, that alias requires signed
+    /// components.
     pub roles: BTreeMap<Name, Vec<Permission>>,
     /// Function key scopes, by alias pattern.
     pub key_scopes: BTreeMap<Pattern, Vec<Pattern>>,

@@ -4,8 +4,9 @@
 //! | tenant A | tenant B | tenant C | reserve |    a quarter each
 //! ```
 //!
-//! Guarantees that one tenant (a principal without `admin`) holds at most a quarter of a resource,
-//! and that no tenant takes the last quarter. Out of scope: rates, which budgets bound.
+//! Guarantees that a tenant (a principal without `admin`) holds at most a quarter of a resource,
+//! and that the last quarter is reserved for administrators. Out of scope: rate limits, which are
+//! enforced by budgets.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +46,7 @@ pub fn is_within_share(owner: Owner, own: usize, total: usize, capacity: usize) 
 /// The units of one resource that each owner holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ledger {
-    /// No entry is zero.
+    /// Usage by owner. Owners with no usage have no entry.
     by_owner: BTreeMap<Owner, usize>,
     total: usize,
 }
@@ -81,8 +82,9 @@ impl Ledger {
         }
     }
 
-    /// Returns the owner that must give way in a resource that evicts instead of refusing: `owner`
-    /// if it is above its share, or the largest holder if the resource is above `capacity`.
+    /// Selects the owner to evict from, for resources that use eviction instead of rejecting
+    /// requests. Returns `owner` if it exceeds its share, or the largest holder if total usage
+    /// exceeds `capacity`.
     pub fn excess(&self, owner: Owner, capacity: usize) -> Option<Owner> {
         if !owner.is_admin() && self.held(owner) > share_of(capacity) {
             return Some(owner);

@@ -32,8 +32,9 @@ pub struct Deploy<'a> {
 }
 
 impl Deploy<'_> {
-    /// Returns the new target of an alias. An administrator who returns to one of the alias's own
-    /// components keeps its deployer: a rollback must not give a tenant's code every key.
+    /// Returns the new target of an alias. If an administrator reverts to a component that the
+    /// alias already references, the original deployer is kept. Otherwise a rollback would give a
+    /// tenant's code access to all keys.
     fn target(&self, before: Option<&Alias>, component: ComponentHash) -> AliasTarget {
         let earlier = || {
             let canary = before?.canary.iter().map(|canary| &canary.pointed);
@@ -77,7 +78,7 @@ pub fn upload<S: State>(
     store(state, functions, deploy, name, bytes)
 }
 
-/// Stores a component of either class and points an alias to it.
+/// Stores a small or large component and points an alias to it.
 pub fn store<S: State>(
     state: &mut S,
     functions: &dyn Functions,
@@ -180,7 +181,7 @@ pub fn exists<S: State>(state: &S, component: &ComponentHash) -> Result<bool, Ho
     Ok(!is_part && state.has_component(component)?)
 }
 
-/// True if the alias exists, or one more alias fits.
+/// Returns true if the alias exists or the alias limit has not been reached.
 fn has_capacity<S: State>(state: &S, name: &Name) -> Result<bool, HostError> {
     Ok(state.alias(name)?.is_some() || state.aliases()?.len() < ALIASES_MAX)
 }
@@ -212,7 +213,8 @@ fn check_share<S: State>(
     if !own.insert(component) {
         return Ok(None);
     }
-    // A stored component takes no capacity, but the tenant keeps it from being removed.
+    // A component that is already stored needs no extra capacity, but the tenant's reference
+    // prevents its removal.
     let is_new = !state.has_component(&component)?;
     let total = |stored: u64| if is_new { stored as usize + 1 } else { 0 };
     if !is_within_share(owner, own.len(), total(header.components), COMPONENTS_MAX) {
@@ -235,8 +237,9 @@ fn is_stored_large<S: State>(state: &S, component: &ComponentHash) -> Result<boo
     Ok(state.component(component)?.is_some_and(|bytes| bytes.len() > COMPONENT_BYTES_MAX))
 }
 
-/// Forgets the oldest large component that a tenant deployed under `name`, unless it is current.
-/// Returns false if there is none. Without this, a few deployments would exhaust the share.
+/// Drops the oldest large component that a tenant deployed under `name` from the alias's history,
+/// unless it is the current one. Returns false if there is none to drop. Without this, a few
+/// deployments would exhaust the tenant's share.
 pub fn forget_oldest_large<S: State>(
     state: &mut S,
     owner: Owner,

@@ -85,8 +85,8 @@ fn is_another_meant(view: &impl View, ran: &FunctionRun) -> Result<bool, HostErr
     Ok(!is_skipped && meant != Some(ran.component))
 }
 
-/// Aborts an attempt without a decision here: unlocks it, and remembers the abort for as long as
-/// the attempt could still be prepared.
+/// Aborts an attempt that has no decision on this shard. Releases its locks and records the abort
+/// for as long as a late prepare could still be accepted.
 pub fn abandon<S: State>(state: &mut S, context: &Context, txn: &TxnId) {
     if state.resident().locks.decision(txn).is_some() {
         return;

@@ -65,7 +65,7 @@ pub struct Resolved {
 }
 
 impl Resolved {
-    /// Returns the tenant that deployed the component for `call`, if a tenant did.
+    /// Returns the tenant that deployed the component for `call`, if any.
     pub fn deployer(&self, call: &Call) -> Option<&Tenant> {
         self.alias.as_ref()?.target(call.component.name()?, &call.key).deployer.as_deref()
     }

@@ -90,8 +90,8 @@ fn vote<S: State>(state: &S, part: &Transact, prepare_id: u64) -> Result<Effect,
     })
 }
 
-/// Returns the results that the operations will have. Their keys are locked, so nothing changes
-/// until then.
+/// Computes the results that the operations will have at commit. Their keys are locked, so the
+/// results cannot change in the meantime.
 fn results(
     view: &impl View,
     operations: &[Operation],

@@ -42,7 +42,7 @@ pub fn set<S: State>(
     Ok(Outcome::QuotaSet)
 }
 
-/// Counts the next keys of a new quota, if there is one.
+/// Counts the next batch of existing keys for a newly created quota, if any.
 pub fn count<S: State>(state: &mut S) -> Result<(), HostError> {
     if let Some(quota) = state.resident().quotas.first_uncounted() {
         let quota = quota.count_on(state.view())?;
@@ -89,7 +89,8 @@ fn check_growth<S: State>(
             refusal(resident.quotas.get(prefix)?, context, reserved(prefix), *more)
         })
     };
-    // Far from the limit, an upper bound on the reservations avoids reading their keys.
+    // When usage is far below the limit, use an upper bound on the reservations to avoid reading
+    // their keys.
     let (keys, bytes) = resident.locks.size();
     if refusal_with(&|_| Amount { keys, bytes }).is_none() {
         return Ok(None);

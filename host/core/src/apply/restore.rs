@@ -17,7 +17,7 @@ use crate::refusal::Refusal;
 use crate::state::{Resident, State};
 use crate::view::HostError;
 
-/// Adds what the shard does not have yet.
+/// Applies a backup part, skipping anything that the shard already has.
 pub fn restore<S: State>(
     state: &mut S,
     context: &Context,

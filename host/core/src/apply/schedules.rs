@@ -43,7 +43,7 @@ pub fn schedule<S: State>(
     Ok(Outcome::Scheduled { due })
 }
 
-/// Returns true if `owner` may have a schedule of this name.
+/// Returns true if creating or replacing this schedule keeps `owner` within its share.
 fn is_in_share<S: State>(state: &S, owner: Owner, name: &Name) -> bool {
     let schedules = &state.resident().schedules;
     let own = || schedules.iter().filter(|(_, schedule)| schedule.owner() == owner).count();

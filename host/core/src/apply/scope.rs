@@ -49,7 +49,8 @@ struct ScopedView<'a> {
 }
 
 impl ScopedView<'_> {
-    /// Returns the fault for touching `keys`, which all have `tag` if there is one.
+    /// Returns the fault that accessing `keys` would cause, if any. If `tag` is set, all the keys
+    /// have that tag.
     fn fault(&self, keys: Pattern, tag: Option<&[u8]>) -> Option<GuestFault> {
         if self.keys.is_some_and(|scope| !scope.iter().any(|allowed| allowed.includes(&keys))) {
             return Some(GuestFault::OutOfScope { keys });

@@ -68,9 +68,9 @@ pub fn run<S: State>(
     Ok(Effect::Done { outcome, called: None })
 }
 
-/// Refuses if a referenced lease belongs to another shard or owner, or does not exist when its
-/// operation runs, or if lease or key limits are exceeded. A lease that backs a TTL cannot be
-/// referenced; it is removed with its key.
+/// Validates a transaction's use of leases. Each referenced lease must belong to this shard and
+/// owner, and must exist when its operation runs. The lease and key limits must also hold. A lease
+/// that backs a TTL cannot be referenced; it is removed with its key.
 fn check_leases(
     resident: &Resident,
     context: &Context,
@@ -121,7 +121,8 @@ fn check_leases(
     full.map_or(Ok(()), |(lease, _)| Err(Refusal::LeaseFull { lease }))
 }
 
-/// Refuses unless `owner` may get `more` leases, besides those reserved for prepared transactions.
+/// Checks that `owner` can be granted `more` leases in addition to those reserved for prepared
+/// transactions.
 pub fn check_grants(resident: &Resident, owner: Owner, more: usize) -> Result<(), Refusal> {
     let (held, reserved) = (resident.leases.held(), resident.locks.leases());
     let own = || held.held(owner) + reserved.held(owner) + more;
@@ -135,8 +136,9 @@ pub fn check_grants(resident: &Resident, owner: Owner, more: usize) -> Result<()
     }
 }
 
-/// Refuses revocations that would hold up the shard, or make a change set so large that the change
-/// log restarts and every watch and backup of the shard loses its position.
+/// Refuses revocations that would stall the shard or produce an oversized change set. An oversized
+/// change set resets the change log, which invalidates the position of every watch and backup on
+/// the shard.
 fn check_revoked(
     leases: &Leases,
     revoked: &BTreeSet<LeaseId>,

@@ -29,7 +29,7 @@ pub struct Writer<'a, S: State> {
     owner: Owner,
     digest: DigestBuilder,
     changed: bool,
-    /// For the change log, unless it is off.
+    /// The changes to append to the change log, or `None` if it is disabled.
     changes: Option<Changes>,
 }
 
@@ -127,7 +127,7 @@ impl<'a, S: State> Writer<'a, S> {
         }
     }
 
-    /// Writes `value`; `is_new` is false if the key had the value before.
+    /// Writes `value`. `is_new` is false if the key keeps its existing value.
     fn set(
         &mut self,
         key: &Key,
@@ -227,7 +227,7 @@ impl<'a, S: State> Writer<'a, S> {
 enum Holder {
     /// A key whose TTL the lease implements.
     Key,
-    /// A client, which may learn the shard from the id.
+    /// A client. The shard, if given, is encoded in the lease ID.
     Client(Option<ShardId>),
 }
 

@@ -11,8 +11,8 @@
 //! time, and messages may arrive in any order.
 //!
 //! Out of scope: recovery after the driver stops; locks and decisions are replicated, so any leader
-//! can resume from them. Also out of scope is `Command::Conclude`, which logs any outcome other
-//! than a decision before the client receives it.
+//! can resume from them. Also out of scope is `Command::Conclude`: if a request ends without a
+//! decision, that command logs its outcome before the client is answered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +51,7 @@ pub enum Action {
     Decide(Decide),
     /// Propose the finish on this shard until it is applied, then report completion.
     Finish(ShardId, Finish),
-    /// Propose that the coordinator's shard forgets the attempt.
+    /// Propose removing the record of this attempt from the coordinator's shard.
     Forget,
     /// Reply to the client. The remaining steps run in the background.
     Reply(CoordinatorReply),
@@ -133,7 +133,8 @@ impl Coordinator {
     }
 
     fn answered(&mut self, shard: ShardId, answer: Option<Bytes>) -> Vec<Action> {
-        // A late vote is not counted; if it holds locks, some leader asks for the decision.
+        // A late vote is not counted. If the shard that sent it holds locks, its leader will
+        // eventually ask for the decision.
         if self.phase != Phase::Preparing {
             return vec![];
         }
@@ -155,7 +156,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns the decision that the votes allow, or the reply to the client if there is none.
+    /// Tallies the votes. Returns the decision to propose or, if the votes do not allow one, the
+    /// reply to send to the client.
     fn count(&self) -> Result<Decide, CoordinatorReply> {
         let mut votes: BTreeMap<ShardId, Vote> = BTreeMap::new();
         let (mut conflicts, mut conflict_at) = (Conflicts::default(), None);

@@ -37,7 +37,7 @@ pub struct ReadAhead {
     need: RefCell<Option<Need>>,
 }
 
-/// The read that blocked a run.
+/// The missing data that caused a run to stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Need {
     /// Keys, sorted and deduplicated.
@@ -84,8 +84,9 @@ impl ReadAhead {
         self.check()
     }
 
-    /// Adds one page from each shard that the range spans. The known part extends to the earliest
-    /// end of a non-final page; items beyond that are fetched again.
+    /// Adds one page from each shard that the range spans. If some shards have more pages, the
+    /// range is complete only up to the point where the earliest of their pages ends. Items beyond
+    /// that point are fetched again.
     pub fn knows_pages(
         &mut self,
         rest: &KeyRange,
@@ -160,7 +161,8 @@ impl ReadAhead {
         keys.chain(ranges).collect()
     }
 
-    /// Returns the record of a key, if a read of the key or a scan has it in the read set.
+    /// Returns the record of a key that is already in the read set, from either a point read or a
+    /// scan.
     fn record(&self, key: &Key) -> Option<Option<Record>> {
         let scanned = || self.scans.iter().find_map(|scan| scan.record(key)).cloned().map(Some);
         self.records.get(key).cloned().or_else(scanned)

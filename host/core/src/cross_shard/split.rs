@@ -1,11 +1,12 @@
 //! [`Split`]: a transaction partitioned by shard.
 //!
 //! Guarantees that each read and operation is assigned to one shard. A range that is not limited to
-//! one tag reads every shard. Range reads assert "unchanged since this revision", and revisions are
-//! per shard, so each shard gets its own read. All shards then participate in the commit, so such
-//! ranges are rejected in clusters with more than [`TXN_SHARDS_MAX`] shards. Out of scope: reading
-//! the range. The reader (a client or a function's [`ReadAhead`](super::ReadAhead)) fetches a page
-//! from every shard concurrently, and knows the range up to the earliest page end.
+//! one tag must be read on every shard. Range reads assert "unchanged since this revision", and
+//! revisions are per shard, so each shard gets its own read. All shards then participate in the
+//! commit, so such ranges are rejected in clusters with more than [`TXN_SHARDS_MAX`] shards. Out of
+//! scope: reading the range. The reader (a client or a function's [`ReadAhead`](super::ReadAhead))
+//! fetches a page from every shard concurrently; the merged result is complete up to the point
+//! where the earliest page ends.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! [`Command`]: the effect of an entry of a shard's log. [`Entry`]: the entry itself.
+//! [`Entry`]: an entry in a shard's log. [`Command`]: the operation that the entry performs.
 //!
 //! Serialized types: their field order and variant numbers are pinned by the golden vectors in
 //! `tests/codec`; new variants go to the end.
@@ -21,11 +21,11 @@ use crate::transaction::Transact;
 use crate::two_phase::{Decide, Decision, Finish, Prepare};
 use crate::view::Record;
 
-/// An entry in a shard's log: a command and all other inputs to its outcome.
+/// An entry in a shard's log: a command, plus every other input that determines its outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The clock of the leader that proposed the entry. Entry time is the highest stamp so far, or
-    /// a later time that a command follows: see [`Command::follows`].
+    /// The leader's clock reading when it proposed the entry. Entry time is the highest stamp so
+    /// far, unless a command has carried a later time from another shard: see [`Command::follows`].
     pub stamp: Timestamp,
     /// A random number for guests, drawn by the leader that proposed the entry.
     pub seed: u64,
@@ -38,7 +38,7 @@ pub struct Entry {
     pub command: Command,
 }
 
-/// The effect of an entry.
+/// The operation that an entry performs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Opens a session. A retry opens a second one, which eventually expires.
@@ -61,18 +61,19 @@ pub enum Command {
     },
     /// Points an alias to a stored component.
     Point {
-        /// The alias, old or new.
+        /// The alias to create or update.
         name: Name,
         component: ComponentHash,
-        /// The alias from which an administrator copies the component's default key scope. A
-        /// tenant's own permissions apply instead.
+        /// If the caller is an administrator, the component's default key scope is copied from this
+        /// alias. If the caller is a tenant, the tenant's own permissions apply instead.
         source: Option<Name>,
     },
     /// Sends a share of an alias's calls to another stored component.
     Canary {
         /// An existing alias.
         name: Name,
-        /// The component and its percentage of key tags; `None` removes the canary.
+        /// The canary component and the percentage of key tags routed to it; `None` removes the
+        /// canary.
         canary: Option<(ComponentHash, u8)>,
         /// As in [`Command::Point`].
         source: Option<Name>,
@@ -83,7 +84,7 @@ pub enum Command {
     Schedule(NewSchedule),
     /// Cancels a schedule.
     Unschedule {
-        /// The name on this shard.
+        /// The name of the schedule on this shard.
         name: Name,
     },
     /// Validates and locks this shard's part of a cross-shard transaction. Proposed by nodes.
@@ -97,8 +98,8 @@ pub enum Command {
     Conclude(Box<Outcome>),
     /// Forgets decisions that every shard has applied. Proposed by nodes.
     Forget(Vec<TxnId>),
-    /// Advances entry time, which triggers expiration and lets a new quota count more keys.
-    /// Proposed by the leader.
+    /// Advances entry time, which triggers expiration and continues the initial key count for a new
+    /// quota. Proposed by the leader.
     Tick,
     /// Changes the shard's function profile. Proposed by the leader once every replica has reported
     /// support for it.
@@ -118,7 +119,7 @@ pub enum Command {
     Noop,
     /// Loads part of a backup into a shard that is not yet serving clients.
     Restore(Box<RestoredPart>),
-    /// Bounds the data under a prefix.
+    /// Sets or removes the quota on the data under a prefix.
     SetQuota {
         /// The key prefix to limit.
         prefix: Pattern,
@@ -132,7 +133,7 @@ pub enum Command {
     /// Removes a tenant's sessions, schedules and unfinished uploads.
     Release {
         owner: Owner,
-        /// Also expires its leases and TTLs, which deletes their keys.
+        /// If true, also expires the tenant's leases and TTLs, which deletes the attached keys.
         leases: bool,
     },
 }
@@ -243,13 +244,14 @@ pub struct RestoredPart {
     pub records: Vec<(Key, Record)>,
     /// Set only in the last part.
     pub schedules: Vec<(Name, Schedule)>,
-    /// The alias components that tenants deployed. Set only in the last part.
+    /// Records which tenant deployed each of an alias's components. Set only in the last part.
     pub deployers: Vec<(Name, ComponentHash, Tenant)>,
     /// True for the final part, which restarts the lease timers.
     pub is_last: bool,
 }
 
 impl RestoredPart {
-    /// An unreachable base time that keeps restored leases from expiring before the last part.
+    /// A base time far in the future, which keeps restored leases from expiring before the last
+    /// part is applied.
     pub const DUE: Timestamp = Timestamp::new(1 << 62);
 }

@@ -37,15 +37,15 @@ pub enum Outcome {
     Conflict {
         /// The revision of the shard at which the conflicts were found.
         revision: Revision,
-        /// Every read that failed, in the order of the read set. A range names each key in it that
-        /// changed. At most [`crate::limits::CONFLICTS_MAX`] in all.
+        /// Every read that failed validation, in read set order. For a range read, each changed key
+        /// is listed separately. At most [`crate::limits::CONFLICTS_MAX`] in total.
         conflicts: Vec<ConflictError>,
     },
     /// The function returned; its writes are committed.
     Returned {
         /// The shard's revision after the call.
         revision: Revision,
-        /// The results (none or one), as [`crate::val::decode_vals`] reads them.
+        /// The result (zero or one value), to be decoded with [`crate::val::decode_vals`].
         values: Bytes,
         /// Fuel used.
         fuel: Fuel,
@@ -54,7 +54,7 @@ pub enum Outcome {
     },
     /// The function returned an error; it wrote nothing.
     Aborted {
-        /// The error's payload (none or one value), as [`crate::val::decode_vals`] reads it.
+        /// The error's payload (zero or one value), to be decoded with [`crate::val::decode_vals`].
         error: Bytes,
         /// Fuel used.
         fuel: Fuel,
@@ -129,8 +129,8 @@ impl Outcome {
         bytes.get(1) == Some(&0)
     }
 
-    /// True if an encoded outcome is a commit or a function's own result, which the host adds no
-    /// keys to. Does not decode the rest.
+    /// True if an encoded outcome is a commit or a function's own result. The host does not add any
+    /// keys to such outcomes. Decodes only the header.
     pub fn is_result(encoded: &[u8]) -> bool {
         // The variants `Committed`, `Returned` and `Aborted`; golden vectors pin them.
         matches!(encoded.get(1), Some(2 | 4 | 5))
@@ -168,10 +168,11 @@ pub enum OutcomeKind {
 /// The result of a call that changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryReply {
-    /// The outcome that the call would have as an entry. Its revision is that of the state if the
-    /// call wrote nothing, else the revision that its writes would have.
+    /// The outcome that the call would have if it were applied as a log entry. If the call wrote
+    /// nothing, the outcome carries the shard's current revision; otherwise it carries the revision
+    /// that the writes would be assigned.
     pub outcome: Outcome,
-    /// The call's other activity; set only for dry runs and faulted queries.
+    /// The call's reads, writes and log output; set only for dry runs and faulted queries.
     pub dry_run: Option<DryRun>,
 }
 

@@ -1,9 +1,9 @@
 //! [`CallLog`]: call logs, faults and per-function metrics.
 //!
 //! Guarantees that each call is recorded once, under its log index. Indexes are the same on every
-//! replica, so a reader can resume at another one. The call log is not replicated: it is in memory,
-//! bounded, and reset on restart. A cross-shard call is recorded at its decision entry, which
-//! describes what it did. Out of scope: queries, which bypass the log.
+//! replica, so a reader can resume on a different replica. The call log is not replicated: it is in
+//! memory, bounded, and reset on restart. A cross-shard call is recorded at its decision entry,
+//! which describes what the call did. Out of scope: queries, which bypass the log.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -87,8 +87,8 @@ impl CallLog {
         while self.bytes > CALL_LOG_BYTES_MAX && self.evict().is_some() {}
     }
 
-    /// Evicts the oldest record of the caller with the most bytes, so a flood affects only its
-    /// source.
+    /// Evicts the oldest record of the caller that uses the most space, so that a caller who floods
+    /// the log loses only its own records.
     fn evict(&mut self) -> Option<()> {
         let (&caller, held) = self.bytes_by_caller.iter_mut().max_by_key(|(_, held)| **held)?;
         let oldest = self.notes.iter().position(|(_, note)| note.caller == caller)?;

@@ -19,7 +19,7 @@ pub const CAUSE: &str = "failed: ";
 /// The prefix of the cause that the host reports for [`GuestFault::OutOfFuel`].
 pub const FUEL_CAUSE: &str = "in function ";
 
-/// The remedy for accessing keys on other shards.
+/// The hint shown when a function accesses keys on other shards.
 const ONE_TAG: &str = "use the same {tag} in all keys, or call with --cross-shard";
 
 /// A guest failure. It is the same on every replica and does not affect later calls.
@@ -27,7 +27,8 @@ const ONE_TAG: &str = "use the same {tag} in all keys, or call with --cross-shar
 pub enum GuestFault {
     /// The guest used all its fuel.
     OutOfFuel,
-    /// The guest ran into `unreachable`: a panic in most languages, or the call depth limit.
+    /// The guest executed `unreachable`. In most languages this means a panic; it also occurs when
+    /// the call depth limit is exceeded.
     Unreachable,
     /// The guest exceeded its memory or table limit and could not continue.
     OutOfMemory,
@@ -55,9 +56,10 @@ pub enum GuestFault {
     Trap,
     /// The guest accessed keys outside its alias's key scope.
     OutOfScope { keys: Pattern },
-    /// The guest scanned a range that may have keys on several shards, and the call runs on one.
+    /// During a single-shard call, the guest scanned a range that may span several shards.
     RangeSpansShards { keys: Pattern },
-    /// The guest touched keys without the tag of the call's key, where the tag rule is enforced.
+    /// The call is restricted to the tag of its routing key, but the guest accessed keys that do
+    /// not have that tag.
     OtherTag { keys: Pattern },
     /// The guest asked for the revision of its writes in a cross-shard call.
     RevisionUnknown,

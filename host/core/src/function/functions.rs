@@ -22,7 +22,7 @@ use crate::view::{HostError, View};
 /// Everything that a call depends on besides the view.
 #[derive(Clone, Debug)]
 pub struct CallInput<'a> {
-    /// The component; the view has its bytes.
+    /// The component to run; its bytes are read from the view.
     pub component: ComponentHash,
     pub function: &'a str,
     pub args: &'a Bytes,

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 /// (hdrhistogram.org), with one fewer significant digit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Histogram {
-    /// The buckets; those beyond the last are empty. The first four are 0 to 3; the others begin at
-    /// `(4 + n % 4) << (n / 4 - 1)`.
+    /// The count for each bucket; trailing empty buckets are omitted. The first four buckets hold
+    /// the values 0 to 3. After that, bucket n starts at `(4 + n % 4) << (n / 4 - 1)`.
     counts: Vec<u64>,
     sum: u64,
 }
@@ -58,7 +58,7 @@ impl Histogram {
         self.counts.iter().take(buckets).sum()
     }
 
-    /// Returns the mean, rounded down; 0 without values.
+    /// Returns the mean, rounded down, or 0 if the histogram is empty.
     pub fn mean(&self) -> u64 {
         self.sum.checked_div(self.total()).unwrap_or(0)
     }

@@ -21,8 +21,9 @@ pub struct Manifest {
 }
 
 impl Manifest {
-    /// Returns the functions of an earlier component that this one breaks, each with its current
-    /// counterpart. Parameter names may differ, since arguments are positional.
+    /// Returns the functions of an earlier component that this component removes or changes
+    /// incompatibly, each paired with its new signature, if any. Parameter names may differ, since
+    /// arguments are positional.
     pub fn breaks<'a>(
         &'a self,
         before: &'a Manifest,

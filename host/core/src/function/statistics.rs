@@ -18,7 +18,7 @@ pub struct FunctionStatistics {
     pub function: String,
     /// Calls that returned.
     pub returned: u64,
-    /// Calls that ended with the error case of the function.
+    /// Calls in which the function returned an error.
     pub aborted: u64,
     /// Faults by kind, each with an example and a count.
     pub faulted: Vec<(GuestFault, u64)>,

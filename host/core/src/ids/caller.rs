@@ -23,8 +23,8 @@ pub struct CallerPrincipal {
 
 /// The principal that holds a lease, a session or another shared resource.
 ///
-/// It is the SeaHash of the principal's name, so it outlasts key rotation and a restore. Only
-/// administrators choose names, so the hash need not resist forgery.
+/// The value is the SeaHash of the principal's name, so it stays the same across key rotations and
+/// restores. Only administrators choose names, so the hash need not resist forgery.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -72,7 +72,7 @@ impl fmt::Debug for ComponentHash {
 pub enum ComponentRef {
     /// The component that the alias points to when the entry is applied.
     Name(Name),
-    /// This component.
+    /// The component with this exact hash.
     Hash(ComponentHash),
 }
 
@@ -99,7 +99,7 @@ impl FromStr for ComponentRef {
         };
         match hash.parse() {
             Ok(hash) => Ok(ComponentRef::Hash(hash)),
-            // The colon makes it an invalid name too.
+            // The text contains a colon, so parsing it as a name fails too.
             Err(_) => Name::new(text).map(ComponentRef::Name),
         }
     }

@@ -18,7 +18,7 @@ use snafu::{OptionExt, Snafu};
 use super::number::ShardId;
 use crate::error_text::debug_is_text;
 
-/// A lease: its shard, and its number there, 1-based; 0 means none.
+/// A lease id: a shard and a 1-based lease number within that shard. 0 means no lease.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -114,7 +114,7 @@ mod tests {
             let id: LeaseId = text.parse().unwrap();
             assert_eq!((id.to_string(), id.shard()), (text.into(), shard.map(ShardId::new)));
         }
-        // SQLite and JSON have signed numbers.
+        // Ids must fit in a signed integer for SQLite and JSON.
         assert!(LeaseId::new(u64::MAX >> 16).on(ShardId::new(255)).get() < i64::MAX as u64);
         for wrong in ["", "2", "l", "7:", ":2", "7:2:1", "-1:2", "65536:1", "0:281474976710656"] {
             assert_eq!(wrong.parse::<LeaseId>(), Err(LeaseIdError), "{wrong}");

@@ -67,9 +67,9 @@ number!(
     Fuel, u64, ""
 );
 
-/// The settings that decide the outcome of a call besides its input: WebAssembly features, fuel
-/// prices, limits, the version of the engine. Each shard has one profile at a time; an entry
-/// changes it.
+/// Identifies the settings that, together with a call's input, determine its outcome: WebAssembly
+/// features, fuel costs, limits and the engine version. Each shard uses one profile at a time and
+/// switches profiles through a log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ProfileId(u32);
 
@@ -106,7 +106,7 @@ number!(
 );
 
 number!(
-    /// A client's session on one shard, given by the state machine, 1-based.
+    /// The 1-based id of a client's session on one shard, assigned by the state machine.
     SessionId, u64, "c"
 );
 

@@ -9,15 +9,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::number::{SessionId, ShardId, Timestamp};
 
-/// The id of one request of one session: the request is applied once, however often it arrives.
+/// Identifies a request within a session, so that the request is applied only once no matter how
+/// many times it is received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestId {
     /// The session; it was opened on the same shard.
     pub session: SessionId,
     /// 1, 2, 3, ... within the session; requests in flight may arrive in any order.
     pub sequence: u64,
-    /// The client has the outcomes of all sequence numbers below this one: the shard may forget
-    /// them.
+    /// The client has received the outcomes of all lower sequence numbers, so the shard may discard
+    /// those outcomes.
     pub acknowledged: u64,
 }
 

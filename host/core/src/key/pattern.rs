@@ -60,7 +60,8 @@ impl Pattern {
     pub fn around(range: &KeyRange) -> Pattern {
         let begin = |bytes| range.start.slice(..bytes);
         let alike = range.end.iter().flat_map(|end| range.start.iter().zip(end.iter()));
-        // A bound may be longer than any key. A pattern may not: it could not be decoded.
+        // A range bound can exceed the maximum key length, but a pattern that long could not be
+        // decoded.
         let longest = range.start.len().min(KEY_BYTES_MAX);
         let mut bytes = alike.take(longest).take_while(|(start, end)| start == end).count();
         // A longer prefix matches fewer keys.

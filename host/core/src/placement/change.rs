@@ -29,7 +29,8 @@ pub enum PlacementChange {
     /// Move a node's replicas to other nodes where possible, then remove the node.
     RemoveNode {
         node: NodeId,
-        /// Remove a healthy node even if another is down, or none can take its replicas.
+        /// Remove a healthy node even if another node is down, or if no other node can take over
+        /// its replicas.
         force: bool,
     },
     /// Move a replica of a shard.
@@ -160,7 +161,7 @@ impl Placement {
         let known = self.nodes.iter_mut().find(|(_, node)| key_of(&node.address) == Some(key));
         if let Some((node, known)) = known {
             let has_replica = self.shards.iter().any(|shard| shard.now.contains(node));
-            // A join that was interrupted is repeated, perhaps at another port.
+            // The node is retrying an interrupted join, possibly from a different port.
             if !known.leaves && !has_replica {
                 known.address = address.into();
             }
@@ -271,7 +272,8 @@ impl Placement {
     fn rebalance(&mut self, alive: &BTreeSet<NodeId>) {
         // Skip shards with a move in progress.
         let settled: Vec<bool> = self.shards.iter().map(Replicas::is_settled).collect();
-        // A node may have been removed while one that could take its replicas did not answer.
+        // A shard can be under-replicated if one of its nodes was removed while the replacement
+        // node was unreachable.
         for at in (0..self.shards.len()).filter(|at| settled[*at]) {
             while self.shards[at].target.len() < usize::from(self.factor)
                 && let Some(node) = self.emptiest(at, alive)

@@ -1,4 +1,4 @@
-//! The placement map: the nodes of the cluster, and the nodes of each shard's replicas.
+//! The placement map: which nodes are in the cluster, and which of them host each shard.
 //!
 //! ```text
 //! shard   replicas now   target                         the leader of the shard changes the
@@ -109,7 +109,7 @@ impl Placement {
         counts
     }
 
-    /// Stores the nodes that have a replica of the shard now. Returns true if they changed.
+    /// Records which nodes currently host the shard. Returns true if the set changed.
     pub fn arrived(&mut self, shard: ShardId, members: &BTreeSet<NodeId>) -> bool {
         let Some(replicas) = self.shards.get_mut(usize::from(shard.get())) else { return false };
         let members: Vec<NodeId> = members.iter().copied().collect();

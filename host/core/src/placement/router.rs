@@ -73,8 +73,9 @@ impl ShardRouter {
         ShardId::new(jump(tag_hash(key), self.shards))
     }
 
-    /// Returns the shard that holds all of `range`, if there is only one shard, the range is a
-    /// single key, or its common prefix contains a complete `{tag}`.
+    /// Returns the shard that holds all of `range`. That shard is known in three cases: the cluster
+    /// has only one shard, the range is a single key, or the range's common prefix contains a
+    /// complete `{tag}`.
     pub fn range_shard(&self, range: &KeyRange) -> Option<ShardId> {
         let shard = |tag| ShardId::new(jump(seahash::hash(tag), self.shards));
         self.only().or_else(|| range_tag(range).map(shard))

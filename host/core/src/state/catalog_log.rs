@@ -44,7 +44,7 @@ pub struct CatalogChange {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CatalogItem {
     Alias(Name, Option<Alias>),
-    /// Each run changes a schedule too.
+    /// A schedule. Each run also counts as a change to the schedule.
     Schedule(Name, Option<Box<Schedule>>),
     Quota(Pattern, Option<QuotaLimit>),
     Retention(Retention),
@@ -77,7 +77,8 @@ impl CatalogLog {
         self.rows.iter()
     }
 
-    /// Takes the rows to store since the last call. `None` deletes the row.
+    /// Takes the rows that have changed since the last call and need to be persisted. `None`
+    /// deletes the row.
     pub fn take_changes(&mut self) -> Vec<(u64, Option<CatalogChange>)> {
         let changed = std::mem::take(&mut self.changed).into_iter();
         changed.map(|row| (row, self.rows.get(&row).cloned())).collect()

@@ -23,8 +23,8 @@ use crate::limits::{CHANGE_LOG_BYTES_DEFAULT, CHANGE_LOG_MS_DEFAULT, CHANGE_LOG_
 pub struct Retention {
     /// Milliseconds of entry time.
     pub ms: u64,
-    /// Bytes of keys and values before and after the changes, with
-    /// [`crate::limits::CHANGE_OVERHEAD_BYTES`] for each.
+    /// Maximum size in bytes, counting keys, old and new values, and
+    /// [`crate::limits::CHANGE_OVERHEAD_BYTES`] per change.
     pub bytes: u64,
 }
 

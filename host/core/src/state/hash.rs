@@ -59,7 +59,7 @@ pub enum Verification {
     /// The hash is unavailable: the replica opened after the entry, skipped it by installing a
     /// snapshot, or evicted the result (it keeps [`crate::limits::VERIFICATIONS_MAX`]).
     Unknown,
-    /// The replica has failed, or there is none. A corrupt row is a failure.
+    /// The replica has failed or does not exist. A corrupt row counts as a failure.
     Failed { reason: String },
 }
 
@@ -84,8 +84,8 @@ enum Part {
     CatalogChange = 17,
 }
 
-/// Hashes a state. `continues` gets the number of keys so far; the result is `None` if `continues`
-/// returns false. Reads every row, so a corrupt row is an error.
+/// Hashes a state. Calls `continues` with the number of keys read so far, and stops with `None` if
+/// it returns false. Every row is read, so any corrupt row causes an error.
 pub fn hash_state(
     view: &dyn View,
     resident: &Resident,
@@ -141,8 +141,8 @@ impl Parts {
         self.add(Part::Record, &[key, value.as_bytes(), numbers.as_flattened()]);
     }
 
-    /// Hashes the hash of a component: each implementation of [`View`] compares the hash with the
-    /// bytes that it reads.
+    /// Adds a component's hash rather than its bytes. This is sufficient because every [`View`]
+    /// implementation verifies the bytes against the hash when it reads them.
     fn component(&mut self, view: &dyn View, hash: &ComponentHash) -> Result<(), HostError> {
         let bytes = view.components().component(hash)?;
         let bytes =

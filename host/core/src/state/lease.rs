@@ -48,7 +48,7 @@ pub struct Leases {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Lease {
     image: LeaseImage,
-    /// The number of its keys.
+    /// The number of keys attached to the lease.
     keys: usize,
 }
 
@@ -85,7 +85,8 @@ impl Leases {
         &self.held
     }
 
-    /// Makes all leases of `owner` due at `now`. They then expire in bounded steps.
+    /// Sets all leases of `owner` to expire at `now`. They are then removed in batches of bounded
+    /// size.
     pub fn release(&mut self, owner: Owner, now: Timestamp) {
         let owned = self.all().filter(|image| image.owner == owner && image.due > now);
         for lease in owned.map(|image| image.lease).collect::<Vec<_>>() {
@@ -144,7 +145,8 @@ impl Leases {
         }
     }
 
-    /// Moves the leases that are due at `from` or later as if `from` were `now`.
+    /// Reschedules the leases that are due at or after `from`: a lease due some interval after
+    /// `from` becomes due the same interval after `now`.
     pub fn rebase(&mut self, from: Timestamp, now: Timestamp) {
         let moved: Vec<_> = self.by_due.range((from, LeaseId::NONE)..).copied().collect();
         for (due, lease) in moved {
@@ -160,7 +162,7 @@ impl Leases {
         self.changed.insert(lease, Some(held.image));
     }
 
-    /// Attaches a key that is on no other lease.
+    /// Attaches a key, which must not be attached to another lease.
     pub fn attach(&mut self, lease: LeaseId, key: &Key) {
         let held = self.by_id.get_mut(&lease).expect("the caller has checked that it exists");
         held.keys += usize::from(self.attached.insert((lease, key.clone())));
@@ -207,12 +209,13 @@ impl Leases {
         self.by_id.is_empty()
     }
 
-    /// Takes the pending changes in constant time: this blocks apply, and there may be a million.
+    /// Takes the pending changes. Must run in constant time, because it blocks the apply loop and
+    /// there may be a million changes.
     pub fn take_changes(&mut self) -> LeaseChanges {
         std::mem::take(&mut self.changed)
     }
 
-    /// Restores a stored lease; its keys follow with [`Self::attach`].
+    /// Restores a stored lease. The caller then restores its keys with [`Self::attach`].
     pub fn restore(&mut self, image: LeaseImage) {
         self.held.add(image.owner, 1);
         self.by_due.insert((image.due, image.lease));

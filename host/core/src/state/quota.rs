@@ -46,7 +46,7 @@ pub struct Quota {
     pub limit: QuotaLimit,
     /// This shard's usage, counting only keys before `cursor`.
     pub used: Amount,
-    /// The first key that is not counted yet; `None`: all are counted.
+    /// The first key that has not been counted yet, or `None` once all keys have been counted.
     pub cursor: Option<Bytes>,
 }
 
@@ -71,7 +71,7 @@ impl Amount {
         self.combine(other, u64::saturating_add)
     }
 
-    /// Returns the excess over `other`; 0 where there is none.
+    /// Subtracts `other`, saturating at 0.
     pub fn minus(self, other: Amount) -> Amount {
         self.combine(other, u64::saturating_sub)
     }
@@ -97,7 +97,7 @@ impl Quota {
         QuotaLimit { keys: self.limit.keys.map(share), bytes: self.limit.bytes.map(share) }
     }
 
-    /// Returns the quota with the next keys counted.
+    /// Counts the next batch of keys and returns the updated quota.
     pub(crate) fn count_on(&self, view: &dyn View) -> Result<Quota, HostError> {
         let Some(start) = self.cursor.clone() else { return Ok(self.clone()) };
         let (mut found, mut cursor) = (Amount::default(), None);
@@ -138,7 +138,8 @@ impl Quotas {
         let (mut found, mut upper) = (vec![], Bound::Included(key));
         let last = |upper| self.by_prefix.range::<[u8], _>((Bound::Unbounded, upper)).next_back();
         while let Some((prefix, quota)) = last(upper) {
-            // Every earlier prefix of the key is a prefix of the common bytes.
+            // Any remaining quota that matches the key must be a prefix of the bytes that the key
+            // shares with this prefix.
             let common = prefix.iter().zip(key).take_while(|(a, b)| a == b).count();
             upper = Bound::Included(&key[..common]);
             if common == prefix.len() {
@@ -184,7 +185,8 @@ impl Quotas {
         }
     }
 
-    /// Recounts all quotas while `continues` returns true. Returns the first with incorrect usage.
+    /// Recounts the usage of all quotas and returns the first quota whose recorded usage is wrong.
+    /// Stops early if `continues` returns false.
     pub fn first_miscounted(
         &self,
         view: &dyn View,

@@ -29,13 +29,15 @@ const PAUSE_MS: u64 = 1 << 62;
 /// A client's request to create a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewSchedule {
-    /// The name on the shard of the call's key. An older schedule with this name is replaced.
+    /// The schedule's name, unique within the shard that owns the call's key. An existing schedule
+    /// with this name is replaced.
     pub name: Name,
     /// The call; its reads must be empty.
     pub call: Call,
     /// The time of the first call.
     pub first: FirstRun,
-    /// Milliseconds between two calls, within [`SCHEDULE_EVERY_MS`]; `None`: one call.
+    /// The interval between calls in milliseconds, within [`SCHEDULE_EVERY_MS`], or `None` for a
+    /// one-time call.
     pub every_ms: Option<u64>,
 }
 
@@ -86,7 +88,8 @@ pub struct Schedule {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduledRun {
     pub name: Name,
-    /// The SHA-256 of the encoded schedule. A schedule that has changed since does not run.
+    /// The SHA-256 of the encoded schedule. The run is skipped if the schedule has changed since
+    /// the leader computed this hash.
     pub digest: ComponentHash,
     /// The call's scope under the current access list; `None` pauses the schedule instead.
     pub scope: Option<CallScope>,

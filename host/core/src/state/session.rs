@@ -59,7 +59,7 @@ pub struct SessionImage {
     pub owner: Owner,
     /// Entry time of its last request.
     pub used: Timestamp,
-    /// The highest sequence number whose outcome is forgotten.
+    /// The highest sequence number whose outcome has been discarded.
     pub floor: u64,
 }
 
@@ -81,14 +81,15 @@ pub enum RequestStatus {
     New,
     /// The request was applied, with this outcome.
     Repeat(Bytes),
-    /// The request is too old: its outcome is forgotten.
+    /// The request is too old, and its outcome has been discarded.
     Forgotten,
     /// The session does not exist, or is another client's.
     NoSession,
 }
 
 impl Sessions {
-    /// Opens `session` for `caller` at entry time `now`. If there are too many, one is closed.
+    /// Opens `session` for `caller` at entry time `now`. If this exceeds the session limit, another
+    /// session is evicted.
     pub fn open(&mut self, session: SessionId, caller: Caller, owner: Owner, now: Timestamp) {
         assert!(!self.by_id.contains_key(&session), "session {session} opened twice");
         self.restore(SessionImage { session, caller, owner, used: now, floor: 0 });
@@ -96,7 +97,8 @@ impl Sessions {
         self.evict(session, |sessions| sessions.held.excess(owner, SESSIONS_MAX));
     }
 
-    /// Closes the longest idle sessions of the owner that `excess` returns, but never `active`.
+    /// Closes the least recently used sessions of whichever owner `excess` reports as over the
+    /// limit. Never closes `active`.
     fn evict(&mut self, active: SessionId, excess: impl Fn(&Self) -> Option<Owner>) {
         while let Some(owner) = excess(self)
             && let Some(&(_, idle, _)) =
@@ -198,7 +200,7 @@ impl Sessions {
         changes
     }
 
-    /// Restores a stored session; its outcomes follow.
+    /// Restores a stored session. Its outcomes are restored separately afterward.
     pub fn restore(&mut self, image: SessionImage) {
         let SessionImage { session, caller, owner, used, floor } = image;
         let (outcomes, unstored) = Default::default();

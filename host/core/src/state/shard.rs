@@ -66,7 +66,8 @@ pub trait State: View + Components {
     /// Appends a change set that [`Resident::change_log`] has already accounted for.
     fn log_changes(&mut self, set: ChangeSet);
 
-    /// Adds a change of the current entry to the catalog log, given the item `before` it.
+    /// Records in the catalog log that the current entry changed an item; `before` is the item's
+    /// previous state.
     fn log_catalog(&mut self, before: CatalogItem) {
         let time = self.header().clock;
         self.resident_mut().catalog_log.append(CatalogChange { time, before });

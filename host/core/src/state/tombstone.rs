@@ -53,12 +53,12 @@ impl Tombstones {
         self.horizon = self.horizon.max(horizon);
     }
 
-    /// Returns the latest revision whose removals may be forgotten.
+    /// Returns the revision up to which tombstones may have been discarded.
     pub fn horizon(&self) -> Revision {
         self.horizon
     }
 
-    /// Returns the revision at which an absent key was removed, if that is remembered.
+    /// Returns the revision at which a key was deleted, if its tombstone is still retained.
     pub fn removed(&self, key: &Key) -> Option<Revision> {
         self.by_key.get(key).copied()
     }
@@ -69,7 +69,8 @@ impl Tombstones {
         removed.map(|(key, revision)| (key, *revision))
     }
 
-    /// Takes the pending changes in constant time: this blocks apply, and there may be 100,000.
+    /// Takes the pending changes. Must run in constant time, because it blocks the apply loop and
+    /// there may be 100,000 changes.
     pub fn take_changes(&mut self) -> TombstoneChanges {
         std::mem::take(&mut self.changed)
     }

@@ -6,10 +6,11 @@
 //! idle for 15 minutes              the upload expires and its parts are removed
 //! ```
 //!
-//! Guarantees that a part cannot be called, because its row has a prefix that no component has.
-//! Parts arrive in order; each response reports the bytes stored so far, and the sender resumes
-//! from there. An upload belongs to the client that started it, so others cannot interfere. The
-//! metadata is held in memory; [`Uploads::take_changes`] returns the changes to persist.
+//! Guarantees that a part cannot be executed as a component, because part rows start with a prefix
+//! that no component has. Parts arrive in order; each response reports the bytes stored so far, and
+//! the sender resumes from there. An upload belongs to the client that started it, so other clients
+//! cannot interfere. The metadata is held in memory; [`Uploads::take_changes`] returns the changes
+//! to persist.
 
 use std::collections::{BTreeMap, BTreeSet};
 

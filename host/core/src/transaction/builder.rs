@@ -61,9 +61,10 @@ impl TransactionBuilder {
         Self::default()
     }
 
-    /// Adds a precondition on a key. A reference to a record from `get` requires that the key has
-    /// not been written since, even with the same value. An integer requires that version, which
-    /// does not detect that a key was deleted and recreated.
+    /// Adds a precondition on a key. Pass a reference to a record returned by `get` to require that
+    /// the key has not been written since, even with the same value. Pass an integer to require
+    /// that exact version; note that a version check cannot detect a key that was deleted and
+    /// recreated.
     pub fn read(self, key: impl AsRef<[u8]>, expected: impl Into<Expectation>) -> Self {
         let expected = expected.into();
         self.with(|builder| {
@@ -125,7 +126,7 @@ impl TransactionBuilder {
         Ok(command)
     }
 
-    /// Adds a part, unless an error was found before; remembers the first error.
+    /// Runs `add` unless an earlier step failed. Only the first error is kept.
     fn with(mut self, add: impl FnOnce(&mut Self) -> Result<(), BuildError>) -> Self {
         if self.error.is_none() {
             self.error = add(&mut self).err();

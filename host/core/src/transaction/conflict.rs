@@ -29,7 +29,7 @@ debug_is_text!(ConflictError);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Actual {
     pub version: Version,
-    /// The revision that last wrote it.
+    /// The revision at which the key was last written.
     pub mod_revision: Revision,
 }
 
@@ -48,7 +48,7 @@ impl Default for Conflicts {
 }
 
 impl Conflicts {
-    /// Adds a conflict, without its record if the record does not fit any more.
+    /// Adds a conflict, omitting its record if there is not enough space left.
     pub fn add(&mut self, mut conflict: ConflictError) {
         if self.found.len() >= CONFLICTS_MAX {
             return;

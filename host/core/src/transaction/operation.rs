@@ -58,10 +58,11 @@ pub enum Expiry {
     Never,
     /// Keeps the existing expiry.
     Keep,
-    /// As long as this lease.
+    /// Until this lease expires or is revoked.
     Lease(LeaseId),
-    /// A TTL in milliseconds of entry time, from 1 to [`crate::limits::LEASE_TTL_MS_MAX`]. Uses a
-    /// private lease, which is removed when the key is deleted or overwritten without it.
+    /// A TTL in milliseconds of entry time, from 1 to [`crate::limits::LEASE_TTL_MS_MAX`].
+    /// Implemented as a private lease, which is removed when the key is deleted or when a later
+    /// write does not keep the TTL.
     After(u64),
 }
 

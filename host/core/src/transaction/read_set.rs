@@ -23,8 +23,9 @@ pub enum Read {
         /// The expectation, checked at commit.
         expected: Expectation,
     },
-    /// A read of every key in a range, the absent ones included: no key was written or removed
-    /// after the revision. Prevents phantoms. Covers the range's keys on one shard.
+    /// A read of an entire range, including absent keys. It remains valid if no key in the range
+    /// was written or deleted after the given revision, which prevents phantoms. Covers only the
+    /// part of the range that is stored on one shard.
     Range {
         range: KeyRange,
         /// The revision that the range was read at, on that shard.
@@ -57,9 +58,9 @@ pub enum Compare {
     /// Compares the value bytewise. Always false for an absent key.
     Value(Relation, Value),
     Version(Relation, Version),
-    /// The revision that created it.
+    /// Compares the revision at which the key was created.
     CreateRevision(Relation, Revision),
-    /// The revision that last wrote it.
+    /// Compares the revision at which the key was last written.
     ModRevision(Relation, Revision),
     Lease(Relation, LeaseId),
 }
@@ -96,7 +97,7 @@ impl Read {
         }
     }
 
-    /// Returns the bytes of keys and operands.
+    /// Returns the total size of the keys and operands, in bytes.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Read::Key { key, expected: Expectation::Compare(Compare::Value(_, value)) } => {
@@ -216,7 +217,8 @@ impl From<&Record> for Expectation {
     }
 }
 
-/// Expects that the key was not written since it was read; still absent if it was absent.
+/// Expects that the key has not been written since it was read or, if it was absent, that it is
+/// still absent.
 impl From<&Option<Record>> for Expectation {
     fn from(seen: &Option<Record>) -> Self {
         seen.as_ref().map_or(Expectation::Absent, Expectation::from)

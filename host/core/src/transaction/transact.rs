@@ -23,7 +23,7 @@ use crate::refusal::Refusal;
 use crate::transaction::operation::{Expiry, Operation, WriteOp};
 use crate::transaction::read_set::{Read, check_read_set, read_keys};
 
-/// Runs `then` if every read is still valid, or else `otherwise`, if present.
+/// Runs `then` if every read is still valid. If any is not, runs the optional `otherwise` branch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transact {
     /// Checked in order, against the state before the operations. A key may occur more than once.
@@ -70,7 +70,7 @@ impl Transact {
         check_read_set(&self.reads)
     }
 
-    /// Returns the bytes of keys, values and operands.
+    /// Returns the total size of the keys, values and operands, in bytes.
     pub fn bytes(&self) -> usize {
         let operations: usize = self.operations().map(Operation::bytes).sum();
         operations + self.reads.iter().map(Read::bytes).sum::<usize>()

@@ -83,7 +83,7 @@ pub enum WriteCommand {
     ConditionalBatch { conditions: Vec<Read>, operations: Vec<Operation> },
     /// An etcd-style if/then/else. Commits either way; the outcome reports which branch ran.
     CompareThenElse {
-        /// All must hold for `then`.
+        /// The comparisons, all of which must hold for `then` to run.
         compare: Vec<Read>,
         /// Executed if all comparisons hold.
         then: Vec<Operation>,

@@ -51,8 +51,8 @@ pub enum Branch {
 pub enum CommitReply {
     /// The result of each operation of the branch.
     Results(Vec<OperationResult>),
-    /// The run of the function that made the writes. A function that failed wrote nothing, and its
-    /// reads held.
+    /// The function run that produced the writes. If the function failed, there are no writes, and
+    /// the commit only confirms that its reads were valid.
     Function(Box<FunctionRun>),
 }
 
@@ -78,7 +78,8 @@ pub struct FunctionRun {
 }
 
 impl Decision {
-    /// Returns the last step of attempt `txn` on `shard`, which has the prepare `prepare_id`.
+    /// Builds the finish command for attempt `txn` on `shard`, where it was prepared as
+    /// `prepare_id`.
     pub fn finish(&self, txn: TxnId, shard: ShardId, prepare_id: u64) -> Finish {
         let all = self.finishes(txn).into_iter();
         let counts = |(of, finish): &(ShardId, Finish)| {
@@ -88,7 +89,8 @@ impl Decision {
         all.into_iter().find(counts).map_or(nothing, |(_, finish)| finish)
     }
 
-    /// Returns the last steps of a commit, on the shards other than the coordinator's.
+    /// Builds the finish commands of a committed attempt, one for each shard other than the
+    /// coordinator's.
     pub fn finishes(&self, txn: TxnId) -> Vec<(ShardId, Finish)> {
         let Decision::Commit { branch, prepare_ids, time } = self else { return vec![] };
         let finish = |(shard, prepare_id): &(ShardId, u64)| {

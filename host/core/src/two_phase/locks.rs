@@ -61,7 +61,7 @@ pub struct LockChange {
     pub txn: TxnId,
     /// The prepare on this shard, or `None` if it has finished.
     pub prepared: Option<Arc<PendingPrepare>>,
-    /// The decision of this shard; `None`: none yet, or it is forgotten.
+    /// This shard's decision, or `None` if it has not been made yet or has been discarded.
     pub decision: Option<Decision>,
 }
 
@@ -117,12 +117,12 @@ impl Locks {
             && self.bytes.admits(owner, part.bytes(), PREPARED_BYTES_MAX)
     }
 
-    /// Returns the attempt that keeps others from reading `key`.
+    /// Returns the attempt whose lock blocks reads of `key`.
     pub fn writer(&self, key: &Key) -> Option<TxnId> {
         self.keys.get(key).and_then(|holders| holders.writer)
     }
 
-    /// Returns an attempt that keeps others from reading the keys of `range`.
+    /// Returns an attempt whose locks block reads in `range`.
     pub fn writer_in(&self, range: &KeyRange) -> Option<TxnId> {
         if range.is_empty() {
             return None;
@@ -131,7 +131,7 @@ impl Locks {
         held.find_map(|(_, holders)| holders.writer)
     }
 
-    /// Returns all attempts that keep others from reading keys of `range`.
+    /// Returns all attempts whose locks block reads in `range`.
     pub fn writers_in(&self, range: &KeyRange) -> BTreeSet<TxnId> {
         if range.is_empty() {
             return BTreeSet::new();
@@ -140,7 +140,7 @@ impl Locks {
         held.filter_map(|(_, holders)| holders.writer).collect()
     }
 
-    /// Returns an attempt that keeps others from writing `key`.
+    /// Returns an attempt whose lock blocks writes to `key`.
     pub fn holder(&self, key: &Key) -> Option<TxnId> {
         let of_key = self.keys.get(key);
         let of_key = of_key.and_then(|held| held.writer.or(held.readers.first().copied()));
@@ -149,7 +149,7 @@ impl Locks {
         of_key.or_else(in_range)
     }
 
-    /// Returns an attempt that keeps others from checking `reads`.
+    /// Returns an attempt whose locks block validation of `reads`.
     pub fn blocks_reads(&self, reads: &[Read]) -> Option<TxnId> {
         if self.is_free() {
             return None;

@@ -32,7 +32,7 @@ pub struct Finish {
     pub txn: TxnId,
     /// The prepare to finish; `None` matches any prepare of the attempt.
     pub prepare_id: Option<u64>,
-    /// The branch to apply; `None`: nothing.
+    /// The branch to apply, or `None` to release the locks without applying anything.
     pub branch: Option<Branch>,
     /// The commit time, to which entry time advances; `None` for an abort.
     pub time: Option<Timestamp>,

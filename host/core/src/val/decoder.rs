@@ -85,7 +85,8 @@ impl Decoder<'_> {
         String::from_utf8(bytes.into()).ok().context(MalformedSnafu)
     }
 
-    /// Reads an item count. Items take at least one byte, so the remaining input bounds it.
+    /// Reads an item count. Each item takes at least one byte, so the count cannot exceed the
+    /// length of the remaining input.
     fn count(&mut self) -> Result<usize, ValError> {
         let count: usize = self.unsigned()?;
         ensure!(count <= self.bytes.len() - self.at, ShortSnafu);

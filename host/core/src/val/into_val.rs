@@ -1,4 +1,4 @@
-//! Rust values as values of the component model.
+//! Conversions from Rust values to component model values.
 //!
 //! Each WIT type maps to one Rust type: integers, floats, `bool`, `char`, `string`, `option`,
 //! `result` and tuples (up to 12 elements) map to their Rust equivalents, and `list<T>` to
@@ -20,7 +20,7 @@ pub trait IntoVal: Sized {
     }
 }
 
-/// The content of `ok` or `err` of a `result`: a value, or nothing, which is `()`.
+/// The payload of a `result`'s `ok` or `err` case: either a value, or `()` for no payload.
 pub trait IntoPayload {
     /// Converts to a wire value, if there is a payload.
     fn into_payload(self) -> Option<Val>;
@@ -44,7 +44,7 @@ impl IntoPayload for () {
     }
 }
 
-/// Types that are one case of [`Val`] each.
+/// Types that map directly to a single [`Val`] variant.
 macro_rules! plain {
     ($($rust:ty, $case:ident, $into:expr;)*) => { $(
         impl IntoVal for $rust {

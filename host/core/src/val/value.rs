@@ -1,6 +1,7 @@
 //! [`Val`]: a value of the component model.
 //!
-//! Out of scope: types: a value does not name its record type; see [`crate::function::Type`].
+//! Out of scope: type information. Values do not carry their record type; see
+//! [`crate::function::Type`].
 
 use bytes::Bytes;
 

@@ -17,8 +17,9 @@ pub struct Alias {
     /// The last element is the current component. At least one, at most
     /// [`crate::limits::ALIAS_HISTORY_MAX`].
     pub history: Vec<AliasTarget>,
-    /// A second component that receives calls whose tag hashes below its share. The hash is seeded
-    /// with the alias name, so routing is deterministic. Repointing the alias removes the canary.
+    /// A second component that receives a percentage of the calls, selected by hashing each call's
+    /// tag. The hash is seeded with the alias name, so routing is deterministic. Repointing the
+    /// alias removes the canary.
     pub canary: Option<Canary>,
 }
 
@@ -31,13 +32,13 @@ pub struct Canary {
     pub percent: u8,
 }
 
-/// One component of an alias, with the time and the client that set it.
+/// A component assigned to an alias, along with when and by whom it was assigned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AliasTarget {
     pub component: ComponentHash,
     /// Entry time.
     pub time: Timestamp,
-    /// The client that requested it.
+    /// The client that made the assignment.
     pub caller: Caller,
     /// The deployer and the keys that it could access at the time; `None` for an administrator.
     /// This is the component's key scope unless the access list sets one for the alias.

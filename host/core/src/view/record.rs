@@ -11,9 +11,9 @@ pub struct Record {
     pub value: Value,
     /// Writes since the key was created.
     pub version: Version,
-    /// The revision that created it.
+    /// The revision at which the key was created.
     pub create_revision: Revision,
-    /// The revision that last wrote it.
+    /// The revision at which the key was last written.
     pub mod_revision: Revision,
     /// The lease that the key is attached to, if any.
     pub lease: LeaseId,
@@ -36,7 +36,7 @@ impl Record {
         Record { value, version, create_revision, mod_revision: revision, lease }
     }
 
-    /// Returns the version of a key with this record; [`Version::ABSENT`] without one.
+    /// Returns the record's version, or [`Version::ABSENT`] if there is no record.
     pub fn version_of(record: Option<&Record>) -> Version {
         record.map_or(Version::ABSENT, |record| record.version)
     }

@@ -26,9 +26,9 @@ const FUNCTIONS_NAMED_MAX: usize = 3;
 pub(super) struct CallState {
     /// The instance was created, so an untyped error is attributed to the guest.
     pub is_started: bool,
-    /// The guest was denied memory, which is then blamed for any subsequent abort.
+    /// True if the guest was denied memory. Any later abort is attributed to that denial.
     pub is_refused_memory: bool,
-    /// The guest's last log line states why it gave up.
+    /// True if the guest's last log line gives the cause of the failure.
     pub has_logged_cause: bool,
 }
 

@@ -19,7 +19,7 @@ pub(crate) struct CallSlots {
 pub(crate) struct CallSlot<'a>(&'a CallSlots);
 
 impl CallSlots {
-    /// The slots of a class, all of them free.
+    /// Creates the slots for a class, all initially free.
     pub(crate) fn new(class: Class) -> CallSlots {
         let count = class.limits().calls_at_once;
         CallSlots { count, taken: Mutex::default(), freed: Condvar::new() }

@@ -71,7 +71,7 @@ pub(super) fn lower(val: &Val, ty: &Type) -> Option<GuestVal> {
     })
 }
 
-/// Converts a payload, which must be present if and only if its type is.
+/// Converts an optional payload, which must be present exactly when the type declares one.
 fn maybe(val: &Option<Box<Val>>, ty: Option<&Type>) -> Option<Option<Box<GuestVal>>> {
     match (val, ty) {
         (None, None) => Some(None),

@@ -11,8 +11,8 @@ use crate::instrument::facts::facts;
 use crate::profile::class::{Class, Limits};
 use crate::profile::limits::WASM_PAGE_BYTES;
 
-/// Checks the limits of a module, one of `modules` in its component. Returns the number of
-/// functions that the module imports.
+/// Checks a module against the limits; `modules` is the number of modules in its component. Returns
+/// the number of functions that the module imports.
 pub(super) fn check_module(
     module: &[u8],
     modules: usize,
@@ -21,7 +21,7 @@ pub(super) fn check_module(
     let limits = class.limits();
     let facts = facts(module).context(InvalidSnafu)?;
     if class == Class::Small {
-        // Each module may have its share of the imports.
+        // The import limit is divided among the modules.
         at_most("imported functions", facts.imports as u64, limits.imports / modules.max(1))?;
     }
     at_most("globals", u64::from(facts.globals), limits.globals)?;

@@ -107,7 +107,7 @@ impl Origins {
         Ok(())
     }
 
-    /// Adds the exports, and their names to `names`.
+    /// Adds the exports and appends their names to `names`.
     pub(super) fn add_exports(
         &mut self,
         section: ComponentExportSectionReader<'_>,

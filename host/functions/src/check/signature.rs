@@ -45,7 +45,8 @@ impl Reader<'_> {
         if self.parts > TYPE_PARTS_MAX {
             return Err(unsupported::PARTS);
         }
-        // A result is unwrapped before it is encoded. One level below the limit is safe for both.
+        // A result is unwrapped before it is encoded. Staying one level below the limit is safe for
+        // both arguments and results.
         if depth + 1 >= VAL_DEPTH_MAX {
             return Err(unsupported::DEPTH);
         }

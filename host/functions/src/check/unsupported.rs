@@ -1,4 +1,5 @@
-//! The reasons why a function with a valid type cannot be called, with the type to use instead.
+//! Messages that explain why a valid function type is unsupported and suggest a type to use
+//! instead.
 //!
 //! Shared by the upload check and by all code that reads the same types from WIT.
 

@@ -37,7 +37,8 @@ pub(super) fn load(engine: &Engine, dir: &Path, hash: &ComponentHash) -> Option<
     }
 }
 
-/// Returns the path of a component's code. Its name depends on everything that the code depends on.
+/// Returns the path of a component's compiled code. The file name is derived from every input that
+/// affects compilation.
 pub(super) fn path(engine: &Engine, dir: &Path, hash: &ComponentHash) -> PathBuf {
     let mut key = KeyHasher(Sha256::new());
     key.write(WASMTIME_VERSION.as_bytes());

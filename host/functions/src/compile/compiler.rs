@@ -50,7 +50,7 @@ pub(crate) struct Compilers {
 /// Compiles and links components of one class.
 pub(crate) struct Compiler {
     class: Class,
-    /// The engine, whose settings are the profile.
+    /// The engine, configured according to the profile.
     pub engine: Engine,
     /// The host functions.
     linker: Linker<CallData>,

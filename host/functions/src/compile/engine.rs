@@ -16,7 +16,7 @@ use crate::profile::engine::{config, portable};
 pub enum Level {
     /// Up to 1.4 times faster for compute-heavy functions.
     Speed,
-    /// Compiles in half the time, and in bounded time.
+    /// Compiles twice as fast, and its worst-case compile time is bounded.
     #[default]
     None,
     /// Interpreted bytecode, 20 times slower. Tests use it to show that outcomes are

@@ -1,7 +1,7 @@
 //! The child side of the resource-limited compilation subprocess.
 //!
-//! Guarantees that limits are set before any input is read, and that the process exits when the
-//! node does, which closes its standard input.
+//! Guarantees that limits are set before any input is read, and that the subprocess does not
+//! outlive the node. It detects the node's exit when its standard input closes.
 
 use std::any::Any;
 use std::io::{self, Read, Write};
@@ -27,7 +27,8 @@ pub(super) const REASON_BYTES_MAX: u64 = 1024;
 /// The exit code if the component cannot run.
 pub(super) const EXIT_UNFIT: u8 = 3;
 
-/// The exit code when the compiler reports that it is out of memory; Rust allocations abort.
+/// The exit code used when the compiler reports that it is out of memory. A failed Rust allocation
+/// aborts the process instead.
 pub(super) const EXIT_TOO_LARGE: u8 = 4;
 
 /// The subprocess entry point: sets limits, then reads and compiles a component from standard

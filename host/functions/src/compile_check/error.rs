@@ -6,7 +6,7 @@ use std::process::ExitStatus;
 use aspen_core::view::HostError;
 use snafu::Snafu;
 
-/// The reason why an upload is not proposed, though it passes the upload check.
+/// Why an upload that passed the upload check was nevertheless not proposed.
 #[derive(Debug, Snafu)]
 #[snafu(visibility(pub(super)))]
 pub enum CompileError {
@@ -46,7 +46,7 @@ pub enum CompileError {
         /// The OS error.
         source: io::Error,
     },
-    /// This machine failed.
+    /// A failure local to this machine.
     #[snafu(display("{source}"), context(false))]
     Machine { source: HostError },
 }

@@ -12,7 +12,7 @@ use super::child::REASON_BYTES_MAX;
 /// A running process, which is killed and reaped on drop.
 pub(super) struct Process {
     pub child: Child,
-    /// The thread that writes the component, then holds the pipe.
+    /// The thread that writes the component and then keeps the pipe open.
     writer: Option<JoinHandle<Option<ChildStdin>>>,
 }
 
@@ -38,7 +38,7 @@ impl Process {
     pub(super) fn reason(&mut self) -> String {
         let mut reason = vec![];
         if let Some(stdout) = self.child.stdout.take() {
-            // A part of the reason is better than nothing.
+            // Ignore read errors: a partial message is still useful.
             let _ = stdout.take(REASON_BYTES_MAX).read_to_end(&mut reason);
         }
         String::from_utf8_lossy(&reason).into_owned()

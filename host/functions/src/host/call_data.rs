@@ -18,7 +18,7 @@ use super::overlay::Overlay;
 use crate::profile::class::Limits;
 use crate::profile::limits::{LOG_LINE_BYTES_MAX, LOG_LINES_MAX};
 
-/// The part of an oversized key that its fault shows.
+/// The number of bytes of an oversized key to include in the fault message.
 const KEY_SHOWN_BYTES: usize = 40;
 
 /// The view of a call, without its lifetime: wasmtime's store holds only `'static` data.

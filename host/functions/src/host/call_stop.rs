@@ -15,7 +15,7 @@ pub(crate) enum CallStop {
     Guest(GuestFault),
     /// The guest caused [`GuestFault::KeyOrValueLength`]. The text names the key and the limit.
     Length(String),
-    /// This machine failed.
+    /// A failure local to this machine.
     Machine(HostError),
 }
 

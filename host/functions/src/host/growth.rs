@@ -1,7 +1,8 @@
 //! [`Growth`]: the bounds of a guest's memory and tables.
 //!
-//! Guarantees that every machine denies the same growth: beyond the class limits or the guest's
-//! declared maximum. Failing to grow within those bounds is a host failure.
+//! Guarantees that every machine denies the same growth requests, namely those that exceed the
+//! class limits or the guest's declared maximum. Failing to grow within those bounds is a host
+//! failure.
 
 use aspen_core::limits::GUEST_TABLE_ELEMENTS_MAX;
 use aspen_core::view::HostError;
@@ -17,14 +18,15 @@ use crate::profile::limits::MEMORIES_MAX;
 pub(crate) struct Growth {
     /// The limits of the component's class.
     limits: &'static Limits,
-    /// The guest was denied memory or table growth, which is blamed for any subsequent abort.
+    /// True if the guest was denied memory or table growth. Any later abort is attributed to that
+    /// denial.
     pub is_refused: bool,
-    /// The guest's present memory.
+    /// The current size of the guest's memory.
     pub memory_bytes: usize,
 }
 
 impl Growth {
-    /// Nothing has grown yet.
+    /// Creates a limiter with no growth recorded yet.
     pub(super) fn new(limits: &'static Limits) -> Self {
         Self { limits, is_refused: false, memory_bytes: 0 }
     }

@@ -122,7 +122,7 @@ fn get_many(
     mut ctx: Ctx<'_>,
     (names,): (WasmList<WasmList<u8>>,),
 ) -> wasmtime::Result<(Vec<Option<Versioned>>,)> {
-    // This is the price of the call itself. Each key then costs as much as a `get` of it.
+    // Charge the base cost of the host call. Each key then costs the same as an individual `get`.
     charge(&mut ctx, HOST_CALL_FUEL, 0)?;
     if names.len() > KEYS_ASKED_MAX {
         let cause = format!("get-many has {} keys; the limit is {KEYS_ASKED_MAX}", names.len());

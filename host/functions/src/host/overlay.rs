@@ -20,7 +20,7 @@ pub(super) type Write<'a> = (&'a Key, &'a Option<Value>);
 
 /// The writes of one call.
 pub(crate) struct Overlay {
-    /// `None` is a delete of a key that is stored.
+    /// `None` marks the deletion of a stored key.
     writes: BTreeMap<Key, Option<Value>>,
     bytes: usize,
     revision: Revision,
@@ -51,7 +51,7 @@ impl Overlay {
         self.write(key, Some(value))
     }
 
-    /// Removes a key. Returns true if the call saw a value there.
+    /// Removes a key. Returns true if the key existed from the call's point of view.
     pub(super) fn delete(&mut self, view: &dyn View, key: Key) -> Result<bool, CallStop> {
         let is_stored = view.get(&key)?.is_some();
         let existed = self.writes.get(&key).map_or(is_stored, Option::is_some);

@@ -13,7 +13,8 @@ use wasmparser::{BinaryReaderError, FunctionBody, Operator, Parser, ValType};
 use super::facts::{ModuleFacts, facts};
 use super::labels::labels;
 
-/// Returns the module, the `number`th of its component, with a counter of `slots` slots.
+/// Returns the module with a depth counter initialized to `slots`. `number` is the module's index
+/// within its component.
 pub(super) fn module(
     bytes: &[u8],
     slots: u32,

@@ -106,15 +106,16 @@ pub(crate) fn facts(module: &[u8]) -> Result<ModuleFacts, BinaryReaderError> {
     Ok(facts)
 }
 
-/// Reads names up to the first malformed one: validation ignores custom sections, and so must this.
+/// Reads names, stopping at the first malformed one. Validation ignores custom sections, so a
+/// malformed name must not cause an error here either.
 fn function_names(section: NameSectionReader<'_>) -> BTreeMap<u32, String> {
     let names = section.into_iter().map_while(Result::ok).filter_map(|names| match names {
         Name::Function(names) => Some(names.into_iter().map_while(Result::ok)),
         _ => None,
     });
     let printable = |name: &str| {
-        // A truncated symbol cannot be demangled later. Legacy symbols have no back references, so
-        // this takes linear time.
+        // Demangle now, because a truncated symbol cannot be demangled. Legacy symbols have no back
+        // references, so demangling takes linear time.
         let is_legacy = name.starts_with("_ZN");
         let name = if is_legacy { &format!("{:#}", rustc_demangle::demangle(name)) } else { name };
         name[..name.floor_char_boundary(NAME_BYTES_MAX)].replace(char::is_control, "?")

@@ -8,7 +8,8 @@ use wasm_encoder::{NameMap, NameSection};
 
 use super::facts::ModuleFacts;
 
-/// Returns the labels of a module with `slots` slots, the `number`th of its component.
+/// Returns the labels for a module that has `slots` stack slots. `number` is the module's index
+/// within its component.
 pub(super) fn labels(number: usize, slots: u32, facts: &ModuleFacts) -> NameSection {
     let mut functions = NameMap::new();
     for (at, function) in facts.functions.iter().enumerate() {

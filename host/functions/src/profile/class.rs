@@ -29,13 +29,13 @@ pub(crate) enum Class {
 /// The limits of a class.
 #[derive(Debug)]
 pub(crate) struct Limits {
-    /// Length of the component.
+    /// Maximum size of the component in bytes.
     pub bytes: usize,
-    /// Core modules, and their instances.
+    /// Maximum number of core modules; the same limit applies to core instances.
     pub core_instances: usize,
     /// Total tables across all modules.
     pub tables: usize,
-    /// Functions, imported ones included.
+    /// Maximum number of functions, including imports.
     pub functions: usize,
     /// Total function imports across all modules, from each other and from the host.
     pub imports: usize,
@@ -46,7 +46,7 @@ pub(crate) struct Limits {
     pub locals: usize,
     /// Block nesting depth per function.
     pub nesting: usize,
-    /// Adapters between component and core.
+    /// Maximum number of canonical ABI adapters between component functions and core functions.
     pub canonicals: usize,
     /// Nested components, which may only assign types to exports.
     pub nested: usize,
@@ -107,9 +107,9 @@ impl Class {
         }
     }
 
-    /// Returns the stack slots for a core module with `code` of the component's `all` code bytes.
-    /// The modules of a large component have at most one instance each and share the slots in
-    /// proportion to their size.
+    /// Returns the number of stack slots for a core module. `code` is the module's code size and
+    /// `all` is the code size of the whole component. The modules of a large component have at most
+    /// one instance each and share the slots in proportion to their size.
     pub(crate) fn stack_slots(self, code: u64, all: u64) -> u32 {
         match self {
             Class::Small => GUEST_STACK_SLOTS_MAX,

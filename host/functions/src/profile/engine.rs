@@ -23,11 +23,12 @@ const FRAMES_MAX: usize = STACK_SLOTS as usize / FRAME_SLOTS as usize;
 /// (10,000 functions and 1,000 globals need 0.5 MiB), so the pool never affects an outcome.
 const INSTANCE_BYTES_MAX: usize = 16 << 20;
 
-/// Memory kept resident in a pool slot between calls. A small guest fits, which reduces the cost of
-/// a call from 27 us to 8 us.
+/// Memory kept resident in a pool slot between calls. This is enough for a small guest, and reduces
+/// the cost of a call from 27 us to 8 us.
 const KEEP_RESIDENT_BYTES: usize = 256 << 10;
 
-/// The equivalent for kernels that cannot report dirty pages, where clearing costs more.
+/// Memory kept resident on kernels that cannot report dirty pages, where clearing it is more
+/// expensive.
 const KEEP_RESIDENT_BLIND_BYTES: usize = 128 << 10;
 
 /// The WebAssembly features that functions may use, all of them deterministic. This is a macro

@@ -10,11 +10,12 @@ use aspen_core::limits::{GUEST_MEMORY_BYTES_MAX, GUEST_STACK_SLOTS_MAX, TXN_OPS_
 /// Actual frames are much smaller: see `instrument.rs`.
 pub const WASM_STACK_BYTES: usize = 16 << 20;
 
-/// Stack that a thread needs to run [`crate::WasmFunctions`]: the guest's, and 2 MiB for the host
-/// functions and the state's code above it. Untouched pages cost nothing.
+/// Stack size that a thread needs to run [`crate::WasmFunctions`]: the guest's stack, plus 2 MiB
+/// for host functions and the storage code that they call. Untouched pages use no physical memory.
 pub const STACK_BYTES: usize = WASM_STACK_BYTES + (2 << 20);
 
-/// Total stack slots across a component's core instances. They fit in [`STACK_BYTES`].
+/// Total number of stack slots across a component's core instances, chosen to fit in
+/// [`STACK_BYTES`].
 pub const STACK_SLOTS: u64 = GUEST_STACK_SLOTS_MAX as u64 * CORE_INSTANCES_MAX as u64;
 
 /// Fixed number of stack slots charged for every frame.
@@ -44,14 +45,16 @@ pub const LARGE_FUNCTIONS_MAX: usize = 30_000;
 /// Function imports across a large component's modules. Measured: 2,300 (Python).
 pub const LARGE_IMPORTS_MAX: usize = 10_000;
 
-/// Globals per component. Real guests have under ten; instance data must fit its pool slot.
+/// Maximum number of globals per component, which ensures that the instance data fits in a pool
+/// slot. Real-world components have fewer than ten.
 pub const GLOBALS_MAX: usize = 1000;
 
 /// Globals per large component.
 pub const LARGE_GLOBALS_MAX: usize = 4_000;
 
-/// Function body size. Compile time for malicious code is quadratic in this size. 64 KiB exceeds
-/// the largest body measured in real guests (55 KiB).
+/// Maximum size of a function body. For maliciously crafted code, compile time is quadratic in the
+/// body size. The 64 KiB limit is above the largest body measured in real-world components (55
+/// KiB).
 pub const BODY_BYTES_MAX: usize = 64 << 10;
 
 /// Function body size in a large component. Measured: 172 KB (JavaScript) and 427 KB (Python).
@@ -66,7 +69,8 @@ pub const NESTING_MAX: usize = 250;
 /// Block nesting depth per function in a large component.
 pub const LARGE_NESTING_MAX: usize = 1000;
 
-/// Adapters between component and core: one per import and export.
+/// Maximum number of canonical ABI adapters per component. Each imported or exported function needs
+/// one.
 pub const CANONICALS_MAX: usize = 1000;
 
 /// Nested components per large component. One is needed to name the exported types.
@@ -75,20 +79,23 @@ pub const LARGE_NESTED_MAX: usize = 1;
 /// Minimum stack slots for each core module of a large component.
 pub const LARGE_LEAST_SLOTS: u64 = 256;
 
-/// Stack slots divided among a large component's core modules in proportion to size.
+/// Number of stack slots shared by a large component's core modules. Each module's share is
+/// proportional to its size.
 pub const LARGE_SHARED_SLOTS: u64 =
     STACK_SLOTS - LARGE_CORE_INSTANCES_MAX as u64 * LARGE_LEAST_SLOTS;
 
-/// Largest single copy out of the guest, as counted by wasmtime: the entire guest memory.
+/// Maximum size of a single copy out of the guest, as counted by wasmtime. Equal to the guest
+/// memory limit.
 pub const COPY_OUT_MAX: usize = GUEST_MEMORY_BYTES_MAX;
 
-/// Keys in one `get-many`: as many as a call may write.
+/// Maximum number of keys in one `get-many`. Equal to the number of keys that a call may write.
 pub const KEYS_ASKED_MAX: usize = TXN_OPS_MAX;
 
 /// Size of a guest memory page.
 pub const WASM_PAGE_BYTES: usize = 64 << 10;
 
-/// Lines that a call may log; more are dropped. Logs are for one node's operator, not replicated.
+/// Maximum number of lines that a call may log; further lines are dropped. Logs are local to each
+/// node, are intended for its operator, and are not replicated.
 pub const LOG_LINES_MAX: usize = 64;
 
 /// Bytes per log line. Longer lines are truncated.
@@ -97,7 +104,8 @@ pub const LOG_LINE_BYTES_MAX: usize = 256;
 /// Concurrent calls per process; further calls wait. Bounds the pool to 32 x 16 MiB.
 pub const CALLS_AT_ONCE_MAX: usize = 32;
 
-/// Concurrent calls to large components per process: 8 x 64 MiB.
+/// Maximum number of concurrent calls to large components per process. Limits their memory to 8 x
+/// 64 MiB.
 pub const LARGE_CALLS_AT_ONCE_MAX: usize = 8;
 
 const _: () = assert!(LARGE_CORE_INSTANCES_MAX as u64 * LARGE_LEAST_SLOTS < STACK_SLOTS);

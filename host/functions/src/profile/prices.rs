@@ -6,7 +6,8 @@
 
 use aspen_core::limits::KEY_BYTES_MAX;
 
-/// Fuel per host call: measured at 0.2 us, 500 us of CPU per million fuel.
+/// Fuel per host call. A host call was measured at 0.2 us, and a million units of fuel spent on
+/// host calls at 500 us of CPU time.
 pub const HOST_CALL_FUEL: u64 = 1_000;
 
 /// Fuel per byte copied into or out of the guest.

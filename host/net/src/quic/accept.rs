@@ -53,7 +53,8 @@ struct Places {
 /// The close code and reason for a rejected connection.
 struct Rejection(CloseCode, String);
 
-/// Accepts until the endpoint closes or the task is aborted; connections end with it.
+/// Accepts connections until the endpoint closes or the task is aborted. All accepted connections
+/// are closed when the task ends.
 pub(super) async fn run(endpoint: Endpoint, handler: Arc<HandlerSlot>, silent_dials: SilentDials) {
     let places = Arc::new(Places::new());
     let mut connections = JoinSet::new();
@@ -61,8 +62,8 @@ pub(super) async fn run(endpoint: Endpoint, handler: Arc<HandlerSlot>, silent_di
         while connections.try_join_next().is_some() {}
         let is_crowded = places.handshakes.available_permits() <= HANDSHAKES_MAX / 2;
         if is_crowded && !incoming.remote_addr_validated() {
-            // Address validation, RFC 9000, section 8.1.2. It fails only for an address that is
-            // validated.
+            // Request address validation (RFC 9000, section 8.1.2). This fails only if the address
+            // is already validated.
             let _ = incoming.retry();
             continue;
         }
@@ -104,7 +105,8 @@ async fn connection(
     };
     let from = Origin { id: PeerId::from_bytes(*connection.remote_id().as_bytes()), ip };
     let mut streams = None;
-    // From here on the peer holds a slot of its own share, however long its hello takes.
+    // From this point on, the connection counts against the peer's own share, no matter how long
+    // its hello takes.
     let slot = places.take(&connection, from, &*handler);
     drop(handshake);
     let welcomed = async {
@@ -123,7 +125,8 @@ async fn connection(
             let Rejection(code, reason) = turned;
             debug!(from = %from.id, ?code, reason, "connection rejected");
             connection.close(code.to_varint(), shorten(&reason).as_bytes());
-            // Drop these last: a stream that closes before its connection reports no reason.
+            // Drop the streams last: if a stream closes before its connection, the peer does not
+            // receive the close reason.
             drop(streams);
         }
     }
@@ -167,7 +170,7 @@ async fn read_hello(
     }
 }
 
-/// Returns the purpose named by a hello, if the negotiated protocol carries it.
+/// Returns the purpose requested in a hello, if the negotiated protocol supports it.
 fn purpose_of(frame: &Frame, alpn: &[u8]) -> Result<Purpose, FrameError> {
     let kind = frame.kind;
     ensure!(kind == FrameKind::Hello, OutOfPlaceSnafu { kind });
@@ -206,7 +209,7 @@ impl Places {
         slot.ok_or_else(|| Rejection(CloseCode::Busy, format!("too many connections{whose}")))
     }
 
-    /// Returns the bounds of a tenant; `None` for administrators and nodes.
+    /// Returns a tenant's in-flight request limits, or `None` for administrators and nodes.
     fn in_flight(&self, owner: Owner) -> Option<Arc<InFlight>> {
         if owner.is_admin() {
             return None;

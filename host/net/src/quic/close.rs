@@ -28,7 +28,7 @@ pub enum CloseCode {
 /// A connection failure that has no corresponding QUIC error.
 #[derive(Debug, Snafu)]
 pub(super) enum ConnectionEnd {
-    /// Nothing was accepted for `WRITE_STALL_MAX`.
+    /// The peer accepted no data for `WRITE_STALL_MAX`.
     #[snafu(display("peer stopped reading"))]
     Stalled,
     /// The peer finished its stream and left the connection open.

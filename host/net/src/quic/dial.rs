@@ -40,7 +40,8 @@ pub(super) async fn run(endpoint: Endpoint, to: PeerAddr, purpose: Purpose, entr
     if opened.is_err() && begun.elapsed() >= IDLE_TIMEOUT {
         entry.record_unanswered_dial(begun);
     }
-    // Links must not keep the socket: `close` waits for us, and then frees it.
+    // A link must not keep the socket alive, because `close` waits for this task and then releases
+    // the socket.
     drop(endpoint);
     match opened {
         Ok(opened) => {

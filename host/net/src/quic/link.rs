@@ -3,9 +3,9 @@
 //! A call waits for a slot, is registered under a new id, and is removed exactly once: when its
 //! reply arrives, when its caller gives up (deadline or dropped future), or when the link closes.
 //!
-//! While holding the lock, the writer either marks a call as *sent* or finds it removed and drops
-//! its frame. So `sent: false` is definite, and `sent: true` means that the request may have
-//! arrived.
+//! While holding the lock, the writer either marks a call as *sent* or, if the call has been
+//! removed, drops its frame. So `sent: false` means that the request was definitely not sent, and
+//! `sent: true` means that it may have arrived.
 
 use std::{
     collections::HashMap,
@@ -169,7 +169,7 @@ impl Link {
         waiting.is_none_or(|waiting| waiting.sent)
     }
 
-    /// Marks the calls of a batch as sent and drops the frames of those that are gone.
+    /// Marks the calls in a batch as sent, and drops the frames of calls that have been canceled.
     fn mark_sent(&self, batch: &mut Vec<QueuedFrame>) {
         let mut calls = lock(&self.calls);
         batch.retain(|outgoing| match calls.waiting.get_mut(&outgoing.frame.id) {

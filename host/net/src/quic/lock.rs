@@ -2,8 +2,8 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Locks. The data behind a poisoned lock is still consistent: no lock of this transport is held
-/// across an operation that can panic half-way.
+/// Locks a mutex, ignoring poisoning. The data is still consistent, because this transport never
+/// holds a lock across an operation that can panic partway through.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

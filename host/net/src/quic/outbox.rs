@@ -37,7 +37,7 @@ pub(super) struct QueuedFrame {
 pub(super) struct Outbox {
     queue: Mutex<Vec<QueuedFrame>>,
     filled: Notify,
-    /// As of the last frame: see [`Self::push`].
+    /// The value passed with the most recent frame; see [`Self::push`].
     is_alone: AtomicBool,
     space: Arc<Semaphore>,
 }
@@ -45,7 +45,7 @@ pub(super) struct Outbox {
 /// Why a writer stopped.
 #[derive(Debug)]
 pub(super) enum WriteEnd {
-    /// The connection is gone; the connection has the reason.
+    /// The connection was lost; its close reason gives the cause.
     Lost,
     /// The peer has stopped reading.
     Stalled,
@@ -67,8 +67,8 @@ impl Outbox {
         self.space.clone().acquire_many_owned(share(bytes)).await.ok()
     }
 
-    /// Queues a frame. `is_alone`: the stream has no other request in flight, so the writer need
-    /// not wait for more frames.
+    /// Queues a frame. `is_alone` indicates that the stream has no other request in flight, so the
+    /// writer need not wait for more frames.
     pub fn push(&self, frame: Frame, space: OwnedSemaphorePermit, is_alone: bool) {
         self.is_alone.store(is_alone, Ordering::Relaxed);
         let mut queue = lock(&self.queue);

@@ -40,7 +40,7 @@ pub(super) struct Stream {
     pub tenant: Option<Arc<InFlight>>,
 }
 
-/// Bounds on the number and the bytes of requests in flight.
+/// Limits on the number and total size of in-flight requests.
 #[derive(Debug)]
 pub(super) struct InFlight {
     requests: Arc<Semaphore>,
@@ -153,8 +153,8 @@ async fn answer(stream_state: Arc<StreamState>, frame: Frame, place: (Permits, O
     let Frame { id, body, .. } = frame;
     let handling =
         async { stream_state.handler.handle(stream_state.from, stream_state.purpose, body).await };
-    // Unwind safe: the handler touches no data of this task but the stream's state, and changes
-    // none.
+    // This is unwind safe: the only data that the handler shares with this task is the stream
+    // state, which it does not modify.
     let reply = AssertUnwindSafe(handling).catch_unwind().await;
     let (kind, body) = match reply {
         Ok(body) if body.len() <= BODY_BYTES_MAX => (FrameKind::Response, body),

@@ -30,7 +30,8 @@ impl SilentDials {
         let _ = self.0.send((peer, begun));
     }
 
-    /// Waits until a dial to `peer` started after this call receives no response.
+    /// Waits for a dial to `peer` to go unanswered. Dials that started before this call are
+    /// ignored.
     pub async fn wait_for(&self, peer: PeerId) {
         let (mut dials, now) = (self.0.subscribe(), Instant::now());
         // The only possible error is a missed notification, and the next dial sends another.

@@ -1,8 +1,8 @@
 //! Checks and auditing for changes to permissions, aliases, schedules, membership and limits.
 //!
-//! Guarantees that such a request runs only if all nodes support it, it has any signature its alias
-//! requires, and it is recorded in the audit log. Out of scope: permission checks
-//! (`node/serve.rs`).
+//! Guarantees that such a request runs only if all nodes support it, any signature required by the
+//! alias is present, and the request has been recorded in the audit log. Out of scope: permission
+//! checks (`node/serve.rs`).
 
 use aspen_core::access::AuditKind;
 use aspen_core::codec::decode;

@@ -80,7 +80,8 @@ fn reserved() -> ErrorReply {
 
 async fn scan(node: &LocalNode, request: ScanRequest) -> Result<Validated<Page>, ErrorReply> {
     let wanted = request.limit as usize;
-    // Each kind has one key that is not an event. Filtering those must not leave the page empty.
+    // Each event kind has one extra key that is not an event. Raise the limit so that the page is
+    // not left empty when those keys are filtered out.
     let limit = request.limit.saturating_add(AuditKind::ALL.len() as u32);
     let request = ScanRequest { range: stored(&request.range), limit, bytes: u32::MAX, ..request };
     let mut result = reads::scan(node, request).await?;

@@ -75,8 +75,9 @@ pub fn reload(access: &AccessControl) {
     }
 }
 
-/// Returns true if a call is charged to a prefix. The caller can choose any key without needing
-/// permission for it, so the key scope, if any, takes precedence.
+/// Returns true if a call is charged to a prefix. A caller can choose any routing key without
+/// needing permission for it, so the call's key scope, if it has one, takes precedence over the
+/// routing key.
 fn is_charged_to(call: &Call, prefix: &Pattern) -> bool {
     let has_key = call.key.as_bytes().starts_with(prefix.begin());
     call.scope.keys.as_ref().map_or(has_key, |scope| {

@@ -4,8 +4,8 @@
 //! new list, and no request is running with revoked permissions.
 //!
 //! The initial list revokes nothing: every client that had full access becomes an administrator.
-//! The first change to it waits until all nodes know that a list exists, because a node that is
-//! unaware of it admits the clients configured in its directory.
+//! The first change to the list waits until all nodes know that the list exists. Until a node
+//! knows, it still admits the clients configured in its data directory.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -119,7 +119,8 @@ fn initial_admins(node: &LocalNode, from: PeerId) -> BTreeSet<Caller> {
 async fn wait_for_nodes(access: &AccessControl, epoch: u64, limit: Duration) -> Vec<NodeId> {
     let node = &access.node;
     let until = Instant::now() + limit;
-    // The map is then as recent as the list, so it includes every node that may have seen no list.
+    // Afterward, the placement map is at least as recent as the access list, so it includes every
+    // node that might still believe there is no list.
     while !is_settled(access, epoch).await {
         if Instant::now() >= until {
             return vec![node.id()];

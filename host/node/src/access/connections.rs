@@ -58,7 +58,8 @@ fn authenticate(access: &AccessControl, from: PeerId, purpose: Purpose) -> Resul
 pub fn revoked(access: &AccessControl, from: PeerId, purpose: Purpose) -> BoxFuture<()> {
     let (grants, membership) = (access.grants.clone(), access.node.membership().clone());
     let clock = access.node.opener().clock.clone();
-    // Do not hold the permissions for the connection's lifetime: updates wait for their release.
+    // Do not hold a reference to the permissions for the connection's lifetime, because access list
+    // updates wait for all such references to be dropped.
     let client = grants.find(from).filter(|_| purpose == Purpose::Client);
     let (until, counted) = client.map(|it| (it.grant.until, it.account.connect())).unzip();
     Box::pin(async move {

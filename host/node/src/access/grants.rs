@@ -66,7 +66,7 @@ impl Grants {
         self.held.borrow().by_key.get(&key).cloned()
     }
 
-    /// Returns the owner whose shares an admitted key uses.
+    /// Returns the owner that is charged for the resources used by an admitted key.
     pub fn owner(&self, key: PeerId) -> Owner {
         self.held.borrow().by_key.get(&key).map_or(Owner::ADMIN, |client| client.owner)
     }
@@ -165,8 +165,8 @@ impl Grants {
         self.epoch() >= epoch && replaced.is_empty()
     }
 
-    /// Returns true if the copy is reliable: it was confirmed current within [`ACCESS_AGE_MAX`], or
-    /// at any time if the cluster had no list then.
+    /// Returns true if this copy can be trusted, meaning that it was confirmed current within
+    /// [`ACCESS_AGE_MAX`]. A confirmation that the cluster has no list does not expire.
     pub fn are_known(&self) -> bool {
         let as_of = *self.as_of.lock().expect("lock poisoned");
         as_of.is_some_and(|as_of| self.epoch() == 0 || as_of.elapsed() < ACCESS_AGE_MAX)

@@ -26,7 +26,7 @@ use crate::limits::{
     BUDGET_BURST, BUDGET_WAIT, LARGE_RESPONSE_BYTES, TENANT_RESPONSE_BYTES_MAX, UPKEEP_UNITS_MIN,
 };
 
-/// One key of the access list.
+/// A client key in the access list.
 pub struct KnownClient {
     pub grant: Grant,
     pub owner: Owner,
@@ -35,7 +35,7 @@ pub struct KnownClient {
     pub account: Arc<Account>,
 }
 
-/// The state that both keys of a principal share on this node.
+/// The per-node state of a principal, shared by its old and new keys during a key rotation.
 pub struct Account {
     pub meter: Meter,
     /// Meters requests that match [`aspen_protocol::cost::is_upkeep`].
@@ -67,7 +67,7 @@ struct Usage {
     requests: u64,
     units: u64,
     over_budget: u64,
-    /// The units in the bucket, and the time when they were counted.
+    /// The bucket's balance, and when it was last updated.
     bucket: Option<(f64, Instant)>,
 }
 

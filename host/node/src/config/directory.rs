@@ -12,8 +12,8 @@
 //! DIR/no-access-list  marker file: the node need not fetch an access list at startup
 //! ```
 //!
-//! Guarantees that files are replaced atomically (temporary file, fsync, rename), that only one
-//! process uses a directory at a time, that no node is created in an occupied directory, and that a
+//! Guarantees that files are replaced atomically (temporary file, fsync, rename) and that only one
+//! process uses a directory at a time. A node is never created in an occupied directory, and a
 //! directory is left unchanged if no node was created in it. An incomplete directory is rejected:
 //! with a new log the node could vote twice in one term, and with a new key its peers would not
 //! recognize it.
@@ -38,8 +38,9 @@ use crate::error::{
 
 const FORMAT: u32 = 1;
 
-/// Identifies the stored types while format 1 may still change, so that a directory of another
-/// development build is refused. It is a hash of `tests/golden/names-1.txt`; a test checks that.
+/// A fingerprint of the stored types. While format 1 may still change, it is used to reject
+/// directories written by other development builds. A test checks that it equals the hash of
+/// `tests/golden/names-1.txt`.
 pub const SCHEMA: u32 = 0x8008_f567;
 
 /// The identity of a node. Only its address ever changes. Cluster membership is replicated data and

@@ -24,7 +24,8 @@ pub struct Attempts {
 #[derive(Default)]
 struct Inner {
     attempts: BTreeSet<TxnId>,
-    /// Committed everywhere: the coordinator's shard may forget them.
+    /// Transactions that have committed on every shard, whose decisions the coordinator's shard may
+    /// discard.
     done: BTreeMap<ShardId, Vec<TxnId>>,
     /// Shards blocked from coordinating new attempts, each with its view and expiration time.
     held: BTreeMap<ShardId, (ViewId, Instant)>,
@@ -51,10 +52,10 @@ impl Drop for AttemptGuard {
 }
 
 impl Attempts {
-    /// Begins an attempt, once its coordinator's shard is not held.
+    /// Begins an attempt, first waiting for any hold on the coordinator's shard to be released.
     pub async fn begin(self: &Arc<Self>, txn: TxnId) -> AttemptGuard {
         loop {
-            // From here on no change is missed.
+            // Subscribe before checking, so that no notification is missed.
             let changed = self.changed.notified();
             let Some(until) = self.try_begin(txn) else {
                 return AttemptGuard { attempts: self.clone(), txn };

@@ -1,7 +1,7 @@
 //! Drives one attempt at a cross-shard transaction to completion, even if the client disconnects.
 //!
 //! Guarantees that nothing else aborts an attempt while the node driving it is the leader. The
-//! state machine remains safe even if that happens.
+//! state machine does not rely on this for safety.
 
 use std::sync::Arc;
 use std::time::Duration;

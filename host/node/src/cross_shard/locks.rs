@@ -20,7 +20,8 @@ use crate::peer::{LeaderReply, LeaderRequest};
 use crate::replica::{Replica, ReplicaError};
 use crate::replication::{LocalNode, send_to_leader};
 
-/// Returns the transaction whose locks kept an entry from being applied, if that is the outcome.
+/// If the outcome says that the entry was blocked by a lock, returns the transaction that holds the
+/// lock.
 pub fn locked_by(outcome: &[u8]) -> Option<TxnId> {
     let refused = Outcome::is_refusal(outcome).then(|| decode(outcome).ok()).flatten();
     match refused {

@@ -144,8 +144,8 @@ impl AdmissionControl {
         }
     }
 
-    /// Admits all eligible calls. Returns when the next one becomes eligible if nothing else
-    /// changes.
+    /// Admits all eligible calls. Returns the time at which the next call will become eligible,
+    /// assuming nothing else changes.
     fn admit_waiting(self: &Arc<Self>) -> Option<Instant> {
         let mut inner = self.inner();
         let now = Instant::now();

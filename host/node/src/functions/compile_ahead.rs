@@ -8,10 +8,10 @@
 //!   proposes the entry  <----------------------   success, or the error
 //! ```
 //!
-//! Guarantees that apply does not wait for the compiler if every replica responded, and that a
-//! component is not proposed if one of them cannot compile it within its limits. A replica that
-//! times out or joins later compiles when it applies the entry. Out of scope: compilation itself
-//! (`aspen-functions`).
+//! Guarantees that a component is not proposed if a replica reports that it cannot compile it
+//! within the resource limits. If every replica responded, applying the entry never waits for the
+//! compiler. A replica that times out or joins later compiles the component when it applies the
+//! entry. Out of scope: compilation itself (`aspen-functions`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +63,8 @@ pub async fn compile_everywhere(
     Ok(())
 }
 
-/// Compiles a component on another replica, which gets the bytes only if it has not compiled them.
+/// Compiles a component on another replica. The bytes are sent only if that replica has not already
+/// compiled the component.
 async fn compile_on(
     peer: &PeerReplica,
     component: ComponentHash,

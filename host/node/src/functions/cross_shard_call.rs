@@ -90,7 +90,8 @@ async fn try_call(
     }
 }
 
-/// Returns the reply for the caller and the transaction that must commit for it to be valid.
+/// Returns the reply for the caller, and the transaction that must commit before that reply is
+/// valid.
 fn commitment(call: &Call, ran: CompleteRun) -> Result<(CommitReply, Transact), CallFailure> {
     let CompleteRun { component, mut result, took, mut reads } = ran;
     reads.extend(call.reads.iter().cloned());

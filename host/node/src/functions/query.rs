@@ -103,7 +103,7 @@ impl QueryRun {
         QueryRun { functions: node.functions().clone(), context, call }
     }
 
-    /// Runs the function on the latest state, or returns `None` if it has cross-shard locks.
+    /// Runs the function on the latest state. Returns `None` if the shard holds cross-shard locks.
     async fn without_locks(
         &self,
         runner: &FunctionRunner,
@@ -121,10 +121,10 @@ impl QueryRun {
         self.run(runner, replica.id, work).await
     }
 
-    /// Runs the function on a pinned view. Locks are kept in memory outside the view, so both are
-    /// captured together between batches. A function that reads a locked key waits and reruns, so
-    /// it never misses a write acknowledged on another shard. Returns `None` if they could not be
-    /// captured.
+    /// Runs the function on a pinned view. Locks are kept in memory outside the view, so the view
+    /// and the locks are captured together between batches; returns `None` if that fails. A
+    /// function that reads a locked key waits and reruns, so it never misses a write acknowledged
+    /// on another shard.
     async fn with_locks(
         &self,
         runner: &FunctionRunner,
@@ -132,7 +132,7 @@ impl QueryRun {
     ) -> Result<Option<QueryReply>, ErrorReply> {
         let (sender, locks) = std::sync::mpsc::channel();
         let inspect = move |resident: &Resident| {
-            // It is received below.
+            // The receiver is read below, so the send result can be ignored.
             let _ = sender.send(resident.locks.clone());
             None::<()>
         };

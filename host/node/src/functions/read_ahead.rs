@@ -1,4 +1,5 @@
-//! Reruns a cross-shard call, fetching more records each time, until it has all that it reads.
+//! Reruns a cross-shard call, fetching more records each time, until every record that the function
+//! reads is available.
 //!
 //! Guarantees that the read set covers everything the function saw, and that the call's timestamp
 //! is no earlier than any of those records. Out of scope: read validation (`cross_shard_call.rs`).
@@ -115,11 +116,12 @@ pub async fn run(
 
 /// The time of a cross-shard call.
 ///
-/// The time advances only for records that it may not cover yet. If every read advanced it, a
-/// function that derives keys or ranges from the time would need new records on every run.
+/// The call's time advances only when it reads a record that might be newer than that time. If
+/// every read advanced the time, a function that derives keys or ranges from it would need new
+/// records on every run.
 struct CallClock {
     time: Timestamp,
-    /// For each shard, a revision up to which no record is later than `time`.
+    /// For each shard, a revision such that all records up to it were written at or before `time`.
     covered: BTreeMap<ShardId, Revision>,
 }
 

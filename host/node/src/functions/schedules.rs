@@ -5,8 +5,8 @@
 //! only through log entries, based on entry time, so competing leaders at worst propose no-ops.
 //! After a service gap, leases first get a grace period (`replica/service.rs`).
 //!
-//! A schedule runs with the permissions that its author has at that time, within the author's
-//! budget. Authors take turns, so the backlog of one does not delay the others.
+//! A schedule runs with its author's current permissions and is charged to the author's budget.
+//! Authors are served round-robin, so one author's backlog does not delay the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -62,8 +62,8 @@ fn is_due(replica: &Replica) -> bool {
     replica.reader.next_due().is_some_and(|due| due <= replica.now()) && replica.has_quorum()
 }
 
-/// Proposes entries while work is due and they make progress. A failed step is retried later, by
-/// this leader or the next.
+/// Keeps proposing entries as long as work is due and each entry makes progress. A failed step is
+/// retried later, by this leader or the next.
 async fn propose_due(runner: Weak<FunctionRunner>, replica: Arc<Replica>) {
     if replica.resume().await.is_err() {
         return;
@@ -129,7 +129,7 @@ async fn run_schedule(
     }
     let entry = replica.encoded_entry(Caller::LOCAL, None, Command::RunSchedule(run));
     let outcome = replica.propose(entry).await;
-    // Others continue while this one waits for a lock.
+    // Release the slot so that other calls can run while this one waits for a lock.
     drop(pass);
     let outcome = outcome.ok()?;
     if let Some(by) = locked_by(&outcome) {
@@ -143,7 +143,8 @@ async fn run_schedule(
 }
 
 /// Returns a schedule's author, if still authorized. Returns `Some(None)` if the author is not a
-/// principal but a member's ticket or a client of a cluster with no access list.
+/// principal, which happens when the schedule was created with a member's ticket or in a cluster
+/// without an access list.
 fn author_of(
     runner: &FunctionRunner,
     name: &Name,
@@ -164,7 +165,8 @@ fn author_of(
     Some(Some(client))
 }
 
-/// Returns the name that the access list assigned to a client that predates it.
+/// For a client that existed before the access list was created, returns the name that it was
+/// assigned in the list.
 fn initial_name(runner: &FunctionRunner, key: Caller) -> Option<Name> {
     if runner.access.grants.epoch() == 0 {
         return None;

@@ -17,7 +17,7 @@ pub struct RequestRecorder {
     began: Instant,
     /// In the order of [`RequestKind::ALL`].
     kinds: [Mutex<KindMetrics>; RequestKind::ALL.len()],
-    /// Requests that take longer, in microseconds, are logged.
+    /// The threshold for the slow request log, in microseconds.
     slow: AtomicU64,
     hot_keys: Mutex<HotKeys>,
 }

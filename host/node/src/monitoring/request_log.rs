@@ -47,7 +47,7 @@ pub struct SlowRequest {
 }
 
 impl SlowRequest {
-    /// Writes the line.
+    /// Logs the slow request.
     pub fn log(&self, took: Duration, waits: &Waits) {
         let Self { from, kind, shard, function } = self;
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);

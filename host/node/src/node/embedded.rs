@@ -21,7 +21,7 @@ use crate::error::{EngineSnafu, NodeError, NotReadySnafu, ShardsSnafu};
 use crate::node::lifecycle::ShardedRaftNode;
 use crate::node::local::NoNetwork;
 
-/// An in-process node. Close it before exiting, although acknowledged writes are safe either way.
+/// An in-process node. Close it before exiting; acknowledged writes are durable even if you do not.
 pub struct Embedded {
     node: Arc<ShardedRaftNode>,
     client: Client,

@@ -24,7 +24,7 @@ const COLUMNS: [&str; 9] = [
     "connections",
 ];
 
-/// Reads the name of a principal, or an owner as [`holdings`] prints it.
+/// Parses a principal name, or an owner in the format printed by [`holdings`].
 pub fn owner(text: &str) -> Result<Owner, String> {
     match text.strip_prefix("0x").map(|hex| u64::from_str_radix(hex, 16)) {
         Some(Ok(number @ 1..)) => Ok(Owner::new(number)),
@@ -32,7 +32,8 @@ pub fn owner(text: &str) -> Result<Owner, String> {
     }
 }
 
-/// Prints the most that each principal holds on one shard or node, since shares apply to each.
+/// Prints each principal's highest usage on any one shard or node, because shares are enforced per
+/// shard or node.
 pub async fn holdings(client: &Client, as_json: bool) -> Result<(), Failure> {
     let list = full_list(client).await?;
     let label =
@@ -88,7 +89,7 @@ pub async fn holdings(client: &Client, as_json: bool) -> Result<(), Failure> {
     table.print()
 }
 
-/// Releases the resources of an owner, and prints how many there were on all shards together.
+/// Releases an owner's resources and prints the totals across all shards.
 pub async fn release(
     client: &Client,
     owner: Owner,

@@ -121,7 +121,7 @@ impl Summary {
     }
 }
 
-/// Returns the nodes that a shard's replicas move to; nothing if none moves.
+/// Returns the destination nodes of a shard's replica moves, if any are in progress.
 fn moves_to(info: &ClusterInfo, shard: ShardId) -> String {
     let moving =
         info.placement.shards.get(usize::from(shard.get())).filter(|it| it.now != it.target);

@@ -54,7 +54,7 @@ impl Gate {
         self.closed_until = Some((begin + pause).min(now + HEAVY_PAUSE_MAX));
     }
 
-    /// Returns when the gate will admit more calls if nothing else changes.
+    /// Returns the time at which the gate will admit more calls, assuming nothing else changes.
     pub fn opens(&self, now: Instant) -> Option<Instant> {
         let closed = self.closed_until.filter(|_| self.is_wanted());
         let alone = self.other.map(|at| at + IDLE_AFTER);

@@ -1,8 +1,9 @@
 //! Admission control rules, which decide when a long-running function may run.
 //!
-//! A function is heavy until a call to it proves cheap, and whenever its calls are slow; otherwise
-//! it is light. Light calls are admitted immediately. Heavy calls pass one at a time through two
-//! gates: their executor's gate (a shard's apply loop or the background threads) and the node gate:
+//! Every function starts out classified as heavy. It becomes light once a call proves cheap, and
+//! heavy again if its calls become slow. Light calls are admitted immediately. Heavy calls pass one
+//! at a time through two gates, their executor's gate (a shard's apply loop or the background
+//! threads) and the node gate:
 //!
 //! ```text
 //! light ------------------------------------------------------------> runs
@@ -161,7 +162,7 @@ impl Rules {
         admitted
     }
 
-    /// Returns when a gate is next due to open, or `None` if the queue is empty.
+    /// Returns the next time at which a gate is due to open, or `None` if the queue is empty.
     pub fn opens(&self, now: Instant) -> Option<Instant> {
         let gates = self.gates.values().chain([&self.node]);
         let next = gates.filter_map(|gate| gate.opens(now)).min();
