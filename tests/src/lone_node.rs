@@ -1,8 +1,8 @@
 //! A standalone node, as opened by `aspen_node::open_sharded`, with a test-controlled clock.
 //!
 //! Time does not advance while the clock is behind the entries, so expected output can contain
-//! timestamps. Call `clock.set_frozen(false)` to change this. Guarantees that [`Store::open`] returns
-//! only after the whole log is applied. Out of scope: creating the data directory.
+//! timestamps. Call `clock.set_frozen(false)` to change this. Guarantees that [`Store::open`]
+//! returns only after the whole log is applied. Out of scope: creating the data directory.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -148,7 +148,7 @@ fn set(clock: &Clock, now: u64) {
 pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let end = Instant::now() + PATIENCE;
     while !is_so().await {
-        assert!(Instant::now() < end, "not in time: {what}");
+        assert!(Instant::now() < end, "timed out waiting for: {what}");
         pause().await;
     }
 }

@@ -59,7 +59,7 @@ impl DigestBuilder {
         self
     }
 
-    /// Returns the digest of the chain with these parts.
+    /// Returns the new digest, which covers all parts added so far.
     pub fn finish(&self) -> Digest {
         Digest(self.0.finish())
     }
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_do_not_run_together() {
+    fn part_boundaries_affect_the_digest() {
         let of = |parts: &[&[u8]]| {
             let mut builder = DigestBuilder::after(Digest::default());
             parts.iter().for_each(|part| {

@@ -256,7 +256,8 @@ impl<K: AsRef<[u8]>> From<Range<K>> for KeyRange {
     }
 }
 
-/// From the key to the last one. Not a prefix: see [`KeyRange::prefix`].
+/// The range from this key to the end of the key space. For a prefix match, use
+/// [`KeyRange::prefix`].
 impl<K: AsRef<[u8]>> From<RangeFrom<K>> for KeyRange {
     fn from(range: RangeFrom<K>) -> Self {
         Self { start: Bytes::copy_from_slice(range.start.as_ref()), end: None }
@@ -300,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn order_of_keys_is_order_of_bytes() {
+    fn keys_sort_bytewise() {
         let mut all = vec![];
         for length in [0, 7, 8, 15, 16, 17] {
             for (fill, end) in
@@ -330,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn range_up_to_a_key_ends_with_the_key() {
+    fn range_up_to_a_key_includes_the_key() {
         let c = Key::try_from("c").unwrap();
         let check = |range: KeyRange, reverse: bool, want: KeyRange| {
             assert_eq!(range.up_to(&c, reverse), want, "{range:?} {reverse}");

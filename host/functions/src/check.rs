@@ -79,8 +79,9 @@ pub(crate) fn examine(bytes: &[u8]) -> Result<Findings, ComponentError> {
     Ok(Findings { manifest, instance_fuel: counts.instance_fuel(class) })
 }
 
-/// Builds the error for a component that is invalid under the profile. If it would be valid with
-/// all features enabled, the error names the function or feature and the remedy.
+/// Builds the error for a component that is invalid under the profile. If the component would be
+/// valid with all features enabled, the error identifies the offending function or feature and
+/// suggests a fix.
 fn refused(bytes: &[u8], names: &[String], source: BinaryReaderError) -> ComponentError {
     let types = Validator::new_with_features(WasmFeatures::all()).validate_all(bytes);
     match types.map(|types| exports(types.as_ref(), names)) {
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn refusal_names_the_function_its_type_and_another_type() {
+    fn rejection_reports_the_function_its_type_and_an_alternative() {
         let takes = |ty: &str, flat: &str, words: &[&str]| {
             refuses(
                 &format!(
@@ -167,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn refusal_of_wasi_and_of_a_feature_fits_the_tool() {
+    fn wasi_and_feature_rejections_are_specific_to_the_build_tool() {
         let built_by = |tool: &str, body: &str, words: &[&str]| {
             let wasi =
                 r#"(import "wasi:clocks/wall-clock@0.2.3" (instance (export "now" (func))))"#;
@@ -209,7 +210,8 @@ mod tests {
         holds("(import \"f\" (func))", "export functions from the world itself");
     }
 
-    /// Tools print and parse a component, strip it, or add metadata: the functions stay the same.
+    /// A component's functions must stay the same after other tools round-trip it through the text
+    /// format, strip it or add metadata.
     #[test]
     fn component_that_other_tools_have_changed_is_accepted() {
         let bank = include_bytes!("../tests/golden/bank.wasm");

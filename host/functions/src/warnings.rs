@@ -41,8 +41,8 @@ fn same_names(functions: &[FunctionSignature]) -> Vec<String> {
     warnings
 }
 
-/// Returns the integers that componentize-js gets wrong: those that it passes in a register, not in
-/// memory.
+/// Returns the integers that componentize-js handles incorrectly, which are those passed in a
+/// register rather than in memory.
 fn wrong_in_javascript(function: &FunctionSignature) -> Vec<String> {
     let name = &function.name;
     let mut warnings = vec![];
@@ -97,7 +97,7 @@ mod tests {
     use crate::check::check;
 
     #[test]
-    fn component_is_warned_of_by_its_tool_and_names() {
+    fn warnings_depend_on_the_build_tool_and_export_names() {
         let of = |tool: &str, other: &str| {
             let text = format!(
                 r#"(component
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn integers_in_memory_are_right() {
+    fn integers_passed_through_memory_cause_no_warning() {
         let check = |ty: Type, param: usize, result: usize| {
             let of = |params, result| FunctionSignature { name: "f".into(), params, result };
             let with = Field { name: "a".into(), ty: ty.clone() };

@@ -79,7 +79,7 @@ async fn cluster_consumer_acts_on_each_change_once_while_workers_are_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_consumer_that_stood_still_commits_nothing() {
+async fn cluster_stalled_consumer_commits_nothing() {
     let cluster = Cluster::start(1).await;
     let (client, other) = (cluster.client().await, cluster.client().await);
     client.put("order/1", "new").await.unwrap();
@@ -107,7 +107,8 @@ async fn cluster_consumer_that_stood_still_commits_nothing() {
         assert_eq!(conflict.kind(), ErrorKind::Conflict);
         assert_eq!(next.recv().await.unwrap(), effect);
     }
-    next.commit(other.transaction().expect_absent("effect")).await.unwrap();
+    let conflict = next.commit(other.transaction().expect_absent("effect")).await.unwrap_err();
+    assert_eq!(conflict.kind(), ErrorKind::Conflict);
     next.commit(other.transaction().put("seen", "x")).await.unwrap();
     next.close().await;
 
@@ -129,7 +130,7 @@ async fn cluster_consumer_that_stood_still_commits_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_idle_consumer_moves_its_cursor_though_each_wait_is_cancelled() {
+async fn cluster_idle_consumer_advances_its_cursor_despite_cancelled_waits() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;
     client.put("order/1", "new").await.unwrap();

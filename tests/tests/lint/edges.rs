@@ -5,13 +5,17 @@ use std::fs;
 use crate::sources::{assert_none, root};
 
 /// The `host` crates, each with the name prefixes of its forbidden dependencies.
-const ABSENT: [(&str, &[&str]); 6] = [
+const ABSENT: [(&str, &[&str]); 10] = [
     ("core", &["aspen-", "tokio", "rand", "wasmtime", "rusqlite"]),
     ("store", &["aspen-functions", "aspen-net", "aspen-node", "aspen-client", "wasmtime"]),
     ("functions", &["aspen-store", "aspen-net", "aspen-node", "aspen-client", "tokio"]),
     ("net", &["aspen-store", "aspen-functions", "aspen-node", "aspen-client"]),
     ("client", &["aspen-store", "aspen-functions", "aspen-node", "wasmtime", "rusqlite"]),
     ("node", &["iroh"]),
+    ("protocol", &["aspen-store", "aspen-functions", "aspen-net", "tokio"]),
+    ("server", &["aspen-backup", "aspen-toolchain", "clap"]),
+    ("backup", &["aspen-server", "aspen-toolchain", "clap"]),
+    ("toolchain", &["aspen-store", "aspen-node"]),
 ];
 
 /// The names of a manifest's production dependencies, for all targets.
@@ -44,7 +48,7 @@ fn check(name: &str, manifest: &str, absent: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn crates_know_only_whom_they_may() {
+fn crates_have_only_allowed_dependencies() {
     for (name, absent) in ABSENT {
         let manifest = fs::read_to_string(root().join("host").join(name).join("Cargo.toml"));
         let manifest = manifest.unwrap();
@@ -54,7 +58,7 @@ fn crates_know_only_whom_they_may() {
 }
 
 #[test]
-fn an_edge_that_must_be_absent_is_found_in_every_table() {
+fn forbidden_dependency_is_found_in_every_table() {
     let refused = |table: &str| {
         let manifest = format!("[package]\nname = \"x\"\n\n{table}\n");
         check("x", &manifest, &["aspen-", "tokio"])

@@ -12,21 +12,21 @@ fn check(source: &Source) -> Vec<String> {
     let mut findings = vec![];
     for (line, text) in (1..).zip(source.text.lines()) {
         let found = words().into_iter().filter(|word| text.contains(word));
-        findings.extend(found.map(|word| format!("{}:{line}: {word} may not stand", source.path)));
+        findings.extend(found.map(|word| format!("{}:{line}: {word} is not allowed", source.path)));
     }
     findings
 }
 
 #[test]
-fn nothing_is_left_open() {
+fn sources_have_no_unfinished_work_markers() {
     assert_none(sources().iter().flat_map(check).collect());
 }
 
 #[test]
-fn each_word_is_found() {
+fn each_banned_word_is_found() {
     for word in words() {
         let text = format!("//! A file.\n\nfn work() {{ {word}) }}\n");
         let found = check(&Source { path: "a.rs".into(), text });
-        assert_eq!(found, [format!("a.rs:3: {word} may not stand")]);
+        assert_eq!(found, [format!("a.rs:3: {word} is not allowed")]);
     }
 }

@@ -69,7 +69,7 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     if problems.is_empty() {
         Ok(())
     } else {
-        // The output says what is wrong.
+        // The problems have already been printed.
         Err(Failure::other(String::new()))
     }
 }
@@ -92,7 +92,7 @@ fn paused_line(kind: &str, found: Result<Vec<String>, Error>) -> Option<String> 
     let mut paused = match found {
         Ok(paused) if paused.is_empty() => return None,
         Ok(paused) => paused,
-        // The permission to observe is enough for all other checks.
+        // All other checks need only the `observe` permission.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => return None,
         Err(error) => return Some(format!("cannot list paused {kind}: {error}")),
     };
@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn principals_that_end_within_a_week_are_named() {
+    fn principals_expiring_within_a_week_are_reported() {
         let now = Timestamp::new(1_000_000);
         let admin = Caller::new([1; 32]);
         let mut list = AccessList::bootstrap([admin]);
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn few_of_many_paused_schedules_are_named() {
+    fn long_list_of_paused_schedules_is_truncated() {
         let line =
             |count: u32| paused_line("schedules", Ok((0..count).map(|n| n.to_string()).collect()));
         assert_eq!(line(0), None);
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn backup_of_yesterday_is_old() {
+    fn stale_backup_is_reported() {
         let old = |ago: u64| old_backup(now().before(ago), "b");
         assert_eq!(old(60_000), None);
         assert!(old(2 * DAY_MS).unwrap().contains("2d ago"));

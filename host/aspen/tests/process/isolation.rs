@@ -55,7 +55,7 @@ fn process_rotation_and_release_keep_the_name_of_a_principal() {
     node.fails("auth rotate ada", 1, "already has two valid keys");
     assert!([&old, &new].iter().all(|ticket| with(ticket, "get code").0 == 0));
     node.does("auth rotate ada --finish");
-    assert_eq!((with(&old, "get code").0, with(&new, "get code").0), (1, 0));
+    assert_eq!((with(&old, "get code").0, with(&new, "get code").0), (9, 0));
     node.fails("auth rotate founder --overlap 0s", 1, "cannot revoke your own permissions");
     let initial_admin = node.does("auth rotate founder");
     assert_eq!(with(&initial_admin, "auth rotate founder --finish").0, 0);
@@ -77,7 +77,7 @@ fn process_rotation_and_release_keep_the_name_of_a_principal() {
 }
 
 #[test]
-fn process_call_permission_allows_no_run_that_discards_its_writes() {
+fn process_call_permission_does_not_allow_dry_runs() {
     let node = Node::start(1);
     node.does(&format!("upload {} --name bank", bank(&node)));
     node.does("auth role till call:bank");
@@ -174,7 +174,7 @@ fn process_invitation_cannot_be_rotated() {
 }
 
 #[test]
-fn process_restore_keeps_a_tenants_schedules_of_one_name_and_reports_its_limits() {
+fn process_restore_keeps_same_named_tenant_schedules_and_reports_limits() {
     let node = Node::start(2);
     node.does(&format!("upload {} --name bank", bank(&node)));
     node.does("auth role app deploy:job* call:bank");

@@ -91,7 +91,10 @@ fn process_restore_pauses_schedules_until_they_are_unpaused() {
     new.fails("get account/ada", 4, "not found");
     assert!(new.does("function schedules --json").contains(r#""paused":true"#));
     let reported = new.run(&["cluster", "doctor"]).1;
-    assert!(reported.contains("paused schedules: opening: `aspen cluster unpause`"), "{reported}");
+    assert!(
+        reported.contains("paused schedules: opening; resume them with `aspen cluster unpause`"),
+        "{reported}"
+    );
     assert_eq!(new.does("cluster unpause"), "schedule opening resumed");
     has_run("opening");
     assert_eq!(new.does("call bank balance ada --key account/ada"), "7");
@@ -145,7 +148,7 @@ fn consume(node: &Node, name: &str) -> Result<String, Error> {
 }
 
 #[test]
-fn process_consumer_continues_after_a_restore_and_skips_nothing_unasked() {
+fn process_consumer_resumes_after_a_restore_without_silently_skipping_changes() {
     let node = Node::start(2);
     for (order, consumers) in [("order/1", &["fast", "slow"][..]), ("order/2", &["fast"])] {
         node.does(&format!("put {order} x"));
@@ -161,7 +164,7 @@ fn process_consumer_continues_after_a_restore_and_skips_nothing_unasked() {
     );
     let reported = new.run(&["cluster", "doctor"]).1;
     assert!(
-        reported.contains("paused consumers: fast, slow: `aspen cluster unpause`"),
+        reported.contains("paused consumers: fast, slow; resume them with `aspen cluster unpause`"),
         "{reported}"
     );
     let (code, output, errors) = new.run(&["cluster", "unpause"]);

@@ -21,8 +21,9 @@ pub struct Manifest {
 }
 
 impl Manifest {
-    /// Returns the functions of an earlier component that this one breaks, each with its current
-    /// counterpart. Parameter names may differ, since arguments are positional.
+    /// Returns the functions of an earlier component that this component removes or changes
+    /// incompatibly, each paired with its new signature, if any. Parameter names may differ, since
+    /// arguments are positional.
     pub fn breaks<'a>(
         &'a self,
         before: &'a Manifest,
@@ -184,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn component_breaks_callers_of_functions_that_are_gone_or_have_other_types() {
+    fn removed_or_retyped_functions_are_breaking_changes() {
         let function = |name: &str, param: &str, ty, result| {
             let params = vec![Field { name: param.into(), ty }];
             FunctionSignature { name: name.into(), params, result }
@@ -213,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn signature_reads_like_wit() {
+    fn signature_is_displayed_as_wit() {
         let field = |name: &str, ty| Field { name: name.into(), ty };
         let signature = FunctionSignature {
             name: "transfer".into(),

@@ -58,10 +58,11 @@ pub enum Expiry {
     Never,
     /// Keeps the existing expiry.
     Keep,
-    /// As long as this lease.
+    /// Until this lease expires or is revoked.
     Lease(LeaseId),
-    /// A TTL in milliseconds of entry time, from 1 to [`crate::limits::LEASE_TTL_MS_MAX`]. Uses a
-    /// private lease, which is removed when the key is deleted or overwritten without it.
+    /// A TTL in milliseconds of entry time, from 1 to [`crate::limits::LEASE_TTL_MS_MAX`].
+    /// Implemented as a private lease, which is removed when the key is deleted or when a later
+    /// write does not keep the TTL.
     After(u64),
 }
 
@@ -189,7 +190,7 @@ mod tests {
     use crate::ids::Revision;
 
     #[test]
-    fn version_after_a_write_is_that_of_the_record_it_leaves() {
+    fn version_after_a_write_matches_the_resulting_record() {
         let key = Key::try_from("k").expect("within the limit");
         let value = Value::try_from("v").expect("within the limit");
         let written = |before: Option<&Record>| {

@@ -106,15 +106,16 @@ pub(crate) fn facts(module: &[u8]) -> Result<ModuleFacts, BinaryReaderError> {
     Ok(facts)
 }
 
-/// Reads names up to the first malformed one: validation ignores custom sections, and so must this.
+/// Reads names, stopping at the first malformed one. Validation ignores custom sections, so a
+/// malformed name must not cause an error here either.
 fn function_names(section: NameSectionReader<'_>) -> BTreeMap<u32, String> {
     let names = section.into_iter().map_while(Result::ok).filter_map(|names| match names {
         Name::Function(names) => Some(names.into_iter().map_while(Result::ok)),
         _ => None,
     });
     let printable = |name: &str| {
-        // A truncated symbol cannot be demangled later. Legacy symbols have no back references, so
-        // this takes linear time.
+        // Demangle now, because a truncated symbol cannot be demangled. Legacy symbols have no back
+        // references, so demangling takes linear time.
         let is_legacy = name.starts_with("_ZN");
         let name = if is_legacy { &format!("{:#}", rustc_demangle::demangle(name)) } else { name };
         name[..name.floor_char_boundary(NAME_BYTES_MAX)].replace(char::is_control, "?")
@@ -146,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn share_grows_with_locals_operands_and_code() {
+    fn stack_share_grows_with_locals_operands_and_code() {
         let share = |wat: &str| facts(&wat::parse_str(wat).unwrap()).unwrap().functions[0].share();
         assert_eq!(share("(module (func))"), 8);
         assert_eq!(share("(module (func (param i32) (local i64 i64)))"), 11);
@@ -156,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn long_symbol_is_demangled_before_it_is_cut() {
+    fn long_symbol_is_demangled_before_truncation() {
         let symbol =
             "_ZN14regex_automata3nfa8thompson8compiler8Compiler10c_at_least17h28112c85855c2d3aE";
         // Subsection 1, with one name for function 0.

@@ -75,8 +75,9 @@ pub fn reload(access: &AccessControl) {
     }
 }
 
-/// Returns true if a call is charged to a prefix. The caller can choose any key without needing
-/// permission for it, so the key scope, if any, takes precedence.
+/// Returns true if a call is charged to a prefix. A caller can choose any routing key without
+/// needing permission for it, so the call's key scope, if it has one, takes precedence over the
+/// routing key.
 fn is_charged_to(call: &Call, prefix: &Pattern) -> bool {
     let has_key = call.key.as_bytes().starts_with(prefix.begin());
     call.scope.keys.as_ref().map_or(has_key, |scope| {
@@ -125,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn transaction_that_only_gets_a_key_of_a_prefix_names_the_prefix() {
+    fn read_only_transaction_counts_toward_the_prefix_budget() {
         let then = vec![Operation::Get(Key::try_from("shop/1").unwrap())];
         let command = Command::Transact(Transact { then, ..Transact::default() });
         let request = Request::Write { shard: ShardId::new(0), request: None, command };

@@ -90,7 +90,8 @@ async fn try_call(
     }
 }
 
-/// Returns the reply for the caller and the transaction that must commit for it to be valid.
+/// Returns the reply for the caller, and the transaction that must commit before that reply is
+/// valid.
 fn commitment(call: &Call, ran: CompleteRun) -> Result<(CommitReply, Transact), CallFailure> {
     let CompleteRun { component, mut result, took, mut reads } = ran;
     reads.extend(call.reads.iter().cloned());
@@ -133,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conflict_is_the_callers_only_if_the_caller_expected_something_of_the_key() {
+    fn conflict_reaches_the_caller_only_for_keys_with_a_precondition() {
         let key = |text| Key::try_from(text).unwrap();
         let (expected, unchanged_since) = (Expectation::Absent, Revision::default());
         let reads = vec![

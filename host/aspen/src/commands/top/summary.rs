@@ -121,7 +121,7 @@ impl Summary {
     }
 }
 
-/// Returns the nodes that a shard's replicas move to; nothing if none moves.
+/// Returns the destination nodes of a shard's replica moves, if any are in progress.
 fn moves_to(info: &ClusterInfo, shard: ShardId) -> String {
     let moving =
         info.placement.shards.get(usize::from(shard.get())).filter(|it| it.now != it.target);
@@ -410,7 +410,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_have_as_many_digits_as_say_something() {
+    fn numbers_are_rounded_to_significant_digits() {
         let found = [0.0, 0.04, 0.25, 9.96, 12.4, 99_999.0, 123_456.0, 5e7, 3e12].map(short);
         assert_eq!(found, ["0", "0", "0.2", "10.0", "12", "99999", "123k", "50M", "3000G"]);
         assert_eq!(
