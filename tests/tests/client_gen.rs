@@ -75,8 +75,9 @@ fn client_gen_output_is_the_same_for_wit_and_component() {
         assert!(!of_component.contains(&directory), "no path of this machine");
         // The manifest that the cluster would return, which the client validates against.
         let manifest = aspen_functions::check(&bytes).unwrap();
+        let unwrapped: String = of_wit.split("\\\n").map(str::trim_start).collect();
         for function in manifest.functions {
-            assert!(of_wit.contains(&format!("\"{function}\",")), "{function}");
+            assert!(unwrapped.contains(&format!("\"{function}\",")), "{function}");
         }
     }
 }
@@ -166,7 +167,7 @@ fn client_gen_reports_errors() {
     let doubled = |levels| (0..levels).map(twice).collect::<Vec<_>>().join(" ");
     let doubled =
         |levels| format!("record r0 {{ a: u8 }} {} export f: func(r: r{levels});", doubled(levels));
-    world(&doubled(40), "\"f\" cannot be called: its types have more than 1000 parts");
+    world(&doubled(40), "\"f\" cannot be called: its types have more than 1000 elements");
     let long = ["u8"; 13].join(", ");
     world(&format!("export f: func(t: tuple<{long}>);"), "a tuple with more than 12 elements");
     world(

@@ -250,13 +250,22 @@ pub fn command() -> clap::Command {
             help += &format!("  {literal}{name:<12}{literal:#} {about}\n");
         }
     }
-    help += "\nSee `aspen COMMAND --help` for options, and `man aspen` for syntax and exit codes.";
+    help += "\nSee `aspen COMMAND --help` for options such as --connect and --timeout,\n\
+             and `aspen help` for argument syntax and exit codes.";
     command.help_template(help)
 }
 
 /// Parses a command line. If an unknown command exists in a group, the error suggests it.
 pub fn parse(args: &[OsString]) -> Result<Cli, clap::Error> {
-    let matches = command().try_get_matches_from(args).map_err(suggest_grouped)?;
+    let (mut command, mut args) = (command(), args.to_vec());
+    // `aspen help COMMAND` means `aspen COMMAND --help`; without a command, it prints the full
+    // help.
+    if args.get(1).is_some_and(|first| first == "help") {
+        args.remove(1);
+        args.push("--help".into());
+        command = Cli::command();
+    }
+    let matches = command.try_get_matches_from(args).map_err(suggest_grouped)?;
     Cli::from_arg_matches(&matches)
 }
 
@@ -447,6 +456,15 @@ impl Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn help_command_prints_the_exit_codes_or_the_help_of_a_command() {
+        let help = |line: &str| {
+            parse(&Vec::from_iter(line.split(' ').map(OsString::from))).unwrap_err().to_string()
+        };
+        assert!(help("aspen help").contains("Exit codes:"));
+        assert_eq!(help("aspen help auth role"), help("aspen auth role --help"));
+    }
 
     #[test]
     fn help_lists_each_command_in_one_group_and_fits_one_screen() {

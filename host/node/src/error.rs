@@ -48,7 +48,7 @@ pub enum DirectoryError {
     BadKey { path: PathBuf },
     /// A different version of Aspen wrote the file.
     #[snafu(display(
-        "{} has format {format}, but this binary reads format {expected}: {FORMAT_REMEDY}",
+        "{} has format {format}, but this binary supports format {expected}: {FORMAT_REMEDY}",
         path.display()
     ))]
     Format { path: PathBuf, format: u32, expected: u32 },

@@ -43,7 +43,7 @@ pub async fn write(
     }
     let caller = from.caller();
     let checked = match command {
-        // Boxed: large, and rarely needed.
+        // Boxed because the future is large and rarely needed.
         Command::Upload(_) | Command::FinishUpload { .. } => {
             let _guard = from.lock_uploads().await;
             Box::pin(check_upload(node, &replica, caller, &command)).await
@@ -97,8 +97,8 @@ pub async fn write(
     }
 }
 
-/// Checks the limits that depend only on the command. Every attempt is rejected the same way, so no
-/// log entry is needed.
+/// Checks the limits that depend only on the command. A retry would fail the same check, so the
+/// rejection does not need to be recorded in the log.
 fn check_size(command: &Command) -> Result<(), Refusal> {
     match command {
         Command::Transact(transact) => transact.check(),

@@ -1,7 +1,8 @@
 //! Describes audited requests: changes to permissions, aliases, schedules, membership and limits.
 //!
-//! Guarantees that a change has the same description on every shard, with no values or arguments in
-//! it. Out of scope: key writes, whose callers are in the change log.
+//! Guarantees that a change has the same description on every shard, and that the description
+//! contains no values or arguments. Out of scope: key writes, whose callers are recorded in the
+//! change log.
 
 use crate::request::Request;
 use aspen_core::access::AuditKind;

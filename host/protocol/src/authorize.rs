@@ -1,9 +1,9 @@
 //! The permissions that a request needs.
 //!
-//! Guarantees that each key, range, name and function of a request is checked, in both branches of
-//! a transaction, and that a kind of request without a line here does not compile. Out of scope:
-//! the owners of leases (`apply/transact.rs`), the response (`redact.rs`), and nodes, which may do
-//! everything (`aspen-node`).
+//! Guarantees that every key, range, name and function in a request is checked, including both
+//! branches of a transaction. A new request type does not compile until it is handled here. Out of
+//! scope: lease ownership (`apply/transact.rs`), response filtering (`redact.rs`), and nodes, which
+//! have full access (`aspen-node`).
 
 use crate::parameters::{ChangesRequest, ScanRequest};
 use crate::request::Request;
@@ -16,7 +16,7 @@ use aspen_core::placement::key_of;
 use aspen_core::state::NewSchedule;
 use aspen_core::transaction::{Operation, Read, Transact};
 
-/// Fails with the first permission that a request needs and the grant lacks.
+/// Checks a request against a grant. The error is the first missing permission.
 pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
     if grant.is_admin() {
         return Ok(());
@@ -103,7 +103,7 @@ fn join(grant: &Grant, address: &str) -> Result<(), Permission> {
     grant.require(Permission::Join(key.unwrap_or_else(Pattern::all)))
 }
 
-/// Fails with the first permission if the grant has neither.
+/// Succeeds if either check passed. Otherwise returns the first check's missing permission.
 fn either(first: Result<(), Permission>, second: Result<(), Permission>) -> Result<(), Permission> {
     if second.is_ok() { Ok(()) } else { first }
 }
@@ -139,7 +139,8 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
     }
 }
 
-/// Fails unless the grant allows a schedule: checked when it is created and before each run.
+/// Checks that the grant allows a schedule. Called when the schedule is created and before each
+/// run.
 pub fn authorize_schedule(grant: &Grant, name: &Name, call: &Call) -> Result<(), Permission> {
     grant.deploy(name)?;
     run(grant, RunMode::Call, call)

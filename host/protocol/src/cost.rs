@@ -1,7 +1,7 @@
 //! The cost of a request in budget units. One unit is about the work of one small put.
 //!
-//! A node charges [`before`] ahead of the work, and [`after`] for the part that only the response
-//! shows. Out of scope: the token bucket (`aspen-node`).
+//! A node charges [`before`] when a request arrives, and [`after`] for costs that are known only
+//! once the response is ready. Out of scope: the token bucket (`aspen-node`).
 
 use crate::request::{Request, Response};
 use aspen_core::codec::decode;
@@ -9,23 +9,23 @@ use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::Fuel;
 use aspen_core::transaction::{Operation, OperationResult, Read};
 
-/// Bytes of a request or a response that count as a unit.
+/// Request or response bytes per budget unit.
 pub const UNIT_BYTES: u64 = 4096;
 
-/// Fuel that counts as a unit.
+/// Fuel per budget unit.
 pub const UNIT_FUEL: u64 = 1_000_000;
 
-/// Keys, operations or revisions that count as a unit.
+/// Keys, operations or revisions per budget unit.
 pub const UNIT_ITEMS: u64 = 16;
 
-/// The surcharge for a request that may read much more than it returns: a range condition, a
-/// historical read, the interface of a component, the index of a shard's catalog.
+/// The surcharge for a request that may read much more than it returns. It applies to range
+/// conditions, historical reads, and reads of a component's interface or a shard's catalog index.
 pub const SEARCH_UNITS: u64 = 10;
 
 /// The surcharge for a request that runs the compiler, or briefly pauses all shards.
 pub const HEAVY_UNITS: u64 = 100;
 
-/// Returns the units that are known from a request of `bytes` encoded bytes.
+/// Returns the up-front cost of a request whose encoded size is `bytes`.
 pub fn before(request: &Request, bytes: usize) -> u64 {
     let (reads, operations): (&[Read], usize) = match request {
         Request::Get { keys, reads, .. } => (reads, keys.len()),
@@ -49,7 +49,7 @@ pub fn before(request: &Request, bytes: usize) -> u64 {
     1 + bytes as u64 / UNIT_BYTES + (reads.len() + operations) as u64 / UNIT_ITEMS + surcharge
 }
 
-/// Returns the additional units for a response of `bytes` encoded bytes.
+/// Returns the additional cost of a response whose encoded size is `bytes`.
 pub fn after(response: &Response, bytes: usize) -> u64 {
     let work = match response {
         Response::Outcome(encoded) => decode(encoded).map_or(0, |outcome| of_outcome(&outcome)),
@@ -58,7 +58,8 @@ pub fn after(response: &Response, bytes: usize) -> u64 {
             of_outcome(&both.was.outcome) + of_outcome(&both.now.outcome)
         }
         Response::Page(page) => page.items.len() as u64 / UNIT_ITEMS,
-        // A watcher that is woken has skipped others' revisions at no cost to the node.
+        // Do not charge a waiting watcher for unrelated revisions, because skipping them costs the
+        // node nothing.
         Response::Changes(page) if page.more => {
             page.through.get().saturating_sub(page.after.get()) / UNIT_ITEMS / UNIT_ITEMS
         }

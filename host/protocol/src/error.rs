@@ -51,7 +51,8 @@ pub enum ErrorReply {
     ViewLost,
     /// The requested changes are no longer retained, or the change log is disabled.
     Compacted {
-        /// The change sets of later revisions are kept; `None`: the change log is off.
+        /// The revision after which change sets are still retained, or `None` if the change log is
+        /// disabled.
         horizon: Option<Revision>,
     },
     /// The client lacks this permission.

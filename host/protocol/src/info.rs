@@ -35,7 +35,7 @@ pub struct ClusterInfo {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewInfo {
     pub view: ViewId,
-    /// For each shard the address of the node that holds the view, `hex@host:port`.
+    /// For each shard, the address (`hex@host:port`) of the node that holds the view.
     pub parts: Vec<(ShardId, String)>,
 }
 
@@ -56,12 +56,12 @@ pub struct LeaseInfo {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holdings {
     pub sessions: u64,
-    /// Bytes of the outcomes that its sessions keep.
+    /// Total size in bytes of the outcomes retained by the owner's sessions.
     pub session_bytes: u64,
     /// Leases, and keys with a time to live.
     pub leases: u64,
     pub schedules: u64,
-    /// Aliases whose current component it deployed.
+    /// Aliases whose current component was deployed by the owner.
     pub names: u64,
     /// Unfinished uploads.
     pub uploads: u64,
@@ -94,7 +94,8 @@ pub struct NodeStatus {
     pub profiles: Vec<ProfileId>,
     /// The node's replica of the system group.
     pub system: Option<Box<ReplicaStatus>>,
-    /// Milliseconds by which the node's clock is ahead of most nodes; 0 while they agree.
+    /// The offset of the node's clock from the cluster median, in milliseconds; positive if it is
+    /// ahead, and 0 if it is within the tolerated skew.
     pub clock_ahead_ms: i64,
     /// True if the Raft logs exceed their size limit.
     pub is_log_full: bool,
@@ -126,9 +127,10 @@ pub struct ReplicaStatus {
     pub failed: Option<String>,
     /// Set if the replica is still running but its state has diverged from another replica's.
     pub warning: Option<String>,
-    /// The nodes with a replica, as far as this one knows, and whether each votes.
+    /// The shard's members as known to this replica, and whether each is a voter.
     pub replicas: Vec<(NodeId, bool)>,
-    /// Bytes in the state file and its file of recent batches, excluding memory and the log.
+    /// The combined size of the state file and its write-ahead log, in bytes. Excludes memtables
+    /// and the Raft log.
     pub bytes: u64,
     /// Entries applied per second, over the last few seconds; rounded down.
     pub rate: u64,
@@ -163,7 +165,7 @@ pub struct DiskUse {
 /// A page of a shard's leases, ordered by id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeasePage {
-    /// No earlier than any commit that preceded the request.
+    /// A timestamp no earlier than that of any commit that preceded the request.
     pub time: Timestamp,
     pub leases: Vec<LeaseImage>,
     /// True if more leases follow.
@@ -214,7 +216,7 @@ pub struct ChangesPage {
     pub after: Revision,
     /// The page is complete through this revision; the next page starts after it.
     pub through: Revision,
-    /// True if the shard had later revisions already.
+    /// True if the shard already has revisions beyond this page.
     pub more: bool,
 }
 
@@ -223,6 +225,6 @@ pub struct ChangesPage {
 pub struct ReplayedCall {
     /// The result with the original component.
     pub was: QueryReply,
-    /// The reply with the other component.
+    /// The result with the replacement component.
     pub now: QueryReply,
 }

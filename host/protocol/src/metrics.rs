@@ -18,7 +18,8 @@ pub struct NodeMetrics {
     pub version: String,
     /// Milliseconds since the node started.
     pub up_ms: u64,
-    /// Milliseconds by which the clock is ahead of most nodes, if beyond the tolerated skew.
+    /// The offset of the node's clock from the cluster median, in milliseconds; positive if it is
+    /// ahead, and 0 if it is within the tolerated skew.
     pub clock_ahead_ms: i64,
     pub disk: DiskUse,
     /// The node's replicas, including its system group replica.
@@ -43,11 +44,13 @@ pub struct NodeActivity {
     pub flushes: Histogram,
     /// Snapshot copy duration of the current replicas, in microseconds.
     pub snapshots: Histogram,
-    /// How far the end of each watch page lagged its shard, in microseconds of entry time.
+    /// Watch lag: the time by which the end of each page trailed the shard's entry time, in
+    /// microseconds.
     pub watch_lag: Histogram,
     /// Each peer's replication lag in entries, over all shards that this node leads.
     pub peer_lag: Vec<(NodeId, u64)>,
-    /// The keys with the most recent conflicts, counted since each key entered the list.
+    /// The keys that have recently caused the most conflicts. Each count starts when the key enters
+    /// the list.
     pub hot_keys: Vec<(Key, u64)>,
 }
 

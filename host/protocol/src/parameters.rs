@@ -13,7 +13,8 @@ pub const PROTOCOL_VERSION: u32 = 1;
 /// Proof that a join request comes from the holder of the node's key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinProof {
-    /// The key of the ticket in the node's directory: an administrator while the node is a member.
+    /// The key of the ticket in the node's directory. It has administrator access for as long as
+    /// the node is a member.
     pub operator: Caller,
     /// The node's Ed25519 signature (RFC 8032) of [`JoinProof::message`].
     pub signature: Bytes,
@@ -37,8 +38,8 @@ pub struct ChangesRequest {
     pub keys_only: bool,
     /// Include the previous records.
     pub before: bool,
-    /// The page size in bytes, capped at [`aspen_core::limits::CHANGES_PAGE_BYTES`]. A page always
-    /// fits at least one change set.
+    /// The page size in bytes, capped at [`aspen_core::limits::CHANGES_PAGE_BYTES`]. The first
+    /// change set is returned even if it exceeds this size.
     pub bytes: u32,
     /// Milliseconds to wait if there is no change; at most
     /// [`aspen_core::limits::CHANGES_WAIT_MS_MAX`].
@@ -99,8 +100,8 @@ pub struct ScanRequest {
     pub keys_only: bool,
     /// The maximum number of items, capped at [`aspen_core::limits::SCAN_ENTRIES_MAX`].
     pub limit: u32,
-    /// The page size in key and value bytes, capped at [`aspen_core::limits::SCAN_PAGE_BYTES`]. A
-    /// page always fits at least one entry.
+    /// The page size in key and value bytes, capped at [`aspen_core::limits::SCAN_PAGE_BYTES`]. The
+    /// first entry is returned even if it exceeds this size.
     pub bytes: u32,
     /// As in [`crate::Request::Get`].
     pub reads: Vec<Read>,

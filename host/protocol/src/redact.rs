@@ -1,9 +1,9 @@
 //! The filter through which every response and error passes before it leaves a node.
 //!
-//! Guarantees that the host reveals only keys that the client may read or write, and only logs of
-//! functions that it may deploy or dry-run. A deployer sees the keys in its functions' faults,
-//! since it could log them anyway. A new response, error or fault variant does not compile until it
-//! is handled here. Out of scope: function return values.
+//! Guarantees that a client sees only the keys that it may read or write, and only the logs of
+//! functions that it may deploy or dry-run. A client that may deploy a function also sees the keys
+//! in that function's faults, since it could deploy code that logs them. A new response, error or
+//! fault variant does not compile until it is handled here. Out of scope: function return values.
 
 use crate::error::ErrorReply;
 use crate::metrics::NodeMetrics;
@@ -84,7 +84,7 @@ impl<'a> Redactor<'a> {
             Response::ReplayedCall(both) => {
                 [&mut both.was, &mut both.now].into_iter().for_each(|it| self.query(it))
             }
-            // The permissions of the request cover all of these.
+            // A client that was authorized to send the request may see these responses in full.
             Response::Records { .. } | Response::Page(_) | Response::Changes(_) => {}
             Response::Schedules(_) | Response::History(_) | Response::Leases(_) => {}
             Response::CatalogLog(_) | Response::Policy(_) | Response::ComponentPart(_) => {}
@@ -124,7 +124,8 @@ impl<'a> Redactor<'a> {
         match outcome {
             Outcome::Refused(refusal) => self.refusal(refusal),
             Outcome::Faulted { fault, .. } if !self.deploys => self.fault(fault),
-            // A cross-shard call reports the conflicts of its function with those of its caller.
+            // The conflicts of a cross-shard call include keys read by the function as well as keys
+            // read by the caller.
             Outcome::Conflict { conflicts, .. } => {
                 conflicts.retain(|conflict| self.grant.read(&conflict.key).is_ok());
             }

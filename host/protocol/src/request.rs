@@ -160,15 +160,15 @@ requests! {
     /// Have every replica hash its state as of the same entry. Leader of `shard` only.
     Verify { shard: ShardId } -> Verifying { index: LogIndex };
 
-    /// Get the hash of this node's replica, or the progress of the hash.
+    /// Get the state hash of this node's replica, or its progress if hashing has not finished.
     Verified {
         shard: ShardId,
         /// The log index returned by `Verify`.
         index: LogIndex,
     } -> Verified(Verification);
 
-    /// Get the log of one of the caller's own calls, unless it logged nothing or has been evicted.
-    /// Leader of `shard` only.
+    /// Get the log output of one of the caller's own calls. Returns nothing if the call logged
+    /// nothing or its output has been evicted. Leader of `shard` only.
     CallLog { shard: ShardId, request: RequestId } as CallLogs;
 
     /// Get this node's disk usage.
@@ -227,7 +227,7 @@ requests! {
     /// Read a page of the audit log: events with a higher number than `after`. Any node.
     Audit { kind: AuditKind, after: u64 } -> Audit(Vec<(u64, AuditEvent)>);
 
-    /// Get a time that is no earlier than any commit of a shard so far. Leader of `shard` only.
+    /// Get an upper bound on the timestamps of a shard's commits so far. Leader of `shard` only.
     Time { shard: ShardId } -> Time(Timestamp);
 
     /// Add a node that supports protocol versions up to `version`. Only an administrator may omit

@@ -59,7 +59,7 @@ impl DevCluster {
             create(dir, nodes.unwrap_or(1), shards.unwrap_or(SHARDS_DEFAULT), factor).await?
         };
         let mut cluster = DevCluster { servers: vec![], ticket };
-        // A node that runs keeps its port and its files until it is stopped.
+        // Stop any started nodes on failure, because a running node holds its port and files.
         match cluster.serve(bound, timing).await {
             Ok(()) => Ok(cluster),
             Err(error) => {

@@ -1,8 +1,8 @@
 //! The health of a running cluster: one list of checks, for `status`, `doctor`, `top` and metrics.
 //!
-//! Guarantees that a cluster passes only if every group has a leader, and every replica runs, votes
-//! and makes progress. It then tolerates as many failures as its replication allows. Out of scope:
-//! printing, and the check of a stopped node's directory.
+//! Guarantees that a cluster passes only if every group has a leader and every replica is running,
+//! voting and making progress. Such a cluster tolerates as many failures as its replication factor
+//! allows. Out of scope: output, and checking a stopped node's directory.
 
 mod diagnosis;
 mod checks;

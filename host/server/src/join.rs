@@ -86,7 +86,7 @@ fn become_bootstrap_node(bound: &BoundServer, shards: u16, factor: u8) -> Result
     write_ticket(&dir.join("ticket"), &ticket)
 }
 
-/// Returns the bound server, or closes its socket if a step before the start has failed.
+/// Returns the bound server if the preceding setup step succeeded. Otherwise closes its socket.
 async fn unless_failed(
     bound: BoundServer,
     step: Result<(), ServerError>,
@@ -151,11 +151,13 @@ async fn become_member(
     client: &Client,
     ticket: &Ticket,
 ) -> Result<(), ServerError> {
-    // The secret that admits the node is not kept: it would outlast the node's removal.
+    // Do not store the secret used to join, because it would remain valid after the node is
+    // removed.
     let (secret, operator) = (bound.directory().secret()?, Secret::generate());
     let added = client.admin().join_node(&bound.address(), &secret, operator.public()).await;
     if !added.as_ref().is_err_and(|error| error.reply().is_some()) {
-        // The cluster may know the key from now on: another attempt must have the same.
+        // From this point on, the cluster may have recorded the node's key, so a retry must use the
+        // same key.
         bound.directory().keep();
     }
     let (node, clients) = added.context(JoinSnafu)?;
@@ -197,7 +199,8 @@ async fn resume(directory: Directory, listen_config: ListenConfig) -> Result<Ser
         server.stop().await;
         return Err(removed(node));
     }
-    // The ticket must be usable as soon as the node is ready, even if it has moved.
+    // The ticket must be usable as soon as the node is ready, even if the node's address has
+    // changed.
     update_ticket(&server);
     Ok(server)
 }
@@ -215,7 +218,8 @@ async fn serve(bound: BoundServer) -> Result<Server, ServerError> {
     Ok(server)
 }
 
-/// Waits until the node has its assigned replicas. They arrive whether or not anyone waits.
+/// Waits until the node has its assigned replicas. They are copied in the background whether or not
+/// this is called.
 pub async fn wait_for_replicas(ticket: &Ticket, node: NodeId) -> Result<(), Error> {
     let options = Options::default().timeout(JOIN_LIMIT);
     let Ok(client) = Client::connect_with(ticket, options).await else { return Ok(()) };

@@ -11,17 +11,17 @@ use std::time::Duration;
 use aspen_net::{Address, HostName};
 use aspen_node::Identity;
 
-/// The ports from which a node without a given port takes one. It keeps the port across restarts,
-/// so the range is below the ephemeral ports (from 32768 on Linux, from 49152 in RFC 6335), which
-/// the kernel may give to any socket while the node is down.
+/// The range from which a node picks a port if none is configured. A node keeps its port across
+/// restarts, so the range lies below the ephemeral ports (from 32768 on Linux, from 49152 in RFC
+/// 6335), which the kernel could assign to another socket while the node is down.
 const NODE_PORTS: Range<u16> = 20_000..30_000;
 
 /// The first candidate advances by one port per interval, wrapping after 500 s.
 const PORT_STEP: Duration = Duration::from_millis(50);
 
-/// Returns the ports to try for a new node at `now`, the time since 1970.
+/// Returns the ports to try for a new node. `now` is the time since the Unix epoch.
 ///
-/// The start rotates with the time, so that a new node does not take the port of a recently
+/// The first candidate changes over time, so that a new node does not take the port of a recently
 /// created node that is restarting.
 pub fn candidate_ports(now: Duration) -> impl Iterator<Item = u16> {
     let first = now.as_millis() / PORT_STEP.as_millis() % NODE_PORTS.len() as u128;
@@ -37,7 +37,7 @@ pub struct ListenConfig {
     pub advertise: Option<Address>,
 }
 
-/// The addresses that a node gets.
+/// The addresses selected for a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeAddresses {
     /// Address of the socket.

@@ -9,8 +9,8 @@
 //! the membership changes        update the directory's ticket to list all members
 //! ```
 //!
-//! Guarantees that a node that must not run exits with a reason and a remedy. Out of scope: changes
-//! to the map (`aspen-node`).
+//! Guarantees that when a node is no longer allowed to run, it exits with a message giving the
+//! reason and a remedy. Out of scope: changes to the map (`aspen-node`).
 
 use std::path::Path;
 use std::time::Duration;
@@ -40,8 +40,8 @@ pub async fn follow(server: &Server, hints: &[PeerAddr]) -> ServerError {
         let map = node.map();
         was_led |= node.is_led();
         if is_removed || map.placement.has_removed(node.id()) {
-            // The log of a removed node may end with its removal, which the node applies after its
-            // start.
+            // A removed node may learn of its removal only after startup, when it applies the last
+            // entries in its log.
             if !was_led {
                 return removed(node.id());
             }
@@ -51,8 +51,8 @@ pub async fn follow(server: &Server, hints: &[PeerAddr]) -> ServerError {
         }
         update_ticket(server);
         let address = own.to_string();
-        // A node with no map, or one that predates its join, must also be reachable to receive the
-        // map.
+        // Also announce the address if the local map is missing or predates this node's join,
+        // because the node must be reachable to receive a newer map.
         if map.placement.address(node.id()) != Some(address.as_str()) {
             silent = match ensure_no_duplicate(node, own, silent.unwrap_or(own), silent).await {
                 Ok(silent) => silent,
@@ -76,7 +76,8 @@ pub fn removed(node: NodeId) -> ServerError {
     MismatchSnafu { reason }.build()
 }
 
-/// Asks the members if the node of this directory was removed. Returns false if no member answers.
+/// Asks the members whether the node that owns this directory has been removed. Returns false if no
+/// member responds.
 pub async fn was_removed(dir: &Path, identity: &Identity) -> bool {
     let Some(ticket) = ticket_of(dir) else { return false };
     let others = ticket.nodes().iter().chain(&identity.peers);

@@ -66,7 +66,7 @@ pub fn replace_file(path: &Path, text: &str) -> std::io::Result<()> {
     // The collector reads names that end in `.prom`.
     let new = path.with_extension("new");
     std::fs::write(&new, text)?;
-    // It runs as another user.
+    // The collector runs as a different user.
     #[cfg(unix)]
     std::fs::set_permissions(&new, std::os::unix::fs::PermissionsExt::from_mode(0o644))?;
     std::fs::rename(new, path)
@@ -116,7 +116,7 @@ fn gauges(
     })
 }
 
-/// Writes a family of histograms of seconds, which were counted in microseconds.
+/// Writes a histogram family, converting microseconds to seconds.
 fn histograms<'a>(
     out: &mut DescriptorEncoder<'_>,
     name: &str,

@@ -26,13 +26,13 @@ use crate::listen_config::{ListenConfig, candidate_ports};
 /// Number of free ports that a new node tries before it lets the kernel choose.
 const BIND_ATTEMPTS_MAX: usize = 8;
 
-/// The check that compiles uploads in another process, for all servers of this process.
+/// The check that test-compiles uploads in a child process. Shared by all servers in this process.
 static COMPILE_CHECK: OnceLock<CompileCheck> = OnceLock::new();
 
 /// Makes servers started after this call test-compile uploads in a child process. Only the binary
 /// that implements the command calls this; servers in tests compile in-process.
 pub fn compile_in_subprocess(check: CompileCheck) {
-    // A second call passes the same check.
+    // Repeated calls supply the same check and can be ignored.
     let _ = COMPILE_CHECK.set(check);
 }
 
@@ -87,7 +87,7 @@ pub struct Server {
     transport: Arc<IrohTransport>,
     address: PeerAddr,
     node: Arc<ShardedRaftNode>,
-    /// Another address of this node at which no process responded.
+    /// A previous address of this node that was probed at startup and did not respond.
     silent: Option<PeerAddr>,
 }
 
@@ -134,7 +134,8 @@ impl BoundServer {
         BoundServer { check: Some(check), ..self }
     }
 
-    /// Allows the bootstrap node to start only once until a backup has been restored.
+    /// Marks the bootstrap node as a restore target. It cannot be restarted until the restore
+    /// completes.
     pub fn to_be_restored(self) -> BoundServer {
         BoundServer { is_restoring: true, ..self }
     }
@@ -218,7 +219,8 @@ impl Server {
         self.address
     }
 
-    /// Returns another address of this node at which no process responded during startup.
+    /// Returns the previous address of this node that was probed at startup and did not respond, if
+    /// any.
     pub fn silent(&self) -> Option<PeerAddr> {
         self.silent
     }
@@ -232,14 +234,14 @@ impl Server {
     }
 }
 
-/// Binds the socket of a node. Port 0 stands for the first free one of [`candidate_ports`].
+/// Binds a node's socket. Port 0 selects the first free port in [`candidate_ports`].
 async fn bind_socket(secret: Secret, bind: SocketAddr) -> Result<Arc<IrohTransport>, NetError> {
     let is_taken = |bind| UdpSocket::bind(bind).is_err_and(|it| it.kind() == ErrorKind::AddrInUse);
     if bind.port() == 0 {
         let ports = candidate_ports(UNIX_EPOCH.elapsed().unwrap_or_default());
         let free = ports.map(|port| SocketAddr::new(bind.ip(), port)).filter(|it| !is_taken(*it));
         for bind in free.take(BIND_ATTEMPTS_MAX) {
-            // Another process may have been faster.
+            // Another process may have taken the port in the meantime.
             if let Ok(bound) =
                 IrohTransport::bind(IrohConfig { secret: secret.clone(), bind }).await
             {
@@ -251,9 +253,10 @@ async fn bind_socket(secret: Secret, bind: SocketAddr) -> Result<Arc<IrohTranspo
 }
 
 /// Checks that no other process is running as the same node, which would be unsafe. Two processes
-/// cannot share an address, so if the cluster has a different address for the node than this
-/// directory does, nothing may respond there. A node without a placement map probes `before`
-/// instead. Returns the probed address; skips the probe if it equals `silent`.
+/// cannot share an address, so a duplicate is possible only if the cluster knows the node by a
+/// different address. That address is probed, and any response is an error. A node without a
+/// placement map probes `before` instead. Returns the probed address. The probe is skipped if the
+/// address equals `silent`.
 pub(crate) async fn ensure_no_duplicate(
     node: &ShardedRaftNode,
     own: PeerAddr,
@@ -317,7 +320,8 @@ pub fn check_factor(factor: u8) -> Result<(), ServerError> {
     Ok(())
 }
 
-/// Checks that `wanted`, if given, equals `made`, the fixed shard count of `dir`.
+/// Checks that the requested shard count `wanted`, if any, equals `made`, the count that `dir` was
+/// created with.
 pub fn same_shards(dir: &Path, made: u16, wanted: Option<u16>) -> Result<(), ServerError> {
     let Some(wanted) = wanted.filter(|wanted| *wanted != made) else { return Ok(()) };
     let reason = format!("{} was created with {made} shards, not {wanted}", dir.display());

@@ -59,11 +59,11 @@ pub enum StoreError {
         path: PathBuf,
         /// The node that opens it.
         expected: Identity,
-        /// The shard that it is opened for.
+        /// The shard that is being opened.
         expected_shard: ShardId,
         /// The node that wrote it.
         found: Identity,
-        /// The shard that it was written for.
+        /// The shard that the state belongs to.
         found_shard: ShardId,
     },
     /// The log is corrupt. Other nodes rely on its votes and entries, so it is never repaired by

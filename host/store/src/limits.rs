@@ -19,223 +19,263 @@ pub const FLUSH_STACK_BYTES: usize = 2 << 20;
 /// Stack size for the log writer, whose recursion is bounded by the B-tree depth.
 pub const LOG_WRITER_STACK_BYTES: usize = 2 << 20;
 
-/// Pool threads per core. More than one, because some block on disk I/O.
+/// Number of threads per CPU core in each thread pool. More than one is needed because threads can
+/// block on disk I/O.
 #[cfg(not(madsim))]
 pub const POOL_THREADS_PER_CORE: usize = 2;
 
-/// Minimum pool size, for single-core machines.
+/// Minimum number of threads in each thread pool. Applies on single-core machines.
 #[cfg(not(madsim))]
 pub const POOL_THREADS_MIN: usize = 4;
 
 // Files.
 
-/// Maximum unsynced bytes in a large file. Syncing another file waits for about this much data
-/// (tens of milliseconds on a slow disk) instead of the entire file.
+/// Maximum amount of unsynced data while a large file is being written. An fsync of another file
+/// may have to wait for this data, so the limit keeps that delay to tens of milliseconds on a slow
+/// disk.
 pub const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 
-/// Write-back chunk size for state files. One chunk delays a log write by under a millisecond.
+/// Size of the chunks in which state files are written back to disk. Writing one chunk delays a
+/// Raft log write by less than a millisecond.
 pub const WRITE_BACK_BYTES: u64 = 256 << 10;
 
-/// SQLite instructions between calls to a progress handler. Covers only a few rows, since a row can
-/// be 1 MiB.
+/// Number of SQLite virtual machine instructions between calls to a progress handler. The interval
+/// spans only a few rows, because a single row can be as large as 1 MiB.
 pub const PROGRESS_INSTRUCTIONS: i32 = 32;
 
 // The I/O throttle.
 
-/// Base rate of a node's background I/O. Uses roughly a tenth of a core.
+/// Base rate limit for a node's background I/O. At this rate, background work uses roughly a tenth
+/// of a CPU core.
 pub const THROTTLE_BYTES_PER_SECOND: u64 = 32 << 20;
 
-/// Additional background bytes allowed per byte appended to the log. Covers flushing, snapshotting,
-/// purging and compacting that byte.
+/// Additional bytes of background I/O allowed for each byte appended to the Raft log. This covers
+/// the flushes, snapshots, purges and compactions that the write later causes.
 pub const THROTTLE_WRITE_CREDIT: u64 = 16;
 
-/// How often a paused task checks the throttle, and thus the longest it takes to notice a boost.
+/// Interval at which a throttled task checks whether it may continue. This is also the longest that
+/// a task takes to resume when throttling is suspended.
 pub const THROTTLE_TICK: Duration = Duration::from_millis(2);
 
-/// Budget that an idle throttle accumulates. About two ticks' worth, so a late wakeup loses none.
+/// Maximum I/O budget that the throttle accumulates while idle. It covers about two polling
+/// intervals, so no budget is lost when a task wakes up late.
 pub const THROTTLE_BURST_BYTES: u64 = 128 << 10;
 
-/// Throttle charge per [`PROGRESS_INSTRUCTIONS`] in a flush. Small rows cost more CPU than I/O.
+/// Number of bytes charged to the throttle for every [`PROGRESS_INSTRUCTIONS`] instructions that a
+/// flush executes. Flushes are charged by instruction count because writing small rows costs more
+/// CPU than I/O.
 pub const PROGRESS_COST_BYTES: u64 = 512;
 
-/// Throttle charge per write-back chunk, which leaves the disk idle for a millisecond. Less than
-/// the chunk size, because its pages are either clean or were charged when they were written.
+/// Number of bytes charged to the throttle for each write-back chunk. The resulting pause leaves
+/// the disk idle for a millisecond. The charge is less than the chunk size because each page is
+/// either clean or was already charged when it was written.
 pub const WRITE_BACK_COST_BYTES: u64 = 32 << 10;
 
 // The Raft log.
 
-/// Maximum requests queued for the log writer, and per transaction. Far above the shard count, so
-/// it is reached only when the disk falls behind. Appends then wait in openraft.
+/// Maximum number of requests in the log writer's queue, and in a single log transaction. The limit
+/// is far above the number of shards, so it is reached only when the disk cannot keep up. Further
+/// appends then wait in openraft.
 pub const LOG_REQUESTS_MAX: usize = 1024;
 
-/// Journal size, which is part of its format. A full journal (128 individually written entries, or
-/// about 2,000 small ones) is moved to redb, delaying appends by a few milliseconds.
+/// Size of the journal file. This value is part of the file format. The journal holds 128 entries
+/// written one at a time, or about 2,000 small entries written in batches. When it is full, its
+/// entries are moved to redb, which delays appends by a few milliseconds.
 pub const JOURNAL_BYTES: usize = 512 << 10;
 
-/// Journal block size, which is part of its format. Matches the largest common disk sector.
+/// Size of a journal block, chosen to match the largest common disk sector size. This value is part
+/// of the file format.
 pub const JOURNAL_BLOCK_BYTES: usize = 4 << 10;
 
-/// Larger batches bypass the journal, since writing them twice would cost more than a redb commit.
+/// Maximum size of a journal record. Larger batches are written directly to redb, because writing
+/// them twice would cost more than a redb commit.
 pub const JOURNAL_RECORD_BYTES_MAX: usize = JOURNAL_BYTES / 2;
 
-/// Size of redb's page cache. It serves the writer, since each shard caches its recent entries.
+/// Size of redb's page cache. It is used mainly by the log writer, because each shard has its own
+/// cache for reading recent entries.
 pub const LOG_PAGE_CACHE_BYTES: usize = 8 << 20;
 
-/// Per-shard cache of written entries, sized for a few seconds of writes. Apply and replication to
-/// healthy followers therefore never read recent entries from disk.
+/// Maximum size of each shard's cache of recent log entries. The cache holds a few seconds of
+/// writes, so recent entries can be applied and sent to healthy followers without reading from
+/// disk.
 pub const LOG_CACHE_BYTES_MAX: usize = 8 << 20;
 
-/// Memory that an entry takes in addition to its payload.
+/// Memory overhead of a cached log entry, in addition to its payload.
 pub const LOG_ENTRY_OVERHEAD_BYTES: usize = 128;
 
-/// Maximum entries per log read. Keeps a lagging follower or a long apply from loading the entire
-/// log into memory.
+/// Maximum number of entries returned by one log read. Prevents the entire log from being loaded
+/// into memory when a follower is catching up or a large backlog is being applied.
 pub const LOG_CHUNK_ENTRIES_MAX: usize = 512;
 
-/// Maximum bytes per log read, for the same reason.
+/// Maximum number of bytes returned by one log read. Bounds memory use while a replica works
+/// through a large backlog.
 pub const LOG_CHUNK_BYTES_MAX: usize = 4 << 20;
 
-/// Log growth between size samples, which sets the precision of log size limits. A 1 GiB log needs
-/// 16,384 samples of 16 bytes.
+/// Number of bytes appended to a log between samples of its size. This determines how precisely log
+/// size limits are enforced. A 1 GiB log needs 16,384 samples of 16 bytes each.
 pub const LOG_SAMPLE_BYTES: u64 = 64 << 10;
 
-/// Bytes purged per step over all shards. A larger entry is deleted in one step. Appends wait
-/// during a step, and redb reads what it deletes.
+/// Number of bytes deleted in one log purge step, across all shards. An entry larger than this is
+/// still deleted in a single step. Steps are kept small because they block appends, and redb must
+/// read the data that it deletes.
 pub const LOG_PURGE_BYTES: usize = 256 << 10;
 
 /// Purge steps between fsyncs. redb can reuse freed pages only after an fsync.
 pub const LOG_PURGE_STEPS_UNSYNCED: u32 = 63;
 
-/// Per-entry overhead charged against [`LOG_PURGE_BYTES`], so that 128 small entries fill a step.
+/// Fixed cost charged against [`LOG_PURGE_BYTES`] for each deleted entry. It limits a purge step to
+/// 128 small entries.
 pub const LOG_PURGE_ENTRY_BYTES: usize = 2 << 10;
 
-/// Bytes purged per shard and transaction at startup, when no appends are waiting.
+/// Number of bytes purged from each shard's log per transaction at startup. Large transactions are
+/// acceptable then, because no appends are waiting.
 pub const LOG_START_PURGE_BYTES: usize = 16 << 20;
 
-/// Unused space allowed in the log file, in addition to an amount equal to its live entries.
-/// Anything less is not worth compacting.
+/// Compaction threshold for the log file. The file is compacted when its unused space exceeds the
+/// size of its live entries by more than this amount. Reclaiming less is not worth the cost.
 pub const LOG_WASTE_BYTES_MAX: u64 = 64 << 20;
 
-/// Bytes per log compaction transaction. Despite an fsync each, compaction must outpace appends.
+/// Number of bytes copied per transaction during log compaction. Each transaction requires an
+/// fsync, so it must be large enough for compaction to outpace new appends.
 pub const LOG_COPY_BYTES: usize = 1 << 20;
 
-/// Maximum bytes in the final compaction pass, which blocks log commits.
+/// Maximum number of bytes copied in the final pass of a log compaction. Log commits are blocked
+/// during this pass.
 pub const LOG_FINAL_PASS_BYTES_MAX: u64 = 1 << 20;
 
-/// Maximum catch-up passes before compaction is abandoned. Each pass has less to copy, unless the
-/// log grows as fast as it is copied.
+/// Maximum number of catch-up passes before a log compaction is abandoned. Each pass has less to
+/// copy than the previous one, unless the log grows as fast as it is copied.
 pub const LOG_COPY_PASSES_MAX: u32 = 16;
 
-/// Minimum log writes between saves of the shards' commit indexes. At startup, a replica applies up
-/// to the saved index immediately, and the rest once a leader reports it committed. The system
-/// group saves sooner (`log/writer.rs`). An index is saved only once its entry is in the log, so
-/// startup never looks for missing entries.
+/// Minimum number of log writes before the shards' commit indexes are saved again. At startup, a
+/// replica immediately applies entries up to the saved index, and applies later entries once a
+/// leader reports them committed. The system group's index is saved more often (`log/writer.rs`).
+/// An index is saved only after its entry has been written, so it never refers to a missing entry.
 pub const LOG_COMMITTED_INTERVAL: u32 = 16;
 
 // Apply.
 
-/// Queue capacity of the apply worker. openraft sends one request at a time, and a snapshot
-/// another.
+/// Capacity of the apply worker's request queue. A small queue is sufficient, because openraft and
+/// the snapshot builder each send only one request at a time.
 pub const APPLY_REQUESTS_MAX: usize = 4;
 
-/// Maximum entries per apply request. This is a few milliseconds of work (tens with slow
-/// functions), enough to amortize the handoff.
+/// Maximum number of entries in one request to the apply worker. A full request takes a few
+/// milliseconds, or tens of milliseconds with slow functions, which is enough to amortize the cost
+/// of handing it to the worker.
 pub const APPLY_REQUEST_ENTRIES_MAX: usize = 512;
 
-/// Maximum entry bytes per apply request, for the same reason.
+/// Maximum total size of the entries in one request to the apply worker. Keeps each request short
+/// when entries are large.
 pub const APPLY_REQUEST_BYTES_MAX: usize = 4 << 20;
 
-/// Entries per apply batch; a proposal batch is never split. They become visible and are
-/// acknowledged together. Clients proceed while the next batch is applied, so new entries are ready
-/// when apply finishes.
+/// Maximum number of entries applied as one batch, except that entries proposed together are never
+/// split. The entries in a batch become visible and are acknowledged together. Their clients can
+/// send new requests while the next batch is applied, which keeps the apply worker busy.
 pub const APPLY_BATCH_ENTRIES_MAX: usize = 32;
 
 // A batch must fit in a request.
 const _: () = assert!(APPLY_BATCH_ENTRIES_MAX <= APPLY_REQUEST_ENTRIES_MAX);
 
-/// Memory limit for unflushed writes, enough for tens of thousands of small entries. This amortizes
-/// each page write over many entries, and crash recovery reapplies them in about a second. A shard
-/// uses at most twice this plus one batch. Encoded change sets have a separate limit of the same
-/// size; those read by a watch are also kept decoded.
+/// Memory limit for a shard's unflushed writes, enough for tens of thousands of small entries. At
+/// this size, each page write is amortized over many entries, and crash recovery can reapply the
+/// entries in about a second. Including a flush in progress, a shard uses at most twice this amount
+/// plus one batch. Encoded change sets have a separate limit of the same size. Change sets that a
+/// watch has read are also kept in decoded form.
 pub const MEMTABLE_BYTES_MAX: usize = 32 << 20;
 
 /// Memory overhead per buffered record, outcome or alias: a map slot, plus allocator overhead for
 /// two small allocations.
 pub const RECORD_OVERHEAD_BYTES: usize = 256;
 
-/// Size of the per-batch cache of records read from the file.
+/// Maximum size of the cache of records read from the state file while one batch is applied.
 pub const BATCH_CACHE_BYTES_MAX: usize = 4 << 20;
 
-/// Capacity of apply's alias cache, which is cleared when full. Exceeds the number of aliases in
-/// use at any one time.
+/// Maximum number of aliases cached by the apply worker. The cache is cleared when it is full. The
+/// limit is higher than the number of aliases expected to be in use at one time.
 pub const ALIAS_CACHE_MAX: usize = 1024;
 
-/// Digests kept in memory per shard. Covers two seconds at the highest measured entry rate, so a
-/// check every second can find the exact point of divergence. Uses half a MiB for a busy shard and
-/// nothing for an idle one. Older entries can only be compared in aggregate.
+/// Maximum number of digests kept in memory per shard. This covers two seconds of entries at the
+/// highest measured write rate, so a check that runs every second can identify the exact entry at
+/// which a replica diverged. An older divergence is still detected, but cannot be located exactly.
+/// The digests use 512 KiB for a busy shard and no memory for an idle one.
 pub const DIGESTS_MAX: usize = 65_536;
 
 // The state in SQLite.
 
-/// SQLite page cache size in KiB for the write connection and for apply's read connection.
+/// SQLite page cache size, in KiB, for a shard's write connection and for the apply worker's read
+/// connection.
 pub const STATE_PAGE_CACHE_KIB: i32 = 16 << 10;
 
-/// SQLite page cache size in KiB for a pinned view, which scans the file only once.
+/// SQLite page cache size, in KiB, for a pinned view. A small cache is sufficient because a view
+/// scans the file only once.
 pub const PINNED_PAGE_CACHE_KIB: i32 = 256;
 
 /// Prepared statement cache size per connection. Large enough for every statement.
 pub const STATEMENTS_MAX: usize = 64;
 
-/// Maximum idle read connections per shard. Additional concurrent readers open their own.
+/// Maximum number of idle read connections kept per shard. A reader opens a new connection if none
+/// is idle.
 pub const IDLE_CONNECTIONS_MAX: usize = 8;
 
-/// Maximum combined key and value size stored in one row. In a table without rowids, SQLite stores
-/// at most 1,002 bytes of a row, including numeric columns, in a 4 KiB page ("Database File
-/// Format", section 1.6). Longer rows keep half that and spill to overflow pages. In a rowid table,
-/// 1,000-byte values take a third of the space, 4,000-byte values take nine tenths, and reads and
-/// writes take about half the time (`docs/design/performance-history.md`, "Large values").
+/// Maximum combined size of a key and value stored inline in one row. Larger values are stored in a
+/// separate rowid table. In a table without rowids, SQLite stores at most 1,002 bytes of a row,
+/// including numeric columns, in a 4 KiB page ("Database File Format", section 1.6). For a longer
+/// row, about half that amount stays in the page and the rest spills to overflow pages. By
+/// comparison, a rowid table needs a third of the space for 1,000-byte values and nine tenths for
+/// 4,000-byte values, and reads and writes take about half as long
+/// (`docs/design/performance-history.md`, "Large values").
 pub const INLINE_BYTES_MAX: usize = 900;
 
 /// Write-ahead log growth that triggers a checkpoint. The state is synced once per 64 MiB of
 /// changes, or several hundred thousand small entries.
 pub const CHECKPOINT_BYTES: u64 = 64 << 20;
 
-/// Write-ahead log size that a vacuum leaves in place. Reclaiming less is not worth an fsync.
+/// Size up to which a vacuum does not truncate the write-ahead log. Reclaiming so little space is
+/// not worth an fsync.
 pub const IDLE_WAL_BYTES_MAX: u64 = 1 << 20;
 
-/// Free space allowed in a state file, in addition to an amount equal to its live data. Beyond
-/// this, the state is copied to a new file. A snapshot may exceed its state by the same margin.
+/// Vacuum threshold for a state file. The state is copied to a new file when its free space exceeds
+/// both this amount and the size of its live data. A snapshot is replaced when it is larger than
+/// twice the live data plus this amount.
 pub const STATE_WASTE_BYTES_MAX: u64 = 4 << 20;
 
-/// Free disk space that must remain after copying a log or state file. Enough for a state's recent
-/// changes before they reach its file.
+/// Minimum free disk space that must remain after a log or state file is copied. This leaves enough
+/// space for recent changes that have not yet been checkpointed into a state file.
 pub const COPY_FREE_BYTES_MIN: u64 = 64 << 20;
 
-/// Maximum time a checkpoint waits for readers, well above apply's read time for a batch. If it
-/// times out, for example during a snapshot, the next checkpoint copies the rest.
+/// Maximum time that a checkpoint waits for readers. This is much longer than the apply worker
+/// holds a read transaction for one batch. If the wait times out, for example during a snapshot,
+/// the next checkpoint copies the remaining pages.
 pub const CHECKPOINT_WAIT: Duration = Duration::from_millis(100);
 
-/// Change set bytes per row. Change log readers always load entire rows.
+/// Target size of a database row that stores change sets. Change log readers always load entire
+/// rows.
 pub const CHANGE_ROW_BYTES: usize = 64 << 10;
 
-/// Maximum expired change log rows removed per flush. At 64 MiB, this is more than a flush writes.
+/// Maximum number of expired change log rows deleted per flush. This amounts to 64 MiB, which is
+/// more than a flush adds, so deletion keeps up with writes.
 pub const EXPIRED_CHANGE_ROWS_MAX: u32 = 1_024;
 
-/// Maximum change set batches read from memory at a time, since the read blocks apply.
+/// Maximum number of change set batches read from memory at a time. The limit keeps each read
+/// short, because entries cannot be applied while it runs.
 pub const CHANGE_BATCHES_READ: usize = 256;
 
-/// Memory limit for a historical view's old records of keys that have since changed.
+/// Maximum memory that a historical view may use to hold the earlier versions of keys that have
+/// since changed.
 pub const UNDO_BYTES_MAX: usize = 64 << 20;
 
-/// Amount of expired outcomes that is not worth cleaning up, since it loads in milliseconds.
+/// Amount of expired request outcomes that may remain on disk without triggering a cleanup. Loading
+/// this much data takes only milliseconds.
 pub const UNCLEANED_OUTCOME_BYTES: usize = 4 << 20;
 
-/// Size at which a row of outcomes is closed. SQLite always reads and writes entire rows.
+/// Target size of a database row that stores request outcomes. A new row is started once the
+/// current one reaches this size, because SQLite always reads and writes entire rows.
 pub const OUTCOME_ROW_BYTES: usize = 1 << 20;
 
 // Snapshots.
 
-/// Largest state that is snapshotted whenever Raft requests it. Takes a few tenths of a second.
+/// Size up to which a shard's state is snapshotted every time Raft requests it. Such a snapshot
+/// takes a few tenths of a second. Snapshots of larger states may be deferred.
 pub const SMALL_STATE_BYTES: u64 = 16 << 20;
 
 /// Read size for copying or hashing a snapshot file.

@@ -30,7 +30,7 @@ pub use change_tail::{ChangeBatches, ChangeTail};
 /// The writes from a run of consecutive entries.
 #[derive(Clone, Debug, Default)]
 pub struct Memtable {
-    /// `None`: deleted.
+    /// A value of `None` marks a deleted key.
     pub records: BTreeMap<Key, Option<Record>>,
     /// `None`: removed.
     pub components: BTreeMap<ComponentHash, Option<Bytes>>,

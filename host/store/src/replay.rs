@@ -1,9 +1,9 @@
 //! Offline replay of a shard's log, to inspect the effect of an entry.
 //!
-//! Guarantees the same state that the replica had before the entry. The state is rebuilt in the
-//! caller's directory from the replica's snapshot, or from scratch if the log is complete. The
-//! replica's own files are only read, and entries are applied by the same function as in the apply
-//! worker. Out of scope: entries that precede the snapshot.
+//! Guarantees that the entry is replayed against the same state as when it was first applied. The
+//! state is rebuilt in the caller's directory from the replica's snapshot, or from scratch if the
+//! log is complete. The replica's own files are not modified, and entries are applied by the same
+//! function as in the apply worker. Out of scope: entries that precede the snapshot.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -39,8 +39,8 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Begins after the snapshot in directory `from`. `config` names an empty directory; its
-    /// `purged` has no effect.
+    /// Starts a replay from the snapshot in directory `from`. `config` must specify an empty
+    /// directory, and its `purged` field is ignored.
     pub fn open(from: &Path, config: StateConfig) -> Result<Replay, StoreError> {
         let StateConfig { dir, shard, router, identity, .. } = config;
         let owner = Owner { identity, shard };

@@ -8,8 +8,8 @@ use tokio::sync::oneshot;
 /// Reports a request's result to its sender.
 pub type CompletionSender = oneshot::Sender<io::Result<()>>;
 
-/// Takes a lock. A thread that panicked while it held the lock has stopped its replica by other
-/// means.
+/// Locks a mutex, ignoring poisoning. This is safe because a panic in the thread that held the lock
+/// already stops the replica.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

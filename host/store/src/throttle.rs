@@ -5,10 +5,10 @@
 //! plus [`THROTTLE_WRITE_CREDIT`] bytes for every byte appended to the Raft log, so background work
 //! speeds up with the write load that causes it.
 //!
-//! Guarantees that requests are granted in order, and that a boost releases all of them within one
-//! [`THROTTLE_TICK`]. A boost applies to the whole node, because a paused task may hold a thread or
-//! a lock that the urgent one needs. Out of scope: single calls that cannot be paused, such as a
-//! SQLite commit or the deletion of a file.
+//! Guarantees that requests are granted in order, and that a boost (a temporary suspension of
+//! throttling) releases all of them within one [`THROTTLE_TICK`]. A boost applies to the whole
+//! node, because a paused task may hold a thread or a lock that the urgent task needs. Out of
+//! scope: single calls that cannot be paused, such as a SQLite commit or the deletion of a file.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

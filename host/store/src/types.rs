@@ -22,8 +22,8 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-/// The content of a log entry: one or more of [`aspen_core::entry::Entry`], as
-/// [`aspen_core::entry::encode_batch`] writes them.
+/// The payload of a log entry: one or more [`aspen_core::entry::Entry`] values encoded by
+/// [`aspen_core::entry::encode_batch`].
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal(pub Bytes);
 

@@ -1,12 +1,13 @@
 //! Generates a typed Rust, TypeScript or Python client module for a component.
 //!
-//! The input is a component, WIT, or a cluster's description of an uploaded component. The output
-//! depends only on its language's client library. `aspen_client::typed` provides what Rust modules
-//! share: conversions, and errors for functions that have since changed. `tests/src/typed` holds
-//! checked-in modules that tests call and compare with the current output. Guarantees identical,
-//! rustfmt-formatted output on every machine. WIT provides names and comments, and a component only
-//! names. An uploaded component has no type names, so types are named after where they are used.
-//! The command is in `commands/client_gen.rs`.
+//! The input is a component, WIT, or a cluster's description of an uploaded component. The
+//! generated module's only dependency is the client library for its language. `aspen_client::typed`
+//! provides the code shared by Rust modules: conversions, and errors for functions that have
+//! changed since the module was generated. `tests/src/typed` holds checked-in modules that tests
+//! call and compare with the current output. Guarantees identical, rustfmt-formatted output on
+//! every machine. WIT provides both names and comments, whereas a component provides only names. An
+//! uploaded component has no type names, so types are named after where they are used. The command
+//! is in `commands/client_gen.rs`.
 
 pub mod error;
 
@@ -50,14 +51,15 @@ pub struct Options {
     pub name: Option<String>,
 }
 
-/// Writes the module for a component's file, a WIT file or directory, or a crate's directory with
-/// its WIT in `wit`.
+/// Generates a client module from a component file, a WIT file or directory, or a crate directory
+/// with a `wit` subdirectory.
 pub fn from_path(path: &Path, options: &Options) -> Result<String, ClientGenError> {
     let inside = path.join("wit");
     let path = if inside.is_dir() { &inside } else { path };
     let is_wit = path.is_dir() || path.extension().is_some_and(|extension| extension == "wit");
     if is_wit {
-        // wit-parser reports a missing file in many lines.
+        // Check that the file exists first, because wit-parser's error for a missing file spans
+        // many lines.
         std::fs::metadata(path).context(ReadSnafu { path })?;
         let (world, name) = (options.world.as_deref(), options.name.as_deref());
         return Ok(write_in(options.language, &wit::from_wit(path, world, name)?));
@@ -72,12 +74,13 @@ pub fn from_path(path: &Path, options: &Options) -> Result<String, ClientGenErro
 
 /// Returns the exported functions of the only world in a WIT directory.
 pub fn signatures(wit: &Path) -> Result<Vec<FunctionSignature>, ClientGenError> {
-    // No client is written. The world's own name could collide with that of a type.
+    // No client is generated, so use a placeholder name. The world's own name could collide with a
+    // type name.
     let module = wit::from_wit(wit, None, Some("unnamed-client"))?;
     Ok(module.functions.iter().map(|function| module.signature(function)).collect())
 }
 
-/// Writes the module for a component as a cluster describes it.
+/// Generates a client module from a cluster's description of a component.
 pub fn from_manifest(
     manifest: &Manifest,
     name: &str,

@@ -1,8 +1,8 @@
 //! `aspen new`: creates a starter function in Rust, TypeScript or Python.
 //!
 //! Guarantees that the project builds and passes its tests unmodified. The SDK is copied into the
-//! project, so it needs only this binary and the language's tools, and its SDK matches the binary
-//! that will run it.
+//! project, so building requires only this binary and the language's tools, and the SDK version
+//! matches the binary that will run the function.
 
 use std::path::{Path, PathBuf};
 

@@ -1,9 +1,9 @@
 //! The engine behind `aspen test`: runs calls of one component for the SDKs' test harnesses.
 //!
-//! Guarantees the results, fuel, limits and fault messages of a node, because it uses the same
-//! runtime. It is stricter than a cluster about tags: two tags in one call always fault, even if
-//! they would share a shard. The protocol is in `docs/design/aspen-test.md`. Out of scope:
-//! replication, leases, quotas and key scopes.
+//! Guarantees the same results, fuel usage, limits and fault messages as a node, because it uses
+//! the same runtime. It is stricter than a cluster about tags: a call that accesses two different
+//! tags always faults, even if they would map to the same shard. The protocol is in
+//! `docs/design/aspen-test.md`. Out of scope: replication, leases, quotas and key scopes.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ pub struct TestCall {
     pub function: String,
     /// The arguments as text, truncated to [`ARGUMENTS_SHOWN_MAX`] characters.
     pub args: String,
-    /// `None` after a fault, which is charged the whole budget.
+    /// The fuel used, or `None` if the call faulted and was charged its entire budget.
     pub fuel: Option<u64>,
 }
 
@@ -184,14 +184,16 @@ impl TestEngine {
     }
 }
 
-/// A view that records what a call reads, for the tag rule and the limits of a cross-shard call.
+/// A view that records a call's reads in order to enforce the tag rule and the limits on
+/// cross-shard calls.
 struct RuleCheck<'a> {
     model: &'a Model,
-    /// The bytes of each key that was read, with its value.
+    /// Maps each key that was read to the combined size of the key and its value.
     read: RefCell<BTreeMap<Vec<u8>, usize>>,
-    /// The size of the read set: one for each scan, and for each other key that was read.
+    /// The size of the read set. Each scan counts as one read, as does each key read outside a
+    /// scan.
     reads: Cell<usize>,
-    /// The first key of each of the first two tags.
+    /// The first key accessed under each tag. At most two tags are recorded.
     keys: RefCell<Vec<Vec<u8>>>,
     /// The first range that was not within one tag.
     wide: OnceCell<KeyRange>,
@@ -203,7 +205,7 @@ impl<'a> RuleCheck<'a> {
         Self { model, read, reads, keys, wide }
     }
 
-    /// Records the bytes of a key that was read. Returns true if the key is new.
+    /// Records the size of a key and its value. Returns true if this is the first read of the key.
     fn count(&self, key: &[u8], record: Option<&Record>) -> bool {
         let bytes = key.len() + record.map_or(0, |record| record.value.as_bytes().len());
         self.read.borrow_mut().insert(key.to_vec(), bytes).is_none()
@@ -287,7 +289,8 @@ fn arguments(signature: &FunctionSignature, args: &[Json]) -> Result<Bytes, Erro
     Ok(encode_vals(&args.collect::<Result<Vec<_>, _>>()?)?)
 }
 
-/// Returns the whole result of a function. The runtime has removed an outer `ok` or `err`.
+/// Reconstructs a function's full return value by restoring the outer `ok` or `err` that the
+/// runtime removed.
 fn result(signature: &FunctionSignature, outer: &str, bytes: &Bytes) -> Result<Json, Error> {
     let val = decode_vals(bytes)?.pop();
     Ok(match signature.result {

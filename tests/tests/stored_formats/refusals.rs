@@ -49,7 +49,7 @@ async fn stored_formats_identity_of_another_format_is_refused() {
     std::fs::write(&path, text).unwrap();
     let refused = refused(dir.path(), &path).await;
     assert!(refused.contains("node.json has format 7"), "{refused}");
-    assert!(refused.contains("this binary reads format "), "{refused}");
+    assert!(refused.contains("this binary supports format "), "{refused}");
     assert!(refused.contains(REMEDY), "{refused}");
 }
 
@@ -91,7 +91,10 @@ async fn stored_formats_state_of_another_format_is_refused() {
         db.close().unwrap();
         let refused = refused(dir.path(), &path).await;
         assert!(refused.contains(&path.display().to_string()), "{refused}");
-        assert!(refused.contains("file has format 77, but this binary reads format "), "{refused}");
+        assert!(
+            refused.contains("file has format 77, but this binary supports format "),
+            "{refused}"
+        );
         assert!(refused.contains(REMEDY), "{refused}");
     }
 }

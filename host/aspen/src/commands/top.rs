@@ -131,7 +131,7 @@ async fn show(
                     before = sample;
                 }
                 // The cluster may recover, so keep showing its last metrics.
-                Err(failure) => summary.get_or_insert_default().headline = failure.message.into(),
+                Err(failure) => summary.get_or_insert_default().headline = failure.message,
             },
             Some(event) = keys.recv() => match event {
                 Event::Key(key) if key.kind == KeyEventKind::Release => {}

@@ -43,9 +43,9 @@ use crate::{access, cross_shard, functions, monitoring, placement, replication};
 /// A running node: replicas of many shards, each a member of its shard's Raft group, behind one
 /// interface ([`aspen_client::KeyValueStore`]).
 ///
-/// Shards share the resources that would otherwise grow with their number even when idle: one log
-/// and writer, one heartbeat timer, one digest check timer (which skips shards unchanged since all
-/// voters agreed), and a few apply and flush threads. Each SQLite connection uses little memory
+/// To keep idle shards cheap, all shards share one log and writer, one heartbeat timer, one digest
+/// check timer, and a few apply and flush threads. The digest check skips shards that have not
+/// changed since all voters last agreed. Each SQLite connection uses little memory
 /// (`.cargo/config.toml`). Shards are opened in parallel, and leadership is transferred for all of
 /// them concurrently at shutdown.
 pub struct ShardedRaftNode {
@@ -54,8 +54,8 @@ pub struct ShardedRaftNode {
 }
 
 impl ShardedRaftNode {
-    /// Opens the storage and joins the Raft groups. Serving starts when the caller gives a
-    /// [`NodeHandler`] of the node to its transport.
+    /// Opens the storage and joins the Raft groups. The node starts serving requests once the
+    /// caller registers a [`NodeHandler`] with the transport.
     pub fn start(
         config: NodeConfig,
         log: Log,
@@ -159,7 +159,7 @@ impl ShardedRaftNode {
 
     /// Waits up to several seconds for a new cluster to serve the shards on this node.
     pub async fn wait_until_ready(&self) {
-        // After a timeout, requests wait instead.
+        // A timeout is harmless, because requests also wait for their shard to become ready.
         let _ = placement::is_served(&self.features.node, BOOTSTRAP_WAIT).await;
     }
 
@@ -204,8 +204,8 @@ impl ShardedRaftNode {
         placement::announce_address(&self.features.node, hints).await
     }
 
-    /// Returns true if the node has recently heard from the system group's leader, which shows that
-    /// it is connected to its cluster. A leader recorded only on disk does not count.
+    /// Returns true if the node has recently heard from the system group's leader and is therefore
+    /// connected to its cluster. A leader id loaded from disk is not sufficient.
     pub fn is_led(&self) -> bool {
         let system = self.features.node.replica(ShardId::SYSTEM);
         system.is_some_and(|system| system.live_leader().is_some())
@@ -269,7 +269,8 @@ async fn stop(node: Arc<LocalNode>) {
     node.tasks().stop().await;
     let replicas: Vec<Arc<Replica>> = node.replicas().collect();
     join_all(replicas.iter().map(|replica| replica.close())).await;
-    // Acknowledged writes are on disk already; a failing disk has stopped the replicas.
+    // Errors can be ignored: acknowledged writes are already durable, and a disk failure would
+    // already have stopped the replicas.
     let _ = node.opener().log.clone().close().await;
 }
 
@@ -291,7 +292,8 @@ async fn open_replicas(Features { node, access, .. }: &Features) -> Result<(), N
     placement::open_replica(node, ShardId::SYSTEM).await?;
     placement::reload_map(node);
     access::load_at_startup(access);
-    // A replica with files here is a member until its group says otherwise, whatever the map says.
+    // A replica with local files is treated as a member, regardless of the map, until its group
+    // confirms its removal.
     let is_here = |shard: &ShardId| {
         let has_log = || node.opener().log.shard(*shard).last().is_some();
         let is_placed = || node.map().placement.hosts(node.id(), *shard);
@@ -349,7 +351,7 @@ pub(crate) fn handle(
     }
 }
 
-/// A node as its transport sees it.
+/// The adapter through which the transport delivers requests to a node.
 pub struct NodeHandler(pub Arc<ShardedRaftNode>);
 
 impl Handler for NodeHandler {

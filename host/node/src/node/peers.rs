@@ -82,7 +82,8 @@ async fn dispatch(features: &Features, from: PeerId, body: Bytes) -> Result<Byte
     })
 }
 
-/// Returns the replica's Raft instance, unless lost entries bar it from elections.
+/// Returns the replica's Raft instance. Fails if the replica has lost entries and must not take
+/// part in elections.
 fn voter(replica: &Replica) -> Result<&Raft, PeerError> {
     if replica.log.promised().is_some() { Err(PeerError::Promised) } else { Ok(&replica.raft) }
 }

@@ -178,8 +178,9 @@ async fn authorized(
         Ok(response) => redactor.response(response),
         Err(error) => redactor.error(error),
     }
-    // Check again: the request may have been long, like a watch, or the machine may have stalled.
-    // Any error other than `OutcomeUnknown` would imply that a write was not applied.
+    // Recheck permissions, which may have changed during a long request such as a watch, or while
+    // the machine was stalled. A write must fail with `OutcomeUnknown`, because any other error
+    // would imply that it was not applied.
     let withheld = |error| if facts.is_mutation { ErrorReply::OutcomeUnknown } else { error };
     access::check_not_expired(&features.node, client).map_err(withheld)?;
     if needs_list && result.is_ok() {
@@ -231,8 +232,8 @@ async fn follow(node: &LocalNode, sender: &Sender<'_>, request: &Request, time: 
     let allowance = if sender.owner().is_admin() { CLIENT_AHEAD_MAX } else { TENANT_AHEAD_MAX };
     let follow = |allowance| node.replica(shard?)?.follow(time, allowance);
     while let Some(wait) = follow(allowance) {
-        // A timestamp that another shard has reached is legitimate. Without this check, writes
-        // would stall for as long as some shards are ahead after a clock fault.
+        // Accept a timestamp that another shard has already reached. Otherwise, a clock fault that
+        // left some shards ahead would stall writes until the other shards caught up.
         if node.replicas().any(|other| other.id != ShardId::SYSTEM && other.now() >= time) {
             follow(Duration::MAX);
             return;

@@ -1,7 +1,7 @@
 //! Checks a stopped node's data directory and reports what would happen at its next startup.
 //!
-//! Guarantees that all data is read and that none is modified, except for log operations
-//! interrupted by the shutdown. Out of scope: the rest of the machine, such as free disk space.
+//! Guarantees that all data is read. Nothing is modified, except to recover log operations that the
+//! shutdown interrupted. Out of scope: other aspects of the machine, such as free disk space.
 
 use std::ops::Range;
 use std::path::Path;

@@ -133,8 +133,8 @@ fn no_replica(unreadable: &[(NodeId, ShardId, String)]) -> String {
     )
 }
 
-/// Copies a replica's state to `dir`, and applies the rest of its log. That includes entries which
-/// were never acknowledged, as it would under a new leader.
+/// Copies a replica's state to `dir` and applies the rest of its log. Unacknowledged entries are
+/// applied too, as they would be under a new leader.
 async fn rebuild(
     source: &RecoverySource,
     shard: ShardId,
@@ -155,7 +155,8 @@ async fn rebuild(
         purged: log.purged(),
     };
     let mut state = Replay::resume(config).map_err(io::Error::other)?;
-    // A log that ends before the state was replaced by a snapshot.
+    // If the log is behind the state, it has been superseded by a snapshot and there is nothing to
+    // apply.
     if log.last() > state.applied() {
         let first = state.applied().map_or(0, |applied| applied.index + 1);
         for_each_entry(&mut log, first, |entry| state.apply(functions, entry, |_, _| ())).await?;

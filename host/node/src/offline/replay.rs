@@ -1,8 +1,9 @@
 //! Replays one entry from a stopped node's log and reports its reads, writes, logs and outcome.
 //!
-//! Guarantees the original result: the same code runs on the same state, and the entry supplies the
-//! timestamp, random seed and caller. The node's files are not modified. Out of scope: entries
-//! already compacted into a snapshot, and cross-shard calls, which ran in the background.
+//! Guarantees the same result as the original execution: the same code runs on the same state, and
+//! the entry supplies the timestamp, random seed and caller. The node's files are not modified. Out
+//! of scope: entries already compacted into a snapshot, and cross-shard calls, which ran in the
+//! background.
 
 use std::ops::Range;
 use std::panic::resume_unwind;
@@ -38,7 +39,7 @@ pub struct ReplayReport {
     /// For a call, its component, reads, writes, log lines and fuel used. `None` if the call did
     /// not run because it was rejected or a duplicate.
     pub call: Option<(ComponentHash, DryRun, Fuel)>,
-    /// The call and the caller who scheduled it, if a schedule made the call.
+    /// For a scheduled call, the call and the caller who scheduled it.
     pub scheduled: Option<(Call, Caller)>,
 }
 

@@ -114,7 +114,8 @@ impl PeerReplica {
         self.send(Purpose::Raft, message, deadline).await.ok()
     }
 
-    /// Returns true if the peer now hosts the shard under the map at `epoch` or later.
+    /// Asks the peer to host the shard. Returns true if it does so and its placement map is at
+    /// `epoch` or later.
     pub async fn host(&self, epoch: u64) -> bool {
         let message = PeerMessage::Host { epoch };
         self.send::<bool>(Purpose::Raft, message, 2 * HOST_WAIT).await.unwrap_or(false)

@@ -174,7 +174,7 @@ proptest! {
 
     #[test]
     fn fuzz_envelopes_random(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-        // Prepend the format byte, which is all that an empty message contains.
+        // Prepend the format byte, obtained by encoding an empty message.
         let bytes = [&encode(&())[..], &bytes].concat();
         check::<Envelope>(&bytes)?;
         check_answers(&bytes)?;

@@ -37,7 +37,7 @@ pub enum LeaderReply {
     Read(Response, Timestamp),
     /// The members.
     Members(Vec<NodeId>),
-    /// The result of the step, and the address of the node that took it.
+    /// The result of the step, and the address of the node that ran it.
     View { answer: ViewReply, by: String },
     /// This node is not the leader. Carries the likely leader's address, if known.
     NotLeader(Option<String>),
@@ -60,11 +60,12 @@ pub enum ViewStep {
     Unlock(TxnId),
 }
 
-/// The client of a view.
+/// The client that requested a view.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Viewer {
     pub owner: Owner,
-    /// The client has the permission `backup`, so its share may come from the reserve.
+    /// True if the client has the `backup` permission, which allows it to use the reserved view
+    /// slots.
     pub backs_up: bool,
 }
 

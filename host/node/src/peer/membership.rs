@@ -24,17 +24,18 @@ use crate::config::directory::Identity;
 use crate::peer::client::parse_address;
 use crate::peer::message::PlacementMap;
 
-/// The key of the ticket in the directory of each node that ever joined.
+/// Maps every node that has ever joined to its operator key, which is the key of the ticket in its
+/// data directory.
 pub type Operators = BTreeMap<NodeId, Caller>;
 
-/// Returns the error message for the ticket of a removed node.
+/// Returns the error message for a client that uses a removed node's ticket.
 pub fn removal_notice(node: NodeId) -> String {
     format!("this ticket belongs to node {node}, which was removed from the cluster")
 }
 
 /// This node's view of the cluster membership.
 pub struct Membership {
-    /// The address of this node, which may be newer than that of the map.
+    /// This node's address, which may be newer than the one in the map.
     own: PeerAddr,
     initial_members: Members,
 
@@ -42,7 +43,7 @@ pub struct Membership {
     rescuer: Option<PeerId>,
     /// The key of the ticket in this node's own directory.
     own_operator: Option<PeerId>,
-    /// The node of each operator's key, and whether that node is a member.
+    /// Maps each operator key to its node and to whether that node is still a member.
     operators: RwLock<BTreeMap<PeerId, (NodeId, bool)>>,
     members: RwLock<MemberLists>,
     members_changed: Notify,
@@ -69,7 +70,8 @@ struct MemberLists {
 
 /// A member that has moved.
 struct Move {
-    /// The address in the map at the time of the move. A map with a different one is newer.
+    /// The member's address in the map at the time of the move. A map with a different address
+    /// supersedes this record.
     from: Address,
     to: Address,
 }
@@ -112,7 +114,7 @@ impl Membership {
         }
     }
 
-    /// Replaces the operators. [`Self::set_members`] must follow.
+    /// Replaces the operators. The caller must then call [`Self::set_members`].
     pub fn set_operators(&self, operators: Operators, map: &PlacementMap) {
         let entry = |(node, key): (NodeId, Caller)| {
             (PeerId::from_bytes(*key.as_bytes()), (node, !map.placement.has_removed(node)))
@@ -126,7 +128,7 @@ impl Membership {
         self.operators.read().unwrap_or_else(PoisonError::into_inner).get(&key).copied()
     }
 
-    /// Returns true for the key of a member.
+    /// Returns true if `key` belongs to a member.
     pub fn is_member(&self, key: PeerId) -> bool {
         self.current(|members| members.find(key).is_some())
     }
@@ -149,7 +151,8 @@ impl Membership {
         }
     }
 
-    /// Forgets moves that are in the map: a member may move back to where it was.
+    /// Discards address changes that the map already reflects, because a member may later return to
+    /// its old address.
     fn forget_moves(&self, lists: &mut MemberLists) {
         let known = self.latest(lists).addresses.clone();
         let is_new = |key: &PeerId, to: &Move| {

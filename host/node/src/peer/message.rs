@@ -41,7 +41,8 @@ pub enum PeerMessage {
     Digests(Vec<u64>),
     /// Requests the node's `PlacementMap`.
     Map,
-    /// Asks the node to host a replica assigned by the map at this epoch. Returns whether it does.
+    /// Asks the node to host a replica assigned by the map at this epoch. Returns true if the node
+    /// hosts the replica.
     Host {
         epoch: u64,
     },
@@ -71,8 +72,8 @@ pub enum PeerMessage {
     },
     /// Requests the newest protocol version that the node supports.
     Protocol,
-    /// Reports that the replica has lost this acknowledged entry. The empty response is sent once
-    /// the replica has durably stopped voting.
+    /// Notifies the replica that it has lost an entry that it had acknowledged. The replica sends
+    /// an empty response once it has durably recorded that it must not vote.
     Reverted {
         acknowledged: LogId,
     },
@@ -81,7 +82,7 @@ pub enum PeerMessage {
 /// The digests of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DigestReply {
-    /// The first and the last entry whose digests the replica keeps.
+    /// The indexes of the first and last entries for which the replica retains digests.
     pub window: Option<(u64, u64)>,
     /// The digests, in request order.
     pub at: Vec<Option<Digest>>,

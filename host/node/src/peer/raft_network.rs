@@ -4,9 +4,10 @@
 //! index is piggybacked on the next entries if they follow soon, because a separate message costs
 //! as much as one with entries. Snapshots use a separate, rate-limited stream.
 //!
-//! A follower whose directory was restored from an older copy rejects an append that follows an
-//! entry it had acknowledged. The leader first makes that follower stop voting until it has the
-//! entry again, and only then lets Raft see the conflict and replicate from an earlier entry.
+//! If a follower's directory was restored from an older copy, the follower may reject an append
+//! because it lacks an entry that it had acknowledged. The leader first instructs the follower not
+//! to vote until it has received that entry again. Only then is the conflict passed to Raft, which
+//! resumes replication from an earlier entry.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -36,7 +37,7 @@ use crate::peer::client::{PeerReplica, SendError, ShardNetwork};
 use crate::peer::message::PeerMessage;
 use crate::peer::snapshot_message::{SnapshotChunk, SnapshotProgress};
 
-/// Raft's metrics, which exist only after its network does.
+/// Raft's metrics. Set later, because the network must be created before the Raft instance.
 type Metrics = Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>>;
 
 /// Creates Raft's connections to the other members of a group.
@@ -143,7 +144,8 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         let partial = request.entries.len() < whole;
         // Resending a heartbeat is free, but resent entries are written twice.
         let least = if whole == 0 { Duration::ZERO } else { APPEND_WAIT };
-        // Read first: an entry that is acknowledged during the request proves nothing about it.
+        // Read this before sending. If an entry is acknowledged while the request is in flight, a
+        // rejection does not prove that the entry was lost.
         let (acknowledged, previous) = (self.acknowledged(&request.vote), request.prev_log_id);
         let deadline = least.max(option.hard_ttl());
         let response =

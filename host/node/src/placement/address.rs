@@ -6,10 +6,11 @@
 //!                              updates the map once the system group has a quorum
 //! ```
 //!
-//! If most nodes have moved, the first two steps restore the quorum that the third needs, since
-//! members with only each other's old addresses could never connect. One member reachable by all is
-//! enough. Secondhand addresses are only hints. Guarantees that only the holder of a node's key can
-//! change its address. Out of scope: address lookup (`peer/membership.rs`).
+//! If most nodes have moved, members that know only each other's old addresses cannot connect. The
+//! first two steps restore the quorum that the third step needs, provided that all nodes can reach
+//! one common member. Addresses relayed by other members are treated only as hints. Guarantees that
+//! only the holder of a node's key can change its address. Out of scope: address lookup
+//! (`peer/membership.rs`).
 
 use std::collections::BTreeSet;
 
@@ -27,8 +28,9 @@ use crate::peer::{Envelope, Membership, PeerError, PeerMessage, parse_address};
 use crate::placement::map::update;
 use crate::replication::LocalNode;
 
-/// Returns true if a process with `node`'s key responds at its address, in which case a directory
-/// started elsewhere is a copy. `outsider` must use a different key from the node.
+/// Returns true if a process holding `node`'s key responds at the node's address. This detects an
+/// attempt to start a copy of a running node's data directory. `outsider` must use a different key
+/// from the node.
 pub async fn is_running(node: &PeerAddr, outsider: &dyn Transport) -> bool {
     let asked = outsider.request(node, Purpose::Client, Bytes::new(), PROBE_WAIT).await;
     // Even a rejection proves that the responder holds the node's key.
@@ -47,7 +49,7 @@ pub async fn announce_address(node: &LocalNode, hints: &[PeerAddr]) -> bool {
         placed.address.clone_from(&address);
         Ok(true)
     };
-    // Members that are dead must not delay the change.
+    // Unreachable members must not delay the map update.
     let ((), map) = join(report_all(node, hints), update(node, change)).await;
     map.is_ok_and(|map| map.placement.address(node.id()) == Some(&address))
 }
@@ -70,9 +72,9 @@ async fn report_all(node: &LocalNode, hints: &[PeerAddr]) {
     }
 }
 
-/// Notifies one member and records the address it reports for itself. A response does not prove an
-/// address, because the transport may have used another route to the same key. Returns the
-/// addresses that the member knows.
+/// Notifies one member and records the address it reports for itself. A response does not prove
+/// that the dialed address is correct, because the transport may have reached the member by another
+/// route. Returns the addresses that the member knows.
 async fn report(node: &LocalNode, member: PeerAddr) -> Vec<PeerAddr> {
     let (cluster, shard) = (node.cluster(), ShardId::SYSTEM);
     let message = PeerMessage::Moved { address: node.address() };

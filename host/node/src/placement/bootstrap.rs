@@ -46,9 +46,10 @@ pub async fn create_group(
 async fn repeat_first_election(raft: Raft) {
     loop {
         sleep(FIRST_ELECTION_WAIT).await;
-        // The first leader writes the second entry. Stop then, to avoid disrupting later elections.
+        // A second log entry shows that a leader has been elected. Stop at that point to avoid
+        // disrupting later elections.
         let was_led = raft.metrics().borrow_watched().last_log_index > Some(0);
-        // It fails only when the group has stopped.
+        // Triggering an election fails only if the group has stopped.
         if was_led || raft.trigger().elect(false).await.is_err() {
             return;
         }

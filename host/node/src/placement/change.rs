@@ -33,13 +33,14 @@ pub struct Joining {
     pub operator: Option<Caller>,
 }
 
-/// Applies an operator's change to the map. `invited` is the client, unless it is an administrator.
+/// Applies an operator's change to the map. `invited` identifies the requesting client, and is
+/// `None` for an administrator.
 pub async fn place(
     node: &LocalNode,
     invited: Option<Caller>,
     request: PlacementChange,
 ) -> Result<(u64, Option<NodeId>), ErrorReply> {
-    // This request carries no version, so the version gate rejects a node that it adds.
+    // This request carries no protocol version, so the version gate rejects it if it adds a node.
     let supported = matches!(request, PlacementChange::AddNode { .. }).then_some(0);
     change(node, request, Joining { invited, supported, operator: None }).await
 }
@@ -58,7 +59,7 @@ pub async fn join(
     Ok((epoch, added, clients.map(|key| Caller::new(*key.as_bytes())).collect()))
 }
 
-/// Fails unless the holder of the key in `address` has signed the proof.
+/// Verifies that the proof was signed with the key in `address`.
 pub fn check_proof(node: &LocalNode, address: &str, proof: &JoinProof) -> Result<(), ErrorReply> {
     let message = JoinProof::message(node.cluster(), address, proof.operator);
     let has_signed = |it: PeerAddr| it.id.has_signed(message.as_bytes(), &proof.signature);
@@ -110,7 +111,7 @@ pub async fn change(
     Ok((map.epoch, node))
 }
 
-/// Fails if [`change`] would refuse an invited client now.
+/// Checks that [`change`] would currently accept the client's invitation.
 pub async fn check_invitation(
     node: &LocalNode,
     change: &PlacementChange,
@@ -120,8 +121,8 @@ pub async fn check_invitation(
     use_invitation(node, by, placement.change(change, &BTreeSet::new()).map_err(refusal)?).map(drop)
 }
 
-/// Returns the write that records which node used an invitation. A retry finds the same id, whereas
-/// a removed node that rejoins would get a new one.
+/// Returns the write that records which node used an invitation. The node id distinguishes a retry,
+/// which has the same id, from a removed node trying to rejoin, which would get a new one.
 fn use_invitation(
     node: &LocalNode,
     by: Caller,

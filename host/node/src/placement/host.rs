@@ -35,13 +35,15 @@ pub async fn open(node: &Arc<LocalNode>, shard: ShardId) -> bool {
     }
 }
 
-/// Like [`open`], at the request of a leader about to add this node under the map at `epoch`.
+/// Like [`open`], but requested by a leader that is about to add this node to the group. `epoch` is
+/// the epoch of the leader's map.
 pub async fn host(node: &Arc<LocalNode>, shard: ShardId, epoch: u64) -> bool {
     let map = node.map_of(epoch, HOST_WAIT).await;
     map.epoch >= epoch && open(node, shard).await
 }
 
-/// Opens the replica of `shard`. If its state is lost, it waits for a copy from its peers, if any.
+/// Opens the replica of `shard`. A replica that has lost its state waits for a copy from its peers,
+/// if it has any.
 pub async fn open_replica(node: &Arc<LocalNode>, shard: ShardId) -> Result<(), NodeError> {
     match node.opener().open(shard).await {
         Ok(replica) => node.slot(shard).put(replica),
@@ -95,7 +97,8 @@ pub async fn clear(node: &LocalNode, shard: ShardId) {
     }
 }
 
-/// Deletes the replica of `shard`, except for its vote. It must not be a member of its group.
+/// Deletes the replica of `shard`, but keeps its Raft vote. The replica must no longer be a member
+/// of its group.
 async fn delete_replica(node: &LocalNode, shard: ShardId) -> Result<(), NodeError> {
     let slot = node.slot(shard);
     if let Some(replica) = slot.take() {

@@ -6,10 +6,11 @@
 //!           n1 2   n2 2   n3 2      no counts differ by two: done
 //! ```
 //!
-//! Each node counts the leaders known to its own replicas, and queries the candidates for their
-//! counts before a transfer. No coordinator is needed: stale information causes at worst one extra
-//! transfer, which the next check reverses. The process converges because every transfer between
-//! nodes that differ by two or more reduces the imbalance.
+//! Each node uses its local replicas to estimate how many shards each node leads, and asks the
+//! candidates for their actual counts before a transfer. No coordinator is needed: stale
+//! information causes at worst one extra transfer, which the next check reverses. The process
+//! converges because every transfer between nodes whose counts differ by two or more reduces the
+//! imbalance.
 //!
 //! Guarantees at most one transfer at a time, at least [`BALANCING_PAUSE`] apart, never during a
 //! membership change, and never to an unresponsive or lagging node. After a failed transfer, the
@@ -34,7 +35,8 @@ pub async fn balance_leaders(node: Weak<LocalNode>) {
     }
 }
 
-/// Transfers one leadership if that improves the balance. Returns the delay until the next check.
+/// Transfers leadership of one shard if that improves the balance. Returns the delay until the next
+/// check.
 async fn transfer_one(node: &LocalNode) -> Duration {
     let mut leads: BTreeMap<NodeId, usize> = BTreeMap::new();
     let replicas = || node.replicas().filter(|replica| replica.id != ShardId::SYSTEM);
@@ -81,7 +83,8 @@ fn choose(
 mod tests {
     use super::*;
 
-    /// Balances nodes 1 to n from these counts until stable. Every node votes in every shard.
+    /// Runs balancing on nodes 1 to n, starting from the given leader counts, until no more
+    /// transfers occur. Every node is a voter in every shard.
     fn settle(mut leads: Vec<usize>) -> (Vec<usize>, usize) {
         let mut given = 0;
         loop {

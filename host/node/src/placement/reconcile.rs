@@ -14,12 +14,14 @@
 //! resumes on this node or another. A leader copies at most [`CONCURRENT_MOVES_MAX`] shards at a
 //! time.
 //!
-//! Two rules keep moves safe. First, a leader adds a node only after that node confirms that it
-//! hosts a replica under the map at that epoch or later. Second, a node deletes a replica only when
-//! both its map and the shard's quorum-confirmed leader show that it is not a member. Members that
-//! missed the change may still count the replica. If it came back empty, it could give them a
-//! quorum that is missing entries it had acknowledged. Its vote is therefore kept forever, and its
-//! last log position is kept until it catches up again. Until then, it neither votes nor campaigns.
+//! Two rules keep moves safe. First, a leader adds a node only after the node confirms that it
+//! hosts a replica and that its map is at least as recent as the leader's. Second, a node deletes a
+//! replica only when both the local map and the shard's quorum-confirmed leader show that the
+//! replica is not a member. Members that missed the change may still count the replica as a voter.
+//! If it were recreated empty, it could form a quorum with them that lacks entries it had
+//! acknowledged. The node therefore keeps the replica's vote permanently, and keeps its last log
+//! position until the replica has caught up again. Until then, the replica neither votes nor
+//! campaigns.
 
 use std::sync::{Arc, Weak};
 
@@ -70,18 +72,19 @@ enum Step {
 /// not act on an older map. Only one of a shard's initial replicas, chosen round-robin by shard,
 /// creates the Raft group (`bootstrap_node`), and only while the initial placement is unchanged.
 ///
-/// A node is removed by moving its replicas to the responsive nodes that have the fewest. If no
-/// other node is available, the replicas are dropped. The drained node then leaves the map,
-/// followed by the system group; if it is reachable, it is notified first. A node that was down or
-/// partitioned keeps its old map forever, so a client waiting for a change (`Client::settle`) polls
-/// the nodes in turn.
+/// A node is removed by moving its replicas to the responsive nodes with the fewest replicas. If no
+/// other node is available, the replicas are dropped. The drained node is then removed from the map
+/// and finally from the system group; if it is reachable, it is notified first. A node that was
+/// down or partitioned keeps its old map forever, so a client waiting for a change
+/// (`Client::settle`) polls the nodes in turn.
 ///
 /// `Bug::DeleteReplicaEarly` violates the rule against deleting based only on the map.
 /// `Bug::ForgetPromise` discards what a deleted replica must retain.
 pub async fn reconcile(node: Weak<LocalNode>) {
     let mut jobs = ShardJobs::default();
     let Some(mut maps) = node.upgrade().map(|node| node.map_changes()) else { return };
-    // The epoch at which a full pass found no work, and the number of system-only passes since.
+    // The epoch at which a full pass found no work, and the number of later passes that checked
+    // only the system group.
     let mut idle: Option<(u64, u32)> = None;
     loop {
         // A step started since the last pass may need a follow-up, as in a new cluster.
@@ -172,8 +175,8 @@ impl Step {
                 }
             }
             Step::Reconfigure(replica) => {
-                // A leader that is partitioned and then removed never learns its last change's
-                // result.
+                // A leader that is partitioned and then removed never learns the result of its last
+                // membership change.
                 let done = tokio::select! {
                     biased;
                     done = reconfigure(node, map, &replica) => done,

@@ -135,8 +135,8 @@ async fn replace_members(
     Ok(())
 }
 
-/// Checks on the system group's leader that reachable departing nodes know they are leaving, since
-/// they receive no updates after removal.
+/// Checks that each reachable departing node has learned of its removal, because it will receive no
+/// updates afterward. Runs on the system group's leader.
 async fn check_removal_seen(
     map: &PlacementMap,
     system: &Replica,

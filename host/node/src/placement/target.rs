@@ -1,7 +1,7 @@
 //! Derives a group's target membership from the placement map and tracks progress toward it.
 //!
-//! Guarantees that the system group changes as few voters as possible and does not grow its voter
-//! set while one is unresponsive. Out of scope: applying the changes (`reconfigure.rs`).
+//! Guarantees that the system group changes as few voters as possible, and that its voter set does
+//! not grow while any voter is unresponsive. Out of scope: applying the changes (`reconfigure.rs`).
 
 use std::collections::BTreeSet;
 
@@ -37,8 +37,8 @@ impl TargetMembers {
         let heard = replica.heard_from();
         let others = placement.nodes.keys().copied();
         let others = others.filter(|id| stays(id) && !votes(id) && heard.contains(id));
-        // While a voter is unresponsive, a new node only replaces a departing one. If it became a
-        // fourth voter, its failure would cause quorum loss.
+        // While a voter is unresponsive, a new node is promoted only to replace a departing voter.
+        // If the new node became a fourth voter and then failed, the group would lose its quorum.
         let seats = if has_silent_voter(replica, now.clone()) {
             replica.voter_count()
         } else {
@@ -89,7 +89,7 @@ pub fn bootstrap_node(map: &PlacementMap, shard: ShardId) -> Option<NodeId> {
     replicas.now.get(usize::from(shard.get()) % replicas.now.len().max(1)).copied()
 }
 
-/// Returns true if a replica that this node leads is being copied to another node.
+/// Returns true if a shard that this node leads is being copied to another node.
 pub fn is_copied(node: &LocalNode, replica: &Replica) -> bool {
     let has_learner = || {
         let metrics = replica.raft.server_metrics();

@@ -18,8 +18,8 @@ use crate::replication::{LocalNode, system};
 /// The key of the version in the system group.
 pub const PROTOCOL_KEY: &str = "protocol";
 
-/// Fails unless all nodes support a request, including any node that it adds. `supported` is this
-/// node's version.
+/// Checks that the request is supported by every node, including any node that the request adds.
+/// `supported` is this node's version.
 pub async fn check_version(
     node: &LocalNode,
     supported: u32,
@@ -38,13 +38,13 @@ pub async fn check_version(
 fn of_joining_node(request: &Request) -> Option<u32> {
     match request {
         Request::Join { version, .. } => Some(*version),
-        // This request states no version, so the gate refuses it.
+        // This request carries no protocol version, so the version gate rejects it.
         Request::Place(PlacementChange::AddNode { .. }) => Some(0),
         _ => None,
     }
 }
 
-/// Fails unless a node that supports version `supported` may join a cluster at `version`.
+/// Checks that a node with protocol version `supported` may join a cluster at `version`.
 pub fn may_join(version: u32, supported: u32) -> Result<(), ErrorReply> {
     let reason = format!(
         "the cluster uses protocol version {version}, which this binary does not support; \

@@ -28,7 +28,8 @@ use crate::reads::validation::read_validated;
 use crate::replica::{Replica, WaitEnd, failed};
 use crate::replication::{LocalNode, local_replica, synced_leader};
 
-/// How far the end of each page lagged behind its shard, in microseconds.
+/// A histogram of watch lag: the time by which the end of each page trailed the shard, in
+/// microseconds.
 #[derive(Default)]
 pub struct WatchLag(Mutex<Histogram>);
 

@@ -8,7 +8,8 @@
 //!
 //! Guarantees that the view includes every change up to `T` and none after it. Once a shard's time
 //! passes `T`, any future change has a later timestamp, unless its transaction is already prepared
-//! (`aspen_core::two_phase`). Shards therefore need no coordination, and nothing is blocked.
+//! (`aspen_core::two_phase`). Shards therefore do not need to coordinate or to block other
+//! requests.
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::Command;

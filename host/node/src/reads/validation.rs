@@ -19,8 +19,9 @@ use crate::limits::LOCKED_WAIT;
 use crate::replica::{Replica, failed};
 use crate::replication::LocalNode;
 
-/// Runs `read` if `reads` are valid at its revision; otherwise fails as a transaction with that
-/// read set would. Waits while a cross-shard transaction locks a key being read (`locked`).
+/// Runs `read` and validates the earlier `reads` at the same revision. If validation fails, returns
+/// the same error as a transaction with that read set. Waits while a cross-shard transaction holds
+/// a lock on a key being read (`locked`).
 pub async fn read_validated<T: Send + 'static>(
     node: &LocalNode,
     replica: &Replica,
@@ -58,7 +59,7 @@ pub async fn read_validated<T: Send + 'static>(
     }
 }
 
-/// Returns true if a read depends on keys that were removed.
+/// Returns true if validating a read requires the tombstones of deleted keys.
 fn needs_tombstones(read: &Read) -> bool {
     match read {
         Read::Range { .. } | Read::Key { expected: Expectation::UnchangedSince(_), .. } => true,

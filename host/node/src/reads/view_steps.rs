@@ -53,7 +53,7 @@ pub async fn run_view_step(
     }
 }
 
-/// Closes a view on one shard and releases its hold.
+/// Closes a view on one shard and lets the cross-shard transactions that it paused resume.
 pub fn close(attempts: &Attempts, replica: &Replica, view: ViewId) {
     attempts.release(replica.id, view);
     replica.views.close(view);
@@ -92,7 +92,8 @@ pub async fn pin(
 
 async fn confirm(replica: &Replica, view: ViewId) -> Result<ViewReply, ReplicaError> {
     let Some(pinned_at) = replica.views.open_gate(view) else { return Ok(ViewReply::Lost) };
-    // An intervening leader could have exposed writes that this replica had not applied.
+    // If another node was leader in the meantime, it may have exposed writes that this replica had
+    // not applied.
     let confirmed_at = replica.leads().await?;
     let is_same_lead = confirmed_at.leader_id == pinned_at.leader_id;
     Ok(if is_same_lead { ViewReply::Done } else { ViewReply::Lost })

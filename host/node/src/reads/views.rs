@@ -25,10 +25,10 @@
 //!    transaction that finished anywhere was decided earlier and is in the view by (1). A
 //!    transaction undecided at T is not visible on any shard.
 //!
-//! Views write nothing to the log. The hold ensures that the lock check in (3) can pass under load.
-//! A node that ignores the hold causes a retry, never an incorrect view. A single-shard range needs
-//! no gate: its view is a linearizable read that is kept open. Out of scope: the steps on each
-//! leader (`view_steps.rs`).
+//! Views write nothing to the log. Pausing new cross-shard transactions ensures that the lock check
+//! in (3) can pass under load. If a node fails to pause them, the result is a retry, never an
+//! incorrect view. A single-shard range does not need to pause apply: its view is a linearizable
+//! read that is kept open. Out of scope: the steps on each leader (`view_steps.rs`).
 
 use std::time::Duration;
 
@@ -49,7 +49,8 @@ use crate::reads::view_steps::pin;
 use crate::replica::Replica;
 use crate::replication::{LocalNode, local_leader, send_to_leader};
 
-/// Opens a view of `range`. `shard` is the shard that contains the range, or shard 0.
+/// Opens a view of `range`. `shard` is the shard that contains the range, or shard 0 if the range
+/// spans shards.
 ///
 /// The alternative, a two-phase read with locks, would add two entries to every log for each scan.
 /// It would also need range validation in apply, which is limited to 10,000 keys.
@@ -199,8 +200,8 @@ async fn all(node: &LocalNode, step: ViewStep) -> Result<Vec<(ShardId, String)>,
     }
 }
 
-/// Sends a step to a shard's leader, retrying if there is no response. With many shards a lost
-/// response is common, and a view needs all of them.
+/// Sends a step to a shard's leader, retrying if there is no response. A view needs a response from
+/// every shard, and with many shards it is common for one to be lost.
 async fn send_step(node: &LocalNode, shard: ShardId, step: &LeaderRequest) -> Option<LeaderReply> {
     let ask_after = async |pause| {
         sleep(pause).await;
@@ -215,7 +216,7 @@ async fn send_step(node: &LocalNode, shard: ShardId, step: &LeaderRequest) -> Op
     None
 }
 
-/// Lists the shards' names, for an error.
+/// Formats the shards' names for an error message.
 fn names(shards: &[ShardId]) -> String {
     shards.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

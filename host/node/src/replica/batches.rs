@@ -30,7 +30,8 @@ pub struct Batches(Arc<Mutex<Queue>>);
 
 #[derive(Default)]
 struct Queue {
-    /// Batches not yet proposed. One task is spawned per batch, and each takes the oldest.
+    /// Batches not yet proposed. One task is spawned per batch, and each task takes the oldest
+    /// batch in the queue.
     waiting: VecDeque<Batch>,
     /// Number of unfinished batches, including queued ones.
     in_flight: usize,
@@ -128,7 +129,8 @@ pub async fn raft_write(raft: &Raft, bytes: Bytes) -> Result<(LogIndex, Vec<Byte
             Err(forward.into())
         }
         Ok(Err(RaftError::APIError(_))) | Err(_) => Err(ReplicaError::Unknown),
-        // The entry may have been proposed before the replica stopped: others can still commit it.
+        // The entry may have been proposed before the replica stopped, so other replicas could
+        // still commit it.
         Ok(Err(RaftError::Fatal(_))) => Err(ReplicaError::Unknown),
     }
 }

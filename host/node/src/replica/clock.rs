@@ -1,5 +1,5 @@
-//! Entry timestamps: the machine's clock, clamped to remain close to the other nodes' clocks and
-//! never behind entry time.
+//! Entry timestamps. They come from the machine's clock, clamped so that they stay close to the
+//! other nodes' clocks and never fall behind the shard's entry time.
 //!
 //! ```text
 //! machine clock  12:00:00  12:00:01  13:00:02 (wrong)  12:00:03
@@ -115,18 +115,18 @@ impl ShardClock {
             time.after(passed - passed / CLOCK_SLEW_DIVISOR)
         };
         let mut now = seen.map_or(last, continues);
-        // An entry stamped by this clock is never ahead of it, although it is observed after a
-        // delay.
+        // This clock's own entries are observed after a delay and are never ahead of it, so they do
+        // not reset it.
         if seen.is_none() || last > now {
             (*seen, now) = (Some((last, Instant::now())), last);
         }
         now.max(Timestamp::new(self.node.now_ms()))
     }
 
-    /// Ensures that entries following the one stamped `last` are no earlier than the
-    /// client-supplied `time`, provided that it is at most `allowance` ahead of the node's clock.
-    /// Otherwise returns how long the request must wait. A time more than [`CLIENT_AHEAD_MAX`]
-    /// ahead is ignored.
+    /// Advances the clock so that later entries are stamped no earlier than the client-supplied
+    /// `time`. `last` is the previous entry's timestamp. If `time` is more than `allowance` ahead
+    /// of the node's clock, returns how long the request must wait instead. A time more than
+    /// [`CLIENT_AHEAD_MAX`] ahead is ignored.
     ///
     /// The bound is relative to the node's clock, which clients cannot move, so adjustments do not
     /// accumulate.

@@ -1,4 +1,4 @@
-//! Comparing a replica's digests with those of the other voters.
+//! Compares a replica's digests with those of the other voters.
 //!
 //! ```text
 //! entry      1 .. 63  64 .. 127  128 ..
@@ -8,11 +8,12 @@
 //! ```
 //!
 //! Guarantees that a replica stops only when a quorum agrees on a different digest for an entry
-//! that it has applied. Digests are chained, so a divergence is permanent. It shows at the latest
-//! common entry, and a search back to the last known match finds where it began. A lagging or
-//! restarted replica has fewer digests but never wrong ones. Without a quorum (two voters, or
-//! unresponsive peers), the correct replica is unknown, so the status shows a warning and service
-//! continues. Out of scope: the marker file and repair (`aspen-store`).
+//! that the replica has applied. Digests are chained, so a divergence is permanent and can be
+//! detected at the latest common entry. Searching back to the last known match finds where it
+//! began. A lagging or restarted replica has fewer digests but never wrong ones. If no quorum
+//! agrees (with two voters, or with unresponsive peers), the correct replica cannot be identified,
+//! so the status shows a warning and service continues. Out of scope: the marker file and repair
+//! (`aspen-store`).
 //!
 //! The same comparison confirms snapshots. A diverged replica must not send its state to a lagging,
 //! new or recovering one, because the two would outvote the correct replica. A snapshot is
@@ -39,7 +40,8 @@ use crate::replica::parts::Replica;
 pub struct DigestCheck {
     /// The last entry at which a quorum including this replica agreed.
     agreed: Option<u64>,
-    /// The entry at which all voters agreed. There is nothing to compare until more is applied.
+    /// The last entry at which all voters agreed. No comparison is needed until more entries are
+    /// applied.
     settled: Option<u64>,
 }
 
@@ -75,8 +77,8 @@ impl DigestCheck {
     }
 
     /// Confirms the state up to the latest entry at which this replica and `needed` peers agree. If
-    /// digests differ or too few peers respond, the state remains unconfirmed; the previous
-    /// snapshot and the log cover what others need.
+    /// digests differ or too few peers respond, the state remains unconfirmed, and other replicas
+    /// catch up from the previous snapshot and the log.
     fn confirm(&mut self, replica: &Replica, comparison: &Comparison, needed: usize) {
         let at = comparison.nearest;
         let Some(own) = own(replica, at) else { return };
@@ -153,8 +155,9 @@ fn votes(me: NodeId, members: &BTreeMap<NodeId, (String, bool)>) -> (usize, usiz
     (voters, voters / 2 + 1, usize::from(ours))
 }
 
-/// Returns the entries at which to compare this replica, which has applied up to `newest`, with
-/// `many` and with `few` peers. Returns `None` if no peer responds.
+/// Chooses the entries at which to compare digests: the latest that this replica has in common with
+/// `many` peers, and the latest it has in common with `few` peers. `newest` is this replica's last
+/// applied entry. Returns `None` if no peer responds.
 async fn exchange_digests(
     asked: Vec<(NodeId, PeerReplica)>,
     newest: u64,

@@ -1,4 +1,4 @@
-//! Determines which replica has diverged, if a quorum of digests agree.
+//! Determines which replica has diverged, provided that a quorum agrees on a digest.
 //!
 //! Guarantees [`Verdict::Outvoted`] only if a quorum agrees on a digest different from ours.
 
@@ -62,9 +62,9 @@ mod tests {
         check(&[7], 2, split(2, 7, false));
         check(&[7, 7], 2, outvoted(7, 2));
         check(&[7, 8], 2, split(2, 7, false));
-        // Two: a tie.
+        // Two voters: a tie.
         check(&[7], 2, split(2, 7, false));
-        // Five.
+        // Five voters.
         check(&[7, 7, 1, 1], 3, split(2, 7, true));
         check(&[7, 7, 8, 1], 3, split(2, 7, false));
         check(&[8, 7, 7, 7], 3, outvoted(7, 3));

@@ -19,7 +19,7 @@ pub enum ReplicaError {
     NoQuorum,
     /// The replica exceeds the read's staleness bound, and no leader is available to catch up from.
     TooOld { max_age_ms: u64 },
-    /// Proposed; the entry may or may not commit.
+    /// The entry was proposed, but may or may not commit.
     Unknown,
     /// The replica has stopped.
     Stopped(String),

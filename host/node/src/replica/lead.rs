@@ -1,7 +1,8 @@
 //! Transfers a shard's leadership to another replica.
 //!
-//! Guarantees that the target is a voter. Raft ensures that it has all entries before it takes
-//! over. Out of scope: when to transfer (`node/lifecycle.rs`, `placement/leader_balancing.rs`).
+//! Guarantees that the target is a voter. Raft ensures that the target has all entries before it
+//! takes over. Out of scope: when to transfer (`node/lifecycle.rs`,
+//! `placement/leader_balancing.rs`).
 //!
 //! Once a transfer starts, openraft (0.10.0-alpha.37) stops sending heartbeats and accepting
 //! requests, even if the target never takes over. The shard still gets a leader, because the old
@@ -58,8 +59,8 @@ impl Replica {
         }
     }
 
-    /// Returns false if all other voters are unresponsive. Allows for a new leader that has not
-    /// heard from them yet.
+    /// Returns false if all other voters are unresponsive. A newly elected leader gives them time
+    /// to respond first.
     fn has_possible_successor(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

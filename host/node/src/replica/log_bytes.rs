@@ -18,12 +18,13 @@ pub struct LogBytes {
     pub since_snapshot: u64,
     /// Entries covered by the snapshot but retained for nodes that were briefly offline.
     pub kept: u64,
-    /// The rows of the state.
+    /// The total size of the rows in the state.
     pub state: u64,
 }
 
 impl LogBytes {
-    /// Returns the log allowance on each side of the snapshot, based on the state size.
+    /// Returns the log size allowed for a state of this size. The allowance applies separately to
+    /// entries before and after the snapshot.
     pub fn of_state(&self) -> u64 {
         self.state / LOG_STATE_DIVISOR
     }
@@ -56,7 +57,7 @@ impl Replica {
     /// Purges entries covered by the snapshot until about `bytes` of them remain.
     pub async fn purge_log(&self, bytes: u64) {
         if let Some(upto) = self.log.cut(self.snapshot_index(), bytes) {
-            // As above.
+            // Fails only if the group has stopped.
             let _ = self.raft.trigger().purge_log(upto).await;
         }
     }

@@ -37,7 +37,8 @@ impl Replica {
         heard.is_some_and(|heard| heard.elapsed() <= limit)
     }
 
-    /// Stops voting until the log has `acknowledged` again, which the leader knows it once had.
+    /// Handles the leader's report that this replica has lost entry `acknowledged`. The replica
+    /// stops voting until its log contains that entry again.
     pub async fn handle_log_reversion(&self, acknowledged: LogId) -> io::Result<()> {
         if self.log.promised() < Some(acknowledged) && self.log.last() < Some(acknowledged) {
             tracing::error!(
@@ -79,8 +80,9 @@ impl Replica {
         self.raft.server_metrics().borrow_watched().current_leader.map(NodeId::new)
     }
 
-    /// Returns the leader if there is recent evidence of it: quorum responses on the leader, or a
-    /// message from it on a follower. Excludes a dead or partitioned leader.
+    /// Returns the leader if it is known to be alive: either this replica is the leader and has
+    /// recently heard from a quorum, or it is a follower and has recently heard from the leader. A
+    /// dead or partitioned leader is not returned.
     pub fn live_leader(&self) -> Option<NodeId> {
         let leader = self.leader()?;
         let lately = LEADER_SILENCE_MAX * self.heartbeat();
@@ -92,8 +94,9 @@ impl Replica {
         is_live.then_some(leader)
     }
 
-    /// Returns an index covering every write acknowledged before a quorum last confirmed this
-    /// leader, and the time since then. `None` until it commits an entry in its own term.
+    /// Returns an index that covers every write acknowledged before the last quorum confirmation of
+    /// this leader, and the age of that confirmation. Returns `None` until the leader commits an
+    /// entry in its own term.
     pub fn confirmed(&self) -> Option<(u64, Duration)> {
         let me = *self.raft.node_id();
         let metrics = self.raft.metrics();

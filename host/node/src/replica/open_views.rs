@@ -1,9 +1,9 @@
 //! A replica's open views, used for consistent cross-shard scans.
 //!
-//! Guarantees that views are limited in number and lifetime, and that a gate reopens soon after
-//! [`GATE_MAX`] even if the requesting node fails. Views are read-only and not replicated; they are
-//! dropped when the node stops or the state is closed. Out of scope: opening a view
-//! (`reads/views.rs`).
+//! Guarantees that views are limited in number and lifetime, and that apply is not paused for much
+//! longer than [`GATE_MAX`], even if the requesting node fails. Views are read-only and not
+//! replicated; they are dropped when the node stops or the state is closed. Out of scope: opening a
+//! view (`reads/views.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -39,10 +39,10 @@ struct Inner {
 struct ShardView {
     view: Arc<PinnedView>,
     slot: PoolSlot,
-    /// Keeps the replica from applying, until the view is confirmed.
+    /// Prevents the replica from applying entries until the view is confirmed.
     gate: Option<Gate>,
-    /// The last entry that had to be applied for the view, from the term in which it was pinned.
-    /// `None` if the view needed no gate.
+    /// The last entry that had to be applied before the view was pinned. It identifies the term in
+    /// which pinning took place. `None` if the view needed no gate.
     pinned_at: Option<LogId>,
     opened: Instant,
     /// When the view was last read.
@@ -143,8 +143,8 @@ impl OpenViews {
         self.inner().views.len()
     }
 
-    /// Stores a view unless it was already closed. If a duplicate step pins it again, the first is
-    /// kept, because others may already rely on it.
+    /// Stores a view unless it has already been closed. If a duplicate step pins the view again,
+    /// the original is kept, because other nodes may already rely on it.
     pub fn insert(
         &self,
         id: ViewId,
@@ -172,7 +172,8 @@ impl OpenViews {
         self.inner().views.get(&view).is_some_and(|open| open.gate.is_some())
     }
 
-    /// Opens a view's gate and returns where it was pinned, or `None` if the gate opened early.
+    /// Opens a view's gate so that apply resumes. Returns the log position at which the view was
+    /// pinned, or `None` if the gate opened prematurely.
     pub fn open_gate(&self, view: ViewId) -> Option<LogId> {
         let mut inner = self.inner();
         let open = inner.views.get_mut(&view)?;

@@ -34,7 +34,7 @@ pub struct Replica {
     pub(super) fresh: Mutex<Option<Instant>>,
     /// When this replica last heard from the leader.
     pub(super) heard: Mutex<Option<Instant>>,
-    /// When this replica last had a quorum or proposed as the leader.
+    /// The last time that this replica, as leader, heard from a quorum or proposed an entry.
     pub(super) served: Mutex<Option<Instant>>,
     /// Held while proposing the entry that closes a service gap.
     pub(super) resuming: tokio::sync::Mutex<()>,
@@ -52,7 +52,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// A replica of shard `id` that has just been opened.
+    /// Creates the replica for a newly opened shard `id`.
     pub fn new(
         id: ShardId,
         raft: Raft,

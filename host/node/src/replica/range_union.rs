@@ -12,7 +12,7 @@ use bytes::Bytes;
 /// The keys of all ranges that were added.
 #[derive(Default)]
 pub struct RangeUnion {
-    /// The start of each part, and its end as [`KeyRange::end`].
+    /// Maps the start of each interval to its end, represented as in [`KeyRange::end`].
     parts: BTreeMap<Bytes, Option<Bytes>>,
 }
 

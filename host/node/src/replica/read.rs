@@ -77,8 +77,8 @@ impl Replica {
 
     /// Returns true if this replica was up to date at most `max_age_ms` before `now`.
     fn is_fresh(&self, now: Instant, max_age_ms: u64) -> bool {
-        // After a restart, staleness is unknown until a leader responds. Only an unbounded read
-        // accepts that.
+        // After a restart, staleness is unknown until a leader responds, so only reads with no
+        // staleness bound can be served.
         max_age_ms == u64::MAX
             || self.age(now).is_some_and(|age| age <= Duration::from_millis(max_age_ms))
     }
@@ -92,7 +92,8 @@ impl Replica {
         let applied = self.reader.status().applied.map(|log_id| log_id.index);
         let own = self.confirmed().filter(|(index, _)| applied >= Some(*index)).map(|(_, ago)| ago);
         let age = noted.into_iter().chain(own).min();
-        // A stopped replica would soon become stale, but it must not serve reads at all.
+        // A stopped replica must stop serving reads immediately, even if it is still within the
+        // staleness bound.
         let is_running = self.raft.metrics().borrow_watched().running_state.is_ok();
         age.filter(|_| is_running)
     }

@@ -5,10 +5,10 @@
 //! rounds    |-- 1: a --|-- 2: b, c --|-- 3: d --|
 //! ```
 //!
-//! Guarantees that a read uses a round that started after it did, so the result covers every write
-//! acknowledged before the read (Ongaro, "Consensus: Bridging Theory and Practice", section 6.4).
-//! Failures are shared too, so no read waits for more than two rounds. Out of scope: the request
-//! itself (`read.rs`).
+//! Guarantees that each read uses a round that started after the read arrived, so the result covers
+//! every write acknowledged before the read (Ongaro, "Consensus: Bridging Theory and Practice",
+//! section 6.4). Failures are shared too, so no read waits for more than two rounds. Out of scope:
+//! the request itself (`read.rs`).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,10 +1,10 @@
 //! Service gaps: periods in which a shard had no leader with a quorum.
 //!
 //! Guarantees that the first entry after a gap is [`Command::Resume`], which gives leases a grace
-//! period, unless no lease needs one. A gap starts when this replica last heard from a leader or
-//! was one, and ends when it proposes or leads with a quorum. A newly opened replica reports the
-//! start as unknown, so the gap is measured from the last entry. Out of scope: the effect on leases
-//! (`aspen_core::state::Leases`).
+//! period. The entry is omitted if no lease needs it. A gap starts at the last time this replica
+//! heard from a leader or acted as leader. It ends when the replica, as leader, proposes an entry
+//! or hears from a quorum. A newly opened replica does not know when the gap started, so the gap is
+//! measured from the last entry. Out of scope: the effect on leases (`aspen_core::state::Leases`).
 
 use std::time::Duration;
 
@@ -22,8 +22,8 @@ use crate::replica::error::ReplicaError;
 use crate::replica::parts::Replica;
 
 impl Replica {
-    /// Returns true if a gap must be closed first; otherwise records that the shard is in service.
-    /// Call only on a leader with a quorum.
+    /// Returns true if a service gap must be closed before anything else is proposed; otherwise
+    /// records that the shard is in service. Call only on a leader with a quorum.
     pub fn must_resume(&self) -> bool {
         let is_served = self.has_quorum();
         let has_gap = self.gap().is_some();
@@ -42,7 +42,8 @@ impl Replica {
         Box::pin(self.end_gap()).await
     }
 
-    /// The slow path of [`Self::resume`], which boxes it because it is large and rarely needed.
+    /// The slow path of [`Self::resume`]. The caller boxes this future, which is large and rarely
+    /// needed.
     async fn end_gap(&self) -> Result<(), ReplicaError> {
         let _one = self.resuming.lock().await;
         if self.gap().is_none() {
@@ -74,7 +75,8 @@ impl Replica {
         is_alone || acked.is_some_and(|acked| acked.elapsed() <= 3 * self.heartbeat())
     }
 
-    /// Returns the length of the current gap, if it exceeds a leader's normal silence. Leader only.
+    /// Returns the length of the current gap, if it is longer than the normal interval between a
+    /// leader's messages. Leader only.
     fn gap(&self) -> Option<Duration> {
         let is_leader = || self.leader() == Some(NodeId::new(*self.raft.node_id()));
         let served = *self.served.lock().expect("lock poisoned");

@@ -24,8 +24,8 @@ impl Replica {
         // Raft's metrics may lag behind the applied entries.
         let last = metrics.last_log_index.max(self.log.last().map(|log_id| log_id.index));
         let applied = state.applied.map_or(0, |log_id| log_id.index);
-        // A received snapshot is published before Raft purges the log that it replaces, and before
-        // Raft's metrics name it. In between, a log that ends before the snapshot counts as purged.
+        // A received snapshot is published before Raft purges the superseded log and updates its
+        // metrics. During that window, report the log as purged if it ends before the snapshot.
         let replaced = state.snapshot.filter(|snapshot| self.log.last() < Some(*snapshot));
         let purged = self.log.purged().max(replaced);
         let failed = metrics.running_state.as_ref().err().map(|fatal| fatal.to_string());

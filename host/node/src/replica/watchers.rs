@@ -29,7 +29,7 @@ use crate::replica::range_union::RangeUnion;
 #[derive(Default)]
 pub struct Watchers {
     waiting: Mutex<Waiting>,
-    /// Held by the watcher that reads on behalf of all.
+    /// Held by the watcher that is reading the change log on behalf of all watchers.
     reading: tokio::sync::Mutex<()>,
 }
 
@@ -42,7 +42,8 @@ struct Waiting {
     watched: RangeUnion,
     /// The next watcher's id.
     next: u64,
-    /// The earliest time for the next change log read. Changes until then are read together.
+    /// The earliest time for the next change log read. Changes that arrive before then are read in
+    /// one batch.
     pause: Option<Instant>,
 }
 
@@ -133,7 +134,8 @@ impl Watchers {
             }
             has_capacity
         });
-        // A client that can no longer be served gets the error from its own read.
+        // The error can be dropped here, because each affected client encounters it again when it
+        // reads its own page.
         let through = found.ok().and_then(Result::ok).map(|found| found.through);
         let mut waiting = self.waiting();
         let count = waiting.ranges.len();

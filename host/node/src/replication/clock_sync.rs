@@ -1,9 +1,9 @@
-//! Comparing this machine's clock with those of the other nodes.
+//! Compares this machine's clock with those of the other nodes.
 //!
 //! Guarantees that a node samples a quorum of clocks soon after startup and periodically
-//! thereafter. It does not serve as leader until then ([`LocalNode::knows_time`]). This does not
-//! reduce availability, because it needs only as many clocks as a commit needs replicas. Out of
-//! scope: handling skew (`replica/clock.rs`).
+//! thereafter. The node does not serve as leader until it has the first sample
+//! ([`LocalNode::knows_time`]). This does not reduce availability, because a commit requires a
+//! quorum of the same size. Out of scope: handling skew (`replica/clock.rs`).
 
 use std::sync::Weak;
 
@@ -46,7 +46,7 @@ async fn compare(node: &LocalNode) {
         node.clock().compare(&clocks, replicas);
     }
     if known.is_empty() {
-        // This is sufficient if one replica forms a quorum.
+        // The local clock is sufficient if a single replica forms a quorum.
         node.clock().compare(&[], replicas);
     }
 }

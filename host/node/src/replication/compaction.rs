@@ -9,11 +9,11 @@
 //! all logs  | <= the limit plus half the states; otherwise the largest logs are fully purged
 //! ```
 //!
-//! Guarantees that the total log size stays within the limit plus half the total state size. The
-//! exceptions are writes that arrive between checks, during a snapshot, or while a request to a
+//! Guarantees that the total log size stays within the limit plus half the total state size. Writes
+//! can temporarily exceed this bound between checks, during a snapshot, or while a request to a
 //! dead follower is pending (`APPEND_WAIT`), since Raft does not purge in-flight entries. Once a
-//! log exceeds a quarter of its state's size, a snapshot is cheaper to build and send. Out of
-//! scope: the log file (`aspen-store`).
+//! log exceeds a quarter of its state's size, building and sending a snapshot is cheaper than
+//! sending the log. Out of scope: the log file (`aspen-store`).
 
 use std::cmp::Reverse;
 use std::sync::{Arc, Weak};
@@ -58,7 +58,7 @@ pub async fn limit_log_sizes(node: Weak<LocalNode>) {
 struct PurgePlan {
     /// True if a snapshot is due.
     snapshot: bool,
-    /// Bytes to keep behind the snapshot.
+    /// Bytes of entries to retain even though the snapshot covers them.
     keep: u64,
 }
 

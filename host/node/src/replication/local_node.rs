@@ -77,9 +77,9 @@ impl LocalNode {
         self.replica(shard).is_some_and(|replica| replica.leader() == Some(self.id()))
     }
 
-    /// Returns true if this node may timestamp entries for `shard`: it has compared clocks or is
-    /// the only node. The system group does not depend on time, and its first entry lists the
-    /// nodes.
+    /// Returns true if this node may timestamp entries for `shard`, which requires that it has
+    /// compared clocks with its peers or is the only node. The system group is exempt: it does not
+    /// depend on time, and the peers are not known until its first entry is written.
     pub fn knows_time(&self, shard: ShardId) -> bool {
         let is_alone = || self.map().placement.nodes.len() == 1;
         shard == ShardId::SYSTEM || self.clock().is_known() || is_alone()
@@ -142,7 +142,8 @@ impl LocalNode {
         self.map.subscribe()
     }
 
-    /// Replaces the copy of the map, and with it the members that may talk to this node.
+    /// Replaces the local copy of the map and updates the set of members allowed to connect to this
+    /// node.
     pub fn set_map(&self, map: PlacementMap) {
         self.membership().set_members(Members::from(&map));
         self.map.send_replace(Arc::new(map));

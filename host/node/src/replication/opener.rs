@@ -38,7 +38,7 @@ pub struct ReplicaOpener {
     /// The total log size limit for all shards, in addition to the allowance for state size.
     pub log_bytes_max: u64,
     pub raft: Arc<Config>,
-    /// Reaches members by their keys.
+    /// A transport that resolves each member's current address from its key.
     pub transport: Arc<MemberTransport>,
     pub functions: Arc<WasmFunctions>,
     pub on_call: CallObserver,
@@ -59,7 +59,7 @@ impl ReplicaOpener {
         ShardNetwork { transport, cluster, shard }
     }
 
-    /// Deletes the log and the state of a replica that was stopped, but not its vote.
+    /// Deletes the log and state of a stopped replica, but keeps its Raft vote.
     pub async fn delete(&self, shard: ShardId) -> Result<(), NodeError> {
         let forgotten = self.log.shard(shard).forget().await;
         forgotten.boxed().context(RaftSnafu { what: "cannot delete the replica's log" })?;

@@ -103,7 +103,8 @@ pub fn local_replica(node: &LocalNode, shard: ShardId) -> Result<Arc<Replica>, E
     }
 }
 
-/// Returns the replica of `shard`, if this node leads the shard and knows the time.
+/// Returns the replica of `shard`, if this node leads the shard and has checked its clock against
+/// its peers.
 pub fn local_leader(node: &LocalNode, shard: ShardId) -> Result<Arc<Replica>, ErrorReply> {
     let replica = local_replica(node, shard)?;
     if !node.knows_time(shard) {
@@ -112,7 +113,8 @@ pub fn local_leader(node: &LocalNode, shard: ShardId) -> Result<Arc<Replica>, Er
     if replica.leader() == Some(node.id()) {
         Ok(replica)
     } else {
-        // Avoid having clients contact and report a dead or partitioned leader.
+        // Do not redirect clients to a dead or partitioned leader, which they would try to contact
+        // and then name in errors.
         let is_live = replica.live_leader().is_some();
         Err(ErrorReply::NotLeader { leader: replica.leader_address().filter(|_| is_live) })
     }

@@ -3,7 +3,7 @@
 //! Each value is stored under one key, whose version is the value's *epoch*. Every node is a voter
 //! or learner in the group, so each has a slightly stale copy. An update is a transaction
 //! conditioned on the epoch it read. Concurrent updates therefore never overwrite each other: the
-//! later one is retried on the other's result.
+//! one that loses the race is retried against the new value.
 //!
 //! Guarantees that an acknowledged change is committed. Out of scope: the values themselves
 //! (`placement`, `access`).
@@ -173,7 +173,8 @@ pub fn read<T: Default + DeserializeOwned>(
     Ok(found.value)
 }
 
-/// Waits briefly for a value to reach `epoch`, then returns it either way.
+/// Waits briefly for a value to reach `epoch`. Returns the current value even if the wait times
+/// out.
 async fn stored_since<T: Default + DeserializeOwned>(
     node: &LocalNode,
     name: &str,

@@ -1,4 +1,5 @@
-//! The checks of a running cluster, the worst first. Each problem is one line with a remedy:
+//! Health checks for a running cluster, in decreasing order of severity. Each problem is reported
+//! on one line with a remedy:
 //!
 //! ```text
 //! no quorum for s0 to s3, so requests cannot be served: restart n2 and n3
@@ -22,10 +23,11 @@ const LAG_MAX: u64 = 20_000;
 /// Maximum replica lag for the system group, which commits few changes.
 const SYSTEM_LAG_MAX: u64 = 200;
 
-/// Milliseconds that a shard's time may be ahead: clients and other nodes add some seconds.
+/// Maximum amount by which a shard's time may be ahead of the node's clock, in milliseconds.
+/// Timestamps from clients and other nodes can legitimately advance it by several seconds.
 const AHEAD_MS_MAX: u64 = 60_000;
 
-/// Milliseconds that a change may wait for a consumer. The default retention is 12 times as long.
+/// Maximum consumer lag in milliseconds. This is one twelfth of the default change log retention.
 const CONSUMER_LAG_MS_MAX: u64 = 300_000;
 
 /// One check.
@@ -54,7 +56,7 @@ pub const CHECKS: [Check; 12] = [
 ];
 
 impl Diagnosis<'_> {
-    /// Returns the problems that all checks find, the worst first.
+    /// Runs all checks and returns the problems found, most severe first.
     pub fn problems(&self) -> Vec<String> {
         CHECKS.iter().flat_map(|check| (check.find)(self)).collect()
     }
@@ -75,7 +77,8 @@ fn by_node<T: Ord>(
     groups.into_iter().map(|((node, found), shards)| line(names(&shards), node, found)).collect()
 }
 
-/// Groups without a leader. Where only failed replicas are missing, those have their own lines.
+/// Reports groups without a leader. A group is skipped if its only missing voters are failed
+/// replicas, which are reported separately.
 fn quorum(diagnosis: &Diagnosis<'_>) -> Vec<String> {
     let (silent, mut leaderless) =
         (diagnosis.silent(), BTreeMap::<Vec<NodeId>, Vec<ShardId>>::new());
@@ -165,7 +168,7 @@ fn replica_stalled(diagnosis: &Diagnosis<'_>) -> Vec<String> {
     })
 }
 
-/// Shards with fewer replicas than they should have, although there are nodes for more.
+/// Reports under-replicated shards when enough nodes are available to host more replicas.
 fn replica_count(diagnosis: &Diagnosis<'_>) -> Vec<String> {
     let placement = &diagnosis.info.placement;
     let nodes = placement.nodes.values().filter(|node| !node.leaves).count();

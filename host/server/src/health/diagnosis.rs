@@ -6,25 +6,26 @@ use aspen_client::{ConsumerProgress, Timestamp};
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_protocol::{ClusterInfo, NodeStatus, ReplicaStatus};
 
-/// The input of the checks.
+/// The input to the health checks.
 #[derive(Debug)]
 pub struct Diagnosis<'a> {
     pub info: &'a ClusterInfo,
     /// The nodes that responded.
     pub nodes: Vec<&'a NodeStatus>,
-    /// The replicas that lag, and have not advanced for some seconds.
+    /// Lagging replicas that have made no progress for several seconds.
     pub stalled: &'a [(NodeId, ShardId)],
     pub consumers: &'a [(String, ConsumerProgress)],
     pub now: Timestamp,
 }
 
 impl<'a> Diagnosis<'a> {
-    /// Takes one sample, which says nothing about progress or consumers.
+    /// Creates a diagnosis from a single sample, without information about replica progress or
+    /// consumers.
     pub fn new(info: &'a ClusterInfo, nodes: Vec<&'a NodeStatus>) -> Self {
         Diagnosis { info, nodes, stalled: &[], consumers: &[], now: Timestamp::default() }
     }
 
-    /// Returns the line for a cluster without problems.
+    /// Returns the summary line for a healthy cluster.
     pub fn healthy_summary(&self) -> String {
         let (nodes, shards) = (self.nodes.len(), self.info.shards);
         let is_fragile = nodes > 1 && self.info.placement.shards.iter().any(|it| it.now.len() < 3);
@@ -66,7 +67,8 @@ impl<'a> Diagnosis<'a> {
         groups.filter(|shard| !self.best(*shard).is_some_and(leads)).collect()
     }
 
-    /// Returns true if a group has no leader although a quorum answers: it may be electing one.
+    /// Returns true if an election may be in progress: a group has no leader, but a quorum of its
+    /// voters is responding.
     pub fn may_elect(&self) -> bool {
         self.without_leader().into_iter().any(|shard| self.has_quorum(shard))
     }
@@ -84,7 +86,7 @@ impl<'a> Diagnosis<'a> {
         self.info.placement.nodes.keys().filter(|id| !answers(id)).copied().collect()
     }
 
-    /// Returns the running members that have applied less than their leader, and by how much.
+    /// Returns the running members whose applied index trails their leader's, with the lag of each.
     pub fn lagging(&self) -> impl Iterator<Item = (NodeId, &'a ReplicaStatus, u64)> {
         let leaders = self.replicas().filter(|(node, it)| it.leader == Some(*node));
         let leaders: BTreeMap<ShardId, &ReplicaStatus> =
@@ -110,7 +112,7 @@ impl<'a> Diagnosis<'a> {
         self.voters(shard).into_iter().filter(|id| !working.contains(id)).collect()
     }
 
-    /// Returns the voters of a group. The placement map does not name those of the system group.
+    /// Returns a group's voters. The system group's voters are not listed in the placement map.
     pub fn voters(&self, shard: ShardId) -> Vec<NodeId> {
         if let Some(replicas) = self.info.placement.replicas(shard) {
             return replicas.now.clone();

@@ -1,7 +1,8 @@
 //! Collects the cluster state that the checks need.
 //!
-//! Health is measured by progress, so one sample is not enough: while a shard may be electing, or a
-//! replica lags and has not advanced, the nodes are asked again, for at most [`SETTLE_WAIT`].
+//! A single sample cannot show whether the cluster is making progress. The nodes are therefore
+//! polled for up to [`SETTLE_WAIT`] while an election may be in progress or a lagging replica has
+//! not advanced.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -13,8 +14,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::diagnosis::Diagnosis;
 
-/// The time in which a shard must elect a leader, and a replica that lags must advance. An election
-/// takes this long with many shards.
+/// How long to wait for a shard to elect a leader or for a lagging replica to advance. Elections
+/// can take this long in a cluster with many shards.
 const SETTLE_WAIT: Duration = Duration::from_secs(4);
 
 /// The time between two samples.
@@ -35,7 +36,7 @@ pub struct Observation {
 type Position = (LogIndex, LogIndex, Option<(u64, u64)>);
 
 impl Observation {
-    /// Observes the cluster of a client.
+    /// Collects the state of the cluster that the client is connected to.
     ///
     /// # Errors
     /// If no node returns the placement map.
@@ -48,7 +49,8 @@ impl Observation {
             let diagnosis = Diagnosis::new(&info, nodes);
             let found = diagnosis.lagging().map(|(node, it, _)| ((node, it.shard), position(it)));
             let mut found: BTreeMap<_, _> = found.collect();
-            // A silent node makes a sample take seconds, so the time alone does not end the wait.
+            // One sample can take seconds if a node is unresponsive, so allow a second sample even
+            // if the deadline has passed.
             let is_over = lagging.is_some() && Instant::now() >= until;
             if let Some(first) = &lagging {
                 found.retain(|replica, position| first.get(replica) == Some(position));
@@ -67,7 +69,7 @@ impl Observation {
         }
     }
 
-    /// Returns the input of the checks.
+    /// Returns the input to the health checks.
     pub fn diagnosis(&self) -> Diagnosis<'_> {
         let nodes = self.answers.iter().filter_map(|(_, it)| it.as_ref().ok()).collect();
         let Observation { info, stalled, consumers, now, .. } = self;
@@ -79,7 +81,8 @@ fn position(replica: &ReplicaStatus) -> Position {
     (replica.last, replica.applied, replica.receiving)
 }
 
-/// Returns no consumers to a client that may only observe: all other checks work without them.
+/// Lists the consumers. The list is empty if the client only has permission to observe; the other
+/// checks do not depend on it.
 async fn consumers(client: &Client) -> Vec<(String, ConsumerProgress)> {
     timeout(SETTLE_WAIT, client.admin().consumers())
         .await

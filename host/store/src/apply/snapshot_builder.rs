@@ -1,8 +1,9 @@
 //! Building a snapshot of one shard.
 //!
-//! A snapshot is a copy of the state file, taken after flushing all applied entries. Because
-//! openraft purges the log up to it, a snapshot is reported as built only once it and the live file
-//! are durable up to that point and its state is confirmed (`snapshot/confirmation.rs`).
+//! A snapshot is a copy of the state file, taken after flushing all applied entries. openraft
+//! purges the entries that a snapshot covers. A snapshot is therefore reported as built only after
+//! its state is confirmed (`snapshot/confirmation.rs`) and those entries are durable in both the
+//! snapshot and the live file.
 
 use std::io;
 use std::sync::{Arc, Weak};

@@ -120,9 +120,10 @@ impl StateMachine {
         Ok((StateMachine { handle: Arc::new(handle) }, reader))
     }
 
-    /// Builds a snapshot before Raft starts if none covers the last purged entry. A log that trails
-    /// the state after a full disk or power failure is purged up to the state, which would
-    /// otherwise leave lagging replicas nothing to catch up from.
+    /// Builds a snapshot before Raft starts if no existing snapshot covers the last purged entry.
+    /// After a full disk or a power failure, the log may be behind the state, in which case it is
+    /// purged up to the last applied entry. Without a new snapshot, lagging replicas would then be
+    /// unable to catch up.
     pub async fn cover(&mut self, purged: Option<LogId>) -> io::Result<()> {
         if self.handle.shared.snapshots.last() < purged {
             self.get_snapshot_builder().await.build_snapshot().await?;

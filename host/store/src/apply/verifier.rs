@@ -7,10 +7,11 @@
 //!
 //! The resident parts are those held entirely in memory, such as sessions, leases and tombstones.
 //! Guarantees that the hash covers exactly the state after the entry, read through a separate
-//! connection to bypass cached pages. A corrupt row stops the replica, as it would in apply. The
-//! copy blocks apply for a few milliseconds, or a few hundred at the lease limit. The stored rows
-//! for resident parts lag behind, so only their checksums are verified; their contents are loaded
-//! at the next startup. Out of scope: comparing hashes (`aspen-client`).
+//! connection to bypass cached pages. A corrupt row stops the replica, as it would in apply.
+//! Copying the resident parts blocks apply for a few milliseconds, or a few hundred with the
+//! maximum number of leases. Their rows on disk lag behind memory and are not loaded until the next
+//! startup, so only the row checksums are verified. Out of scope: comparing hashes
+//! (`aspen-client`).
 
 use std::sync::Arc;
 
@@ -33,7 +34,8 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    /// Pins the state between batches and starts hashing it. Any failure becomes the result.
+    /// Pins the state between batches and starts hashing it. A failure is reported as the result of
+    /// the verification.
     pub fn hash(
         &mut self,
         shared: &Arc<Shared>,
@@ -82,7 +84,8 @@ async fn work(shared: Arc<Shared>, mut woken: mpsc::Receiver<()>) {
 
 fn run(task: VerificationTask, shared: &Shared, requested: &RequestedVerification) {
     let hashed = hash(&task, requested);
-    // A client that learns of the result may close the state next.
+    // Release the state before publishing the result, because the client may close the state as
+    // soon as it sees the result.
     drop(task);
     match hashed {
         Ok(Some(result)) => requested.set(result),

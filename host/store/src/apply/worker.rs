@@ -116,7 +116,8 @@ impl ApplyWorker {
         let _: io::Result<()> = result;
     }
 
-    /// Runs an inspection and pauses for as long as it requires. The caller bounds the wait.
+    /// Runs an inspection, then pauses apply until the caller releases it. The caller must limit
+    /// the length of the pause.
     async fn hold(&mut self, inspection: HeldInspection) {
         let mut opened = None;
         let result = self.guarded(|worker| {
@@ -231,7 +232,7 @@ impl ApplyWorker {
             FileResult::Moved { file, old } => Ok(self.switch_to(file, old)?),
         });
         if self.flusher.is_running() {
-            // The old file is still to be deleted.
+            // The old file has yet to be deleted.
             return;
         }
         self.copying = None;

@@ -33,8 +33,8 @@ impl WorkerHandle {
         Self { requests, _worker: worker, shared }
     }
 
-    /// Sends a request and waits for completion. If the worker has exited, it panicked due to a
-    /// bug, which is recorded like any other failure.
+    /// Sends a request and waits for completion. If the worker has exited, it must have panicked,
+    /// and this is recorded like any other failure.
     pub async fn request<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> ApplyRequest,

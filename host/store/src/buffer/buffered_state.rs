@@ -43,7 +43,7 @@ pub struct BufferedState {
     open_changes: ChangeBatch,
     /// The digest after each entry of the batch.
     digests: Vec<(u64, Digest)>,
-    /// The memtables under the batch.
+    /// The memtables that hold the writes of earlier batches.
     below: Memtables,
     /// Caches this batch's file reads, since a key is read by the function and again at commit.
     read: RefCell<ReadCache>,
@@ -105,8 +105,8 @@ impl BufferedState {
     }
 
     /// Returns the memory used by writes not yet handed to a flush, or by their change sets,
-    /// whichever is larger. Using the sum would let the change log force more frequent rewrites of
-    /// record pages.
+    /// whichever is larger. If the two were added, the change log would cause more frequent
+    /// flushes, each of which rewrites record pages.
     pub fn unwritten_bytes(&self) -> usize {
         self.unwritten_bytes.max(self.unwritten_change_bytes)
     }
@@ -160,8 +160,8 @@ impl BufferedState {
         }
     }
 
-    /// Returns the connection in a transaction started after this batch, so that it sees the state
-    /// beneath the memtables.
+    /// Returns the read connection. Its transaction starts after the batch began, so it sees
+    /// everything that is no longer in the memtables.
     fn file(&self) -> Result<&Connection, HostError> {
         if !self.is_reading.replace(true) {
             let begin = self.db.prepare_cached("BEGIN").and_then(|mut begin| begin.execute([]));

@@ -1,8 +1,8 @@
 //! The latest digests of a shard's chain, for comparison with other replicas.
 //!
-//! Guarantees bounded memory, and that two replicas' digests at an index match unless they have
-//! diverged, since only applied entries are added, in order. The ring starts at the entry where the
-//! state was opened or installed. Out of scope: the comparison (`aspen-node`).
+//! Guarantees bounded memory use. Digests are added in order and only for applied entries, so two
+//! replicas have the same digest at an index unless they have diverged. The ring starts at the
+//! entry where the state was opened or installed. Out of scope: the comparison (`aspen-node`).
 
 use std::collections::VecDeque;
 

@@ -195,8 +195,9 @@ impl Flusher {
 }
 
 async fn work(mut tasks: mpsc::Receiver<FileTask>) {
-    // Apply may still be reading the flushed memtables, and their last owner has to free hundreds
-    // of thousands of allocations. Keep them until the next flush to spare apply that cost.
+    // Apply may still be reading the flushed memtables, and whichever thread drops them last must
+    // free hundreds of thousands of allocations. Keep them until the next flush so that apply does
+    // not pay that cost.
     let mut written = FlushedWrites::default();
     while let Some(task) = tasks.recv().await {
         #[cfg(madsim)]
@@ -229,7 +230,7 @@ impl FileTask {
                 (file, old.remove().map(|()| FileResult::Vacuumed), FlushedWrites::default())
             }
         };
-        // Apply may have panicked since.
+        // The apply worker may have panicked in the meantime.
         let _: Result<(), _> = done.send((file, result.map_err(io::Error::from)));
         written
     }

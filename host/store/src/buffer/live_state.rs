@@ -34,7 +34,7 @@ pub struct LiveState {
     /// The change sets that are not in the file.
     pub changes: ChangeTail,
     memtables: Memtables,
-    /// Number of the oldest memtables that a flush is writing to the file.
+    /// The number of memtables being flushed. These are always the oldest ones.
     immutable: usize,
     flushed: Option<LogId>,
 }

@@ -17,7 +17,7 @@ use rusqlite::Connection;
 use crate::memtable::{Memtable, Memtables, MergeIterator};
 use crate::state::SqliteView;
 
-/// A view through memtables.
+/// A view that overlays the memtables on the state file.
 pub struct OverlayView<'a> {
     /// The uncommitted batch, which takes precedence over the memtables.
     pub batch: Option<&'a Memtable>,

@@ -17,7 +17,7 @@ use super::with_suffix;
 /// The source and shadow directories.
 static DIRECTORIES: Mutex<Option<(PathBuf, PathBuf)>> = Mutex::new(None);
 
-/// Copies every file under `root` to `copies` when it is synced, from now on.
+/// Enables shadow copies: whenever a file under `root` is synced, it is copied to `copies`.
 pub fn keep_synced(root: &Path, copies: &Path) {
     let mut directories = DIRECTORIES.lock().unwrap_or_else(PoisonError::into_inner);
     *directories = Some((root.to_path_buf(), copies.to_path_buf()));

@@ -27,7 +27,8 @@ pub type OpenDatabase = Arc<Mutex<Option<Arc<Database>>>>;
 /// Compaction thresholds.
 #[derive(Clone, Copy)]
 pub struct CopyBounds {
-    /// Unused bytes allowed in the file, in addition to an amount equal to the log size.
+    /// The file is compacted when its unused space exceeds the log size by more than this many
+    /// bytes.
     pub waste_bytes_max: u64,
     /// Maximum bytes copied in the final pass.
     pub final_pass_bytes_max: u64,
@@ -102,9 +103,10 @@ impl Compaction {
         }
     }
 
-    /// Handles a finished pass. If many changes remain, starts another. Otherwise copies the
-    /// remainder, renames the copy into place, and returns it with the purges it may be missing.
-    /// After an error, it is unknown which file the next startup will find.
+    /// Handles the end of a copy pass. If many changes remain, starts another pass. Otherwise
+    /// copies the remainder, renames the copy into place, and returns the copy along with any
+    /// purges that may still need to be applied to it. After an error, the next startup may find
+    /// either file.
     pub fn take(
         &mut self,
         copied: Result<Database, redb::Error>,

@@ -81,8 +81,8 @@ impl Copier {
                         copy_to_new(&*directory, &view, &changes, copy, pass)
                     }
                     CopyTask::Close(old) => {
-                        // Wait for brief in-flight reads on other threads, so they never close the
-                        // file.
+                        // Wait for reads on other threads to finish, so that a reader never bears
+                        // the cost of closing the file.
                         while Arc::strong_count(&old) > 1 {
                             std::thread::sleep(CLOSE_WAIT);
                         }
@@ -188,7 +188,8 @@ pub fn copy_entries(
                 let (key, row) = (key.value(), row.value());
                 new_entries.insert(key, row)?;
                 bytes += row.len();
-                // Skip the lookup for small entries, since it would read the nearest piece.
+                // Small entries have no pieces. Skip the lookup, which would needlessly read a
+                // neighboring entry's piece.
                 if !has_pieces(row) {
                     continue;
                 }

@@ -36,7 +36,7 @@ pub enum EntryError {
     },
     /// Written by a newer version, or not by Aspen.
     #[snafu(display(
-        "log entry has format {format} and kind {kind}; this binary reads format \
+        "log entry has format {format} and kind {kind}; this binary supports format \
          {FORMAT}"
     ))]
     Format {

@@ -39,8 +39,8 @@ pub fn write(entry: &RaftEntry, out: &mut Vec<u8>) {
     out[..FRAME_HEAD_BYTES].copy_from_slice(&checksum);
 }
 
-/// Returns the row for an entry that [`write`] framed as `whole`, when everything but `end` is
-/// stored in pieces.
+/// Returns the row for an entry that is split into pieces. `whole` is the entry as framed by
+/// [`write`], and `end` is the tail that remains in the row.
 pub fn end(whole: &[u8], end: &[u8]) -> Vec<u8> {
     let (checksum, entry) = whole.split_at(FRAME_HEAD_BYTES);
     let length = (entry.len() as u32).to_le_bytes();

@@ -106,7 +106,8 @@ impl Journal {
             }
             file.set_len(JOURNAL_BYTES as u64)?;
         }
-        // Sync even if the length is right, since the last startup may have crashed before this.
+        // Sync even if the file already has the right length, because the previous run may have
+        // crashed before syncing it.
         file.sync_data()?;
         let mark = JournalMarker { salt: rand::random(), generation: 0 };
         Ok(Journal { file, mark, end: 0, record: vec![] })
@@ -151,7 +152,8 @@ impl Journal {
         Ok(true)
     }
 
-    /// Starts the next generation, once redb has stored this one and [`JournalMarker::next`].
+    /// Starts the next generation. Call only after redb has stored the current generation's entries
+    /// and [`JournalMarker::next`].
     pub fn restart(&mut self) {
         (self.mark, self.end) = (self.mark.next(), 0);
     }

@@ -1,9 +1,10 @@
 //! Purges old entries in small steps between appends.
 //!
-//! Guarantees that each transaction deletes a small amount, however many shards are purging, but as
-//! much as it appends, so purging keeps up with any write rate. Additional steps run as separate
-//! transactions, mostly without fsync. They are throttled unless a caller is waiting. Out of scope:
-//! the purge watermark. The writer stores it immediately, and startup deletes any leftover entries.
+//! Guarantees that each transaction deletes only a small amount, regardless of how many shards are
+//! purging. A transaction that appends entries deletes an equal amount, so purging keeps up with
+//! any write rate. Additional steps run as separate transactions, mostly without fsync, and are
+//! throttled unless a caller is waiting. Out of scope: the purge watermark. The writer stores it
+//! immediately, and startup deletes any leftover entries.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,8 @@ use crate::throttle::{IoThrottle, Reservation};
 #[derive(Default)]
 pub struct Purging {
     shards: BTreeMap<ShardId, Deletion>,
-    /// The cost of the last step, which must be granted before the next one.
+    /// The throttle reservation for the previous step. It must be granted before the next step
+    /// runs.
     reservation: Reservation,
     /// Steps since the last one with an fsync.
     unsynced_steps: u32,
@@ -89,7 +91,7 @@ impl Purging {
         Ok(())
     }
 
-    /// Deletes as much as was inserted into `entries`.
+    /// Purges as many bytes as were inserted into `entries`, so that purging keeps up with appends.
     pub fn keep_up(&mut self, entries: &mut EntryRows<'_>) -> Result<(), redb::Error> {
         let inserted = entries.inserted;
         self.delete(entries, inserted)

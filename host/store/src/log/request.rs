@@ -29,7 +29,8 @@ pub enum LogRequest {
     AwaitPurge { shard: ShardId, done: CompletionSender },
     /// Deletes everything except the vote and the last log position.
     Forget { tail: ShardTail, done: CompletionSender },
-    /// Records a previously acknowledged entry, unless the log has already reached it.
+    /// Records that the replica previously acknowledged an entry. Does nothing if the log already
+    /// extends to that entry.
     Promise { tail: ShardTail, acknowledged: LogId, done: CompletionSender },
     /// Saves the in-memory commit indexes. This is always the last request.
     Close { done: CompletionSender },

@@ -39,7 +39,8 @@ const ROW_BYTES_MAX: usize = PAGE_BYTES - 18;
 /// Largest tail kept in an entry's row. Two of them fit in a page.
 const END_BYTES_MAX: usize = PAGE_BYTES / 2 - 64;
 
-/// A run may waste up to its size divided by this, which reduces the number of pieces.
+/// A run of pages may leave up to `1 / GAP_PART` of its space unused. Allowing some waste reduces
+/// the number of pieces.
 const GAP_DIVISOR: usize = 16;
 
 /// The entries of all shards, open for writing.

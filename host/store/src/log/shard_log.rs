@@ -78,9 +78,9 @@ impl ShardLog {
         lock(&self.tail.memory).purged
     }
 
-    /// Returns the last entry this replica acknowledged, if the log no longer reaches it because
-    /// the replica was deleted or restored from an older copy. Its peers assume that it has those
-    /// entries, so it must neither vote nor campaign.
+    /// Returns the last entry that this replica acknowledged, if that entry is now missing from the
+    /// log. This happens when a replica is deleted or restored from an older copy. Its peers assume
+    /// that it still has the entry, so it must neither vote nor campaign.
     pub fn promised(&self) -> Option<LogId> {
         lock(&self.tail.memory).promised.filter(|_| !is_injected(Bug::ForgetPromise))
     }
@@ -101,8 +101,9 @@ impl ShardLog {
         lock(&self.tail.memory).sizes.cut(upto, bytes)
     }
 
-    /// Before Raft starts, drops entries that conflict with a state at `applied` received in a
-    /// snapshot. Returns what the last purged entry will be once Raft is running.
+    /// Drops log entries that conflict with a received snapshot whose last entry is `applied`. Call
+    /// before Raft starts. Returns the entry up to which the log will be purged once Raft is
+    /// running.
     ///
     /// `applied` is committed. If the log reaches that index but ends in an older term, it holds a
     /// different entry there, and nothing from that point on was committed. Earlier entries are

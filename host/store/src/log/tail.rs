@@ -88,7 +88,7 @@ impl Tail {
         self.last().max(self.promised)
     }
 
-    /// Returns true if `promised` is set and a log ending at `last` covers it.
+    /// Returns true if `promised` is set and a log ending at `last` includes that entry.
     pub fn restores(&self, last: Option<LogId>) -> bool {
         self.promised.is_some() && last >= self.promised
     }
@@ -115,7 +115,8 @@ impl Tail {
         self.appends
     }
 
-    /// Returns true if writing all appends up to number `append` puts the committed entry in redb.
+    /// Returns true if the last committed entry will be in redb once all appends up to number
+    /// `append` are written.
     pub fn is_committed_written(&self, append: u64) -> bool {
         let written = self.flushed.max(append);
         // An entry that is not cached was written long ago.
@@ -174,7 +175,8 @@ impl Tail {
     }
 
     fn drop_from(&mut self, index: u64) {
-        // Usually there is nothing to remove, and splitting a map counts its remaining entries.
+        // Return early in the common case of nothing to remove, because splitting the map has to
+        // count its remaining entries.
         if self.cached.last_key_value().is_none_or(|(last, _)| *last < index) {
             return;
         }

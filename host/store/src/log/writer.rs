@@ -98,8 +98,8 @@ impl LogWriter {
                 requests.iter().for_each(LogRequest::record_written);
                 self.compaction.iter_mut().for_each(|compaction| compaction.record(&requests));
             }
-            // Respond in reverse. The last append covers the earlier ones and openraft accepts any
-            // order, so it wakes once and commits everything together.
+            // Respond in reverse order, which openraft permits. Acknowledging the last append
+            // implies the earlier ones, so openraft wakes once and commits them all together.
             for request in requests.drain(..).rev() {
                 match request {
                     LogRequest::AwaitPurge { shard, done } if result.is_ok() => {
@@ -248,9 +248,10 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Returns true if the system group's commit index is ahead of the saved one. A node accepts
-    /// only members in its applied map, and startup applies only up to the saved index. With a
-    /// stale index, the node could reject the voters in its own log and never learn of a commit.
+    /// Returns true if the system group's commit index is ahead of the saved one. At startup, a
+    /// node applies entries only up to the saved index, and it accepts connections only from
+    /// members in the resulting placement map. With a stale index, the node could reject voters
+    /// that were added later in its log, and so never learn that those entries were committed.
     fn system_has_committed(&self) -> bool {
         let shards = lock(&self.shards);
         shards.get(&ShardId::SYSTEM).is_some_and(|tail| lock(&tail.memory).committed_unsaved)
@@ -328,7 +329,8 @@ impl LogWriter {
                 self.purging.add(tail.shard, upto.index);
             }
             LogRequest::Promise { tail, acknowledged, .. } => {
-                // Update memory now, since a later append in this transaction may reach the entry.
+                // Update the in-memory state now, because a later append in this transaction may
+                // restore the missing entry.
                 let mut memory = lock(&tail.memory);
                 if memory.promise() < Some(*acknowledged) {
                     memory.promised = Some(*acknowledged);

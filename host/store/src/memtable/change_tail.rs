@@ -1,7 +1,8 @@
 //! Batches of unflushed change sets.
 //!
-//! Guarantees that a reader copies only a few pointers and a flush only one, because they hold a
-//! lock that apply needs. Out of scope: flushed change sets (`state/change_rows.rs`).
+//! Readers and flushes hold a lock that blocks apply, so this module guarantees that a reader
+//! copies only a few pointers and a flush copies only one. Out of scope: flushed change sets
+//! (`state/change_rows.rs`).
 
 use std::sync::Arc;
 
@@ -50,7 +51,8 @@ impl ChangeTail {
         self.immutable = Arc::default();
     }
 
-    /// Returns the next batches after `revision`, or `None` if those revisions start in the file.
+    /// Returns the next batches after `revision`, or `None` if the next change set must be read
+    /// from the file.
     pub fn after(&self, revision: Revision) -> Option<ChangeBatches> {
         let all = [&self.immutable[..], &self.batches[..]];
         let first = all.iter().find_map(|batches| batches.first())?.first;

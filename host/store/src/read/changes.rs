@@ -6,9 +6,9 @@
 //! ```
 //!
 //! Guarantees that all change sets after a revision are returned in order with no gaps. Every
-//! revision has one, so a missing change set is detected, and is an error unless it is behind the
-//! horizon. Readers at the tail read only from memory. Out of scope: key filtering and response
-//! size (`aspen-node`).
+//! revision has a change set, so gaps can be detected. A gap is an error unless it precedes the
+//! retention horizon. Readers that are caught up read only from memory. Out of scope: key filtering
+//! and response size (`aspen-node`).
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
@@ -57,9 +57,9 @@ impl Reading<'_> {
 }
 
 impl StateReader {
-    /// Calls `visit` for each change set after `after`, oldest first, until it returns false, which
-    /// leaves that change set unread. The inner error reports the horizon if the next change set
-    /// was compacted. Blocks on disk I/O.
+    /// Calls `visit` for each change set after `after`, oldest first. If `visit` returns false, the
+    /// read stops and that change set is treated as unread. The inner error reports the horizon if
+    /// the next change set was compacted. Blocks on disk I/O.
     pub fn changes(
         &self,
         after: Revision,
@@ -100,8 +100,8 @@ impl StateReader {
         }
     }
 
-    /// Returns the last revision that precedes all changes after `time`. The inner error reports
-    /// the horizon if those changes were compacted.
+    /// Returns the revision just before the first change with a timestamp later than `time`. The
+    /// inner error reports the horizon if those changes were compacted.
     pub fn revision_at(
         &self,
         time: Timestamp,

@@ -30,7 +30,8 @@ pub enum HistoryRefusal {
     Compacted(ChangeLogStatus),
     /// The changes to undo exceed [`UNDO_BYTES_MAX`].
     TooManyChanges,
-    /// This key's old value was not retained because too many were replaced together.
+    /// This key's previous value was not retained, because too many values were replaced in the
+    /// same revision.
     ValueNotKept(Key),
 }
 

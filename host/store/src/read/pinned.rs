@@ -6,11 +6,11 @@
 //! gate                         closed ---------- dropped
 //! ```
 //!
-//! Guarantees that every read from a [`PinnedView`] sees the state as of the batch at which it was
-//! pinned. While its [`Gate`] exists, the replica applies, acknowledges and exposes nothing new. An
-//! open view retains its memtables (at most twice a shard's limit), a connection, the write-ahead
-//! log from that point on, and the old state file if it is replaced. Out of scope: limits on view
-//! count and lifetime (`aspen-node`).
+//! Guarantees that every read from a [`PinnedView`] sees the state as of the batch at which the
+//! view was pinned. While the view's [`Gate`] exists, the replica does not apply, acknowledge or
+//! expose any new writes. An open view retains its memtables (at most twice a shard's limit), a
+//! connection, the write-ahead log from that point on, and the old state file if that file is
+//! replaced. Out of scope: limits on view count and lifetime (`aspen-node`).
 
 use std::sync::Mutex;
 

@@ -220,8 +220,9 @@ impl StateReader {
     ///
     /// [`Command::Verify`]: aspen_core::entry::Command::Verify
     pub fn verification(&self, index: LogIndex) -> Verification {
-        // Apply registers a request before it publishes the entry as applied. Read in the other
-        // order, an entry that is applied between the two reads would count as unknown.
+        // Read the status first. Apply registers a verification request before it publishes the
+        // entry as applied, so with the opposite order an entry applied between the two reads would
+        // be reported as unknown.
         let Status { applied, failed, .. } = self.status();
         let found = self.shared.verifications.find(index);
         let applied = LogIndex::new(applied.map_or(0, |log_id| log_id.index));

@@ -72,7 +72,7 @@ impl std::error::Error for Divergence {}
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct DivergenceMarker {
     divergence: Divergence,
-    /// True when the tainted files are gone and the state is not rebuilt yet.
+    /// True if the diverged files have been discarded but the state has not yet been rebuilt.
     cleansed: bool,
 }
 
@@ -81,7 +81,8 @@ pub fn mark(dir: &Path, divergence: &Divergence) -> Result<(), StoreError> {
     write(dir, &DivergenceMarker { divergence: divergence.clone(), cleansed: false })
 }
 
-/// Returns the divergence of the replica in `dir`, until its state is rebuilt.
+/// Returns the divergence recorded for the replica in `dir`, if any. The record is kept until the
+/// state is rebuilt.
 pub fn recorded_divergence(dir: &Path) -> Result<Option<Divergence>, StoreError> {
     Ok(read(dir)?.map(|mark| mark.divergence))
 }
@@ -124,7 +125,7 @@ fn write(dir: &Path, mark: &DivergenceMarker) -> Result<(), StoreError> {
     files::publish(&new, &path)
 }
 
-/// Reads the marker. An unreadable one still indicates divergence, with no known good entry.
+/// Reads the marker. An unreadable marker is treated as a divergence with no known good entry.
 fn read(dir: &Path) -> Result<Option<DivergenceMarker>, StoreError> {
     let path: PathBuf = dir.join(MARK);
     if !path.exists() {

@@ -71,7 +71,7 @@ pub fn mark_closed(dir: &Path) -> Result<(), StoreError> {
     files::remove(&dir.join(OPEN_MARKER))
 }
 
-/// Opens `file`, or moves it aside if it is corrupt and returns it as the error.
+/// Opens `file`. A corrupt file is moved aside and returned in the `Err` variant.
 fn open_or_quarantine(
     file: StateFile,
     owner: &Owner,
@@ -97,8 +97,8 @@ fn open_or_quarantine(
     }
 }
 
-/// Restores from the snapshot if the state is missing or ends before `purged`, provided that the
-/// snapshot is valid and newer.
+/// Restores the state from the snapshot if the state is missing or ends before `purged`. The
+/// snapshot is used only if it is valid and newer than the state.
 fn restore_if_behind(
     opened: Result<OpenState, StateFile>,
     owner: &Owner,

@@ -18,7 +18,7 @@ use crate::types::LogId;
 
 /// A connection in a read transaction, and the memtables over its file.
 pub struct ReadTransaction {
-    /// The number of the file.
+    /// The sequence number of the state file.
     number: u64,
     db: Connection,
     memtables: Memtables,
@@ -65,7 +65,8 @@ impl ReadTransaction {
         &self.db
     }
 
-    /// Ends the transaction; returns the connection for the next one, and the number of its file.
+    /// Ends the transaction. Returns the state file's number and the connection, which can be
+    /// reused.
     pub fn end(self) -> Result<(u64, Connection), HostError> {
         let end = self.db.prepare_cached("COMMIT").and_then(|mut end| end.execute([]));
         end.map_err(|error| HostError::new("ending a read", error))?;
@@ -73,7 +74,7 @@ impl ReadTransaction {
     }
 }
 
-/// Begins a transaction; returns the last applied entry in the file too.
+/// Begins a transaction and also returns the last applied entry recorded in the file.
 fn begin_on(
     file: &StateFile,
     kept: Option<Connection>,

@@ -39,7 +39,7 @@ pub struct Shared {
     /// Idle read connections, each with its file number.
     idle: Mutex<Vec<(u64, Connection)>>,
     pub calls: CallRecorder,
-    /// The number of entries applied since startup that were not first in their batch.
+    /// The number of entries applied since startup, excluding the first entry of each batch.
     pub batched: AtomicU64,
     /// Flush durations, in microseconds.
     pub flush_times: Mutex<Histogram>,

@@ -53,8 +53,8 @@ impl RequestedVerification {
 }
 
 impl Verifications {
-    /// Registers a request to hash the state as of entry `index`, when it has `keys` keys. Evicts
-    /// the oldest request if necessary.
+    /// Registers a request to hash the state as of entry `index`. `keys` is the number of keys in
+    /// that state. Evicts the oldest request if necessary.
     pub fn begin(&self, index: LogIndex, keys: u64) -> Arc<RequestedVerification> {
         let progress = Mutex::new(Verification::Running { keys: 0, of: keys });
         let (task, is_wanted) = (Mutex::default(), AtomicBool::new(true));

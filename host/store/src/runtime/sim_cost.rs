@@ -1,4 +1,5 @@
-//! The cost of work in the simulation, where otherwise only messages and waiting take time.
+//! Simulated processing costs. Without them, simulated time passes only during message delivery and
+//! explicit waits.
 //!
 //! Each replica's apply worker models one core and applies entries serially at the configured cost.
 //! A node's log writer pays a cost for each entry in a commit, from any shard, plus the commit

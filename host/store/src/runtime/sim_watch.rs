@@ -9,7 +9,7 @@ use std::task::{Poll, Waker};
 
 use openraft_rt::{OptionalSend, OptionalSync, watch};
 
-/// The kind of channel.
+/// The watch channel implementation for the simulated runtime.
 pub struct SimWatch;
 
 struct Channel<T> {
@@ -25,17 +25,17 @@ struct Ends {
     waiting: Vec<(u64, Waker)>,
 }
 
-/// Changes the value.
+/// The sending half of the channel.
 pub struct Sender<T>(Arc<Channel<T>>);
 
-/// Waits for changes.
+/// The receiving half of the channel.
 pub struct Receiver<T> {
     channel: Arc<Channel<T>>,
     seen: u64,
     number: u64,
 }
 
-/// The value, locked.
+/// A read guard for the current value.
 pub struct Ref<'a, T>(RwLockReadGuard<'a, T>);
 
 impl<T> Deref for Ref<'_, T> {

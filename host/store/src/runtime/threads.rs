@@ -1,9 +1,9 @@
 //! A small thread pool shared by many workers. Each worker is a future that can run on any thread.
 //!
 //! Guarantees that workers run in wakeup order, that waking a worker wakes at most one thread (the
-//! most recently parked), and that a panic terminates only that worker. By contrast, a tokio thread
-//! that finds work wakes a second thread to search for more, which costs an embedded node more than
-//! the wakeup itself.
+//! most recently parked), and that a panic terminates only the worker that panicked. By contrast, a
+//! tokio thread that finds work wakes a second thread to search for more. On an embedded node, that
+//! search costs more than the original wakeup.
 //!
 //! Out of scope: timers, sockets and work stealing. Workers wait on channels, and the pool is
 //! small.

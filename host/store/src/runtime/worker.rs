@@ -130,7 +130,8 @@ impl Pool {
 impl Drop for Worker {
     fn drop(&mut self) {
         let Some(ended) = self.ended.take() else { return };
-        // The worker itself may drop the last handle, with a request that held the handle.
+        // This can run on the worker itself, if the worker drops a request that holds the last
+        // handle.
         let waits_for_itself = match self.thread {
             WorkerThread::Own(thread) => thread == thread::current().id(),
             WorkerThread::Pooled(Pool::Apply) => Pool::current().is_some(),

@@ -15,8 +15,7 @@ use crate::limits::SMALL_STATE_BYTES;
 /// Tracks when a shard's next snapshot is due.
 #[derive(Debug, Default)]
 pub struct SnapshotDue {
-    /// Bytes of the entries applied since the last snapshot; those before a restart are not
-    /// counted.
+    /// Total size of the entries applied since the last snapshot or restart, whichever is later.
     log_bytes: AtomicU64,
     wanted: AtomicBool,
 }
@@ -45,7 +44,7 @@ impl SnapshotDue {
     }
 
     /// Records completion of the snapshot that covers `begun` log bytes. A caller that requested a
-    /// snapshot in the meantime must retry if this one is too old.
+    /// snapshot while this one was being built must ask again if it needs a more recent one.
     pub fn made(&self, begun: u64) {
         self.wanted.store(false, Ordering::Relaxed);
         let left = |bytes: u64| Some(bytes.saturating_sub(begun));

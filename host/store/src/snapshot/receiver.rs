@@ -107,8 +107,8 @@ impl SnapshotReceiver {
 
 impl Drop for SnapshotReceiver {
     fn drop(&mut self) {
-        // After `finish` the file belongs to the caller of `finish`. A file that cannot be deleted
-        // here is deleted at the next start.
+        // Once `finish` has been called, its caller owns the file. If deletion fails here, the file
+        // is deleted at the next startup.
         if self.file.take().is_some() {
             let _: Result<(), StoreError> = files::remove(&self.path);
         }

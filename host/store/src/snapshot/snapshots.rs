@@ -121,7 +121,7 @@ impl Snapshots {
         let fresh = Snapshot { meta, snapshot: file };
         manifest::write(&self.dir, &fresh)?;
         let replaced = inner.current.replace(fresh.clone());
-        // Deleting a large file is slow.
+        // Release the lock first, because deleting a large file is slow.
         drop(inner);
         if let Some(replaced) = replaced {
             files::remove(&replaced.snapshot.path)?;

@@ -18,7 +18,7 @@ use crate::limits::{CHANGE_ROW_BYTES, EXPIRED_CHANGE_ROWS_MAX};
 use crate::memtable::ChangeBatch;
 use crate::throttle::IoThrottle;
 
-/// Adds change sets, which follow those in the file.
+/// Appends change sets, which must directly follow those already in the file.
 pub fn append(
     db: &Connection,
     batches: &[Arc<ChangeBatch>],
@@ -52,8 +52,9 @@ fn write(db: &Connection, row: &[&ChangeBatch], latest: Timestamp) -> Result<(),
     statement.execute((revision.cast_signed(), time.cast_signed(), sum, &sets[..])).map(|_| ())
 }
 
-/// Removes the oldest rows that contain only revisions up to `horizon`. The row count is capped to
-/// take a few tens of milliseconds, because apply may be waiting for the flush.
+/// Removes the oldest rows that contain only revisions up to `horizon`. Apply may be waiting for
+/// the flush, so the number of rows is capped to keep the deletion within a few tens of
+/// milliseconds.
 pub fn forget(db: &Connection, horizon: Revision) -> Result<(), rusqlite::Error> {
     let horizon =
         if is_injected(Bug::PruneEarly) { Revision::new(horizon.get() + 100) } else { horizon };
@@ -105,7 +106,7 @@ pub fn read(
     read().map_err(|error| HostError::new("reading the change log", error))
 }
 
-/// Compares all rows with their checksums.
+/// Verifies the checksum of every row.
 pub fn check(db: &Connection) -> Result<(), HostError> {
     let check = || -> Result<(), rusqlite::Error> {
         let mut statement = db.prepare("SELECT last, time, sum, sets FROM changes")?;

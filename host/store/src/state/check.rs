@@ -23,7 +23,7 @@ pub fn examine(path: &Path) -> Result<(Owner, Progress), StateFileError> {
     Ok(found)
 }
 
-/// Looks for corrupt pages and rows: reads the whole file.
+/// Scans the whole file for corrupt pages and rows.
 pub fn check(db: &Connection) -> Result<(), StateFileError> {
     schema::check_format(db)?;
     // Also compares indexes with their tables, which a quick check does not.

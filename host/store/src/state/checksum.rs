@@ -37,7 +37,7 @@ pub fn alias_sum(name: &str, bytes: &[u8]) -> i64 {
     sum(&[name.as_bytes(), bytes], &[])
 }
 
-/// Compares column `at` of a row, its checksum, with `sum`.
+/// Compares the checksum stored in column `at` with `sum`.
 pub fn compare(row: &Row<'_>, at: usize, sum: &i64) -> Result<(), rusqlite::Error> {
     if row.get::<_, i64>(at)? == *sum { Ok(()) } else { Err(corrupt(at, SumError)) }
 }

@@ -27,8 +27,8 @@ pub fn copy(
     // SQLite accepts an empty file as the target. The mode is SQLite's default.
     let file = File::options().write(true).create_new(true).mode(0o644).open(path);
     let file = file.context(context)?;
-    // Linux reports a write-back error once to each open file, so the handler can ignore errors on
-    // its own handle: syncing `file` still fails.
+    // Linux reports a write-back error once per open file description. The progress handler can
+    // therefore ignore errors on its own handle, because syncing `file` will still report them.
     let growing = File::open(path).context(context)?;
     let (throttle, mut written) = (throttle.clone(), 0);
     let handler = move || {

@@ -23,7 +23,7 @@ pub enum StateFileError {
     Check { report: String },
     /// A different version of Aspen wrote the file.
     #[snafu(display(
-        "file has format {format}, but this binary reads format {expected}: {FORMAT_REMEDY}"
+        "file has format {format}, but this binary supports format {expected}: {FORMAT_REMEDY}"
     ))]
     Format { format: i32, expected: i32 },
     /// A different version of Aspen wrote a row.
@@ -52,7 +52,8 @@ impl StateFileError {
             Self::Sqlite { source } => {
                 let code = source.sqlite_error_code();
                 let corruption = [ErrorCode::DatabaseCorrupt, ErrorCode::NotADatabase];
-                // No code means a column type mismatch. `Unknown` means a missing table or column.
+                // An error without a code is a column type mismatch. `Unknown` indicates a missing
+                // table or column.
                 code.is_none_or(|code| corruption.contains(&code) || code == ErrorCode::Unknown)
             }
         }

@@ -47,7 +47,8 @@ pub fn set(db: &Connection, key: &Key, record: &Record) -> Result<(), rusqlite::
     set.map(|_| ())
 }
 
-/// Removes a record. The file never had the key if it was created and deleted since the last flush.
+/// Removes a record. The key may be absent from the file if it was both created and deleted since
+/// the last flush.
 pub fn remove(db: &Connection, key: &Key) -> Result<(), rusqlite::Error> {
     for remove in ["DELETE FROM kv WHERE key = ?1", REMOVE_LARGE] {
         db.prepare_cached(remove)?.execute([key.as_bytes()])?;

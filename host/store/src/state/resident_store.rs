@@ -30,7 +30,7 @@ use super::view::SqliteView;
 #[derive(Debug, Default)]
 pub struct ResidentStore {
     sessions: SessionStore,
-    /// The horizon of tombstones.
+    /// The revision up to which tombstones have been purged.
     horizon: Revision,
     /// The horizon of the change log.
     change_horizon: Revision,
@@ -188,7 +188,7 @@ fn store_lock(db: &Connection, change: &LockChange) -> Result<(), rusqlite::Erro
     Ok(())
 }
 
-/// Writes a row of a table of ids and contents, both encoded; `None` deletes the row.
+/// Writes a row to a table that maps encoded ids to encoded values. `None` deletes the row.
 fn store_row(
     db: &Connection,
     table: &str,
@@ -218,7 +218,7 @@ fn load_locks(db: &Connection) -> Result<Locks, StateFileError> {
     Ok(locks)
 }
 
-/// Reads a table of ids and contents, both encoded.
+/// Reads a table that maps encoded ids to encoded values.
 fn load_of<I: DeserializeOwned, T: DeserializeOwned>(
     db: &Connection,
     table: &'static str,

@@ -74,8 +74,8 @@ pub fn create(path: &Path, owner: &Owner) -> Result<(), StateFileError> {
     close(db)
 }
 
-/// Encodes a format version with its complement in the upper half, so that corruption is not
-/// mistaken for another version's file, which this binary must not modify.
+/// Encodes a format version with its bitwise complement in the upper half. This distinguishes a
+/// corrupt file from one written by another version, which this binary must not modify.
 fn stored_format(format: i32) -> i32 {
     format | (!format & 0xffff) << 16
 }
@@ -93,8 +93,8 @@ pub fn open(path: &Path) -> Result<Connection, StateFileError> {
     Ok(db)
 }
 
-/// Copies the write-ahead log into the database, as far as readers allow, and syncs nothing. The
-/// caller has the state open, and syncs the database before its next write.
+/// Copies as much of the write-ahead log into the database as active readers allow, without
+/// syncing. The caller must have the state open and must sync the database before the next write.
 pub fn copy_wal_unsynced(path: &Path) -> Result<(), StateFileError> {
     let db = connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
     db.pragma_update(None, "synchronous", "off")?;
@@ -106,7 +106,7 @@ pub fn copy_wal_unsynced(path: &Path) -> Result<(), StateFileError> {
 pub fn check_format(db: &Connection) -> Result<(), StateFileError> {
     let stored: i32 = db.pragma_query_value(None, "user_version", |row| row.get(0))?;
     let format = stored & 0xffff;
-    // A file that shrank and grew again, or was emptied, is an empty database to SQLite.
+    // SQLite treats a file as an empty database if it was emptied, or truncated and then extended.
     if format == 0 || stored != stored_format(format) {
         return Err(StateFileError::Content { what: "the format version" });
     }

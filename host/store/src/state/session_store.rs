@@ -6,10 +6,10 @@
 //!   deleted   deleted                     that a client may still ask for
 //! ```
 //!
-//! Guarantees that loading returns exactly the stored sessions. One row per outcome would touch a
-//! page per session, whereas this layout lets a flush append. Two bytes are cleaned for every byte
-//! written, so the rows take at most about twice the size of the live data, plus
-//! [`UNCLEANED_OUTCOME_BYTES`].
+//! Guarantees that loading returns exactly the stored sessions. With one row per outcome, a flush
+//! would modify a page for every session; with this layout, it only appends. Each flush
+//! garbage-collects two bytes of old rows for every byte it writes, so the rows take at most about
+//! twice the size of the live data, plus [`UNCLEANED_OUTCOME_BYTES`].
 
 use std::collections::BTreeMap;
 
@@ -189,7 +189,8 @@ mod tests {
         }
         let mut largest = 0;
         for sequence in 1..=3_000 {
-            // The first session never acknowledges, the second does, the third acts once.
+            // The first session never acknowledges its outcomes, the second does, and the third
+            // sends only one request.
             for (id, acknowledged) in [(1, 0), (2, sequence), (3, 0)] {
                 if id == 3 && sequence > 1 {
                     continue;

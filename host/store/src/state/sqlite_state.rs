@@ -215,8 +215,8 @@ impl SqliteState {
     }
 
     /// Performs a large checkpoint's writes incrementally, leaving little for [`Self::checkpoint`]
-    /// to sync. Does nothing during a boost. Follows SQLite's ordering: the WAL is synced before
-    /// the database changes, and the database is synced before the WAL is reset.
+    /// to sync. Does nothing while throttling is suspended. Follows SQLite's ordering: the WAL is
+    /// synced before the database changes, and the database is synced before the WAL is reset.
     pub fn prepare_checkpoint(&mut self, throttle: &IoThrottle) -> Result<(), StoreError> {
         if cfg!(madsim) || throttle.is_boosted() || self.wal_bytes() <= UNSYNCED_BYTES_MAX {
             return Ok(());
@@ -244,7 +244,7 @@ impl SqliteState {
         #[cfg(madsim)]
         crate::files::sim_files::database_synced(&self.path)
             .expect("the simulation's files can be copied");
-        // Readers may have held it back.
+        // Readers may have prevented the checkpoint from truncating the WAL.
         self.checkpoint_at = self.wal_bytes() + CHECKPOINT_BYTES;
         self.db.busy_timeout(Duration::ZERO)
     }

@@ -21,7 +21,7 @@ use crate::files;
 use crate::limits::{IDLE_WAL_BYTES_MAX, STATE_WASTE_BYTES_MAX};
 use crate::throttle::IoThrottle;
 
-/// A state in a new file.
+/// A state that has been copied to a new file.
 pub struct MovedState {
     pub state: SqliteState,
     pub file: StateFile,

@@ -18,7 +18,8 @@ use super::checksum::{alias_sum, compare, corrupt, number, record_sum};
 const GET: &str = "SELECT key, value, version, create_revision, mod_revision, lease, sum FROM \
     record WHERE key = ?1";
 
-/// Every key is greater than the empty one, so a range without a start begins there.
+/// Every key sorts after the empty key, so the empty key serves as the start of a range with no
+/// lower bound.
 const SCANS: [[&str; 2]; 2] = [
     [
         "SELECT key, value, version, create_revision, mod_revision, lease, sum FROM record
@@ -34,7 +35,7 @@ const SCANS: [[&str; 2]; 2] = [
     ],
 ];
 
-/// A view through a connection.
+/// A view that reads from a SQLite connection.
 pub struct SqliteView<'a>(pub &'a Connection);
 
 /// A row, or SQLite's error.
@@ -88,7 +89,7 @@ impl Components for SqliteView<'_> {
         };
         let bytes = get().map_err(|error| HostError::new("reading a component", error))?;
         match bytes.map(Bytes::from) {
-            // The hash is the checksum of a component.
+            // A component's hash also serves as its checksum.
             Some(bytes) if ComponentHash::of(&bytes) != *hash => {
                 Err(HostError::new("reading a component", "content hash mismatch"))
             }

@@ -1,14 +1,15 @@
 //! The crates that a function links.
 //!
-//! Some need special handling. `getrandom`, which `rand` and `uuid` use, has no built-in source in
-//! WebAssembly, so the SDK provides one. `wasm-bindgen` calls JavaScript, which nodes do not
-//! support.
+//! Some crates need special handling. `getrandom`, which `rand` and `uuid` use, has no built-in
+//! source of randomness in WebAssembly, so the SDK provides one. `wasm-bindgen` calls JavaScript,
+//! which nodes do not support.
 
 use snafu::ensure;
 
 use super::error::{BuildError, RandomnessSnafu};
 
-/// A crate as listed by `cargo tree`: after its dependent and one level deeper.
+/// A crate in the output of `cargo tree`, which lists each crate after, and one level deeper than,
+/// the crate that depends on it.
 #[derive(Debug, PartialEq, Eq)]
 struct ListedCrate {
     depth: usize,
@@ -34,7 +35,7 @@ const UUID_RNG_FEATURES: [&str; 3] = ["js", "rng-getrandom", "rng-rand"];
 pub(super) struct Crates(Vec<ListedCrate>);
 
 impl Crates {
-    /// The options of `cargo tree` for the list that [`Crates::read`] reads.
+    /// The `cargo tree` arguments that produce the format parsed by [`Crates::read`].
     pub(super) const LIST: [&str; 7] =
         ["tree", "--edges", "normal,no-proc-macro", "--prefix", "depth", "--format", " {p} |{f}"];
 

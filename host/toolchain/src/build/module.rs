@@ -18,7 +18,7 @@ pub enum ModuleError {
     /// The input is not WebAssembly.
     #[snafu(display("file is not a WebAssembly module; specify a module or a crate directory"))]
     NotWasm,
-    /// The bytes are a component.
+    /// The input is already a component.
     #[snafu(display("file is already a component; pass it directly to `aspen upload`"))]
     Component,
     /// The module has no world that declares its functions.
@@ -42,7 +42,7 @@ pub enum ModuleError {
     /// A function of the world is asynchronous.
     #[snafu(display("function {function:?} cannot be called: it is asynchronous: remove `async`"))]
     Asynchronous { function: String },
-    /// An export is called in place of a function of the compiler's own library.
+    /// An export would override a function in the compiler's runtime library.
     #[snafu(display(
         "function {function:?} would override a runtime library function of the same name; \
          rename the function or its symbol (wit-bindgen for Rust: export_prefix: \"cm32p2||\")"

@@ -12,12 +12,12 @@ use snafu::{ResultExt, ensure};
 
 use super::error::{BuildError, RunSnafu, ScriptSnafu};
 
-/// The script in the directory of a function, and the program that runs the script.
+/// The supported build script names, each paired with its interpreter.
 const SCRIPTS: [(&str, &str); 2] =
     [("aspen_guest/build.py", "python3"), ("aspen-guest/build.mjs", "node")];
 
-/// Builds the function in `dir` with its own script, and returns the component's file. `None` if
-/// the directory has no script.
+/// Builds the function in `dir` by running its build script. Returns the path to the component, or
+/// `None` if the directory has no script.
 pub(super) fn run(
     dir: &Path,
     functions: &[FunctionSignature],

@@ -2,16 +2,16 @@
 //!
 //! Guarantees that the same source yields the same component and hash in any directory: compiler
 //! flags keep local paths out of panic messages. Crates built in one target directory share
-//! registry crates, and the standard library if it is built from source. Cargo rebuilds those when
-//! their flags change, so the workspace path is stored in a file that the flags refer to. Workspace
-//! crates are not shared, because cargo identifies them by name and timestamp and could reuse
-//! another workspace's.
+//! registry crates, and also the standard library if it is built from source. Cargo would rebuild
+//! these whenever the flags changed, so the flags refer to a file that holds the workspace path
+//! instead of containing the path itself. Workspace crates are not shared, because cargo identifies
+//! them by name and timestamp and could mistakenly reuse another workspace's artifacts.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::{env, io};
 
-/// The file with the flag for the workspace.
+/// The file that holds the workspace-specific compiler flag.
 const FILE: &str = "aspen-workspace";
 
 /// A target directory, locked until dropped because concurrent builds may produce modules with the
@@ -36,7 +36,7 @@ impl TargetDirectory {
         fs::read_to_string(self.path.join(FILE)).is_ok_and(|flag| flag == renamed(root, "."))
     }
 
-    /// Uses the directory for the workspace in `root` from now on.
+    /// Assigns the directory to the workspace in `root`.
     pub(super) fn claim_for(&self, root: &Path) -> io::Result<()> {
         fs::write(self.path.join(FILE), renamed(root, "."))
     }

@@ -15,11 +15,11 @@ use super::crates::Crates;
 use super::error::{BuildError, CargoSnafu, FileSnafu, NoLibrarySnafu, NoToolchainSnafu, RunSnafu};
 use super::target::TargetDirectory;
 
-/// The target of functions: WebAssembly without an operating system.
+/// The compilation target for functions: WebAssembly without an operating system.
 pub(super) const TARGET: &str = "wasm32-unknown-unknown";
 
-/// Guest stack size. Rust's 1 MiB default doubles the cost of a call, and deep recursion hits the
-/// call depth limit first.
+/// Guest stack size. Rust's 1 MiB default would double the cost of a call. A larger stack is
+/// unnecessary, because deep recursion reaches the call depth limit before it exhausts the stack.
 pub const GUEST_STACK_BYTES: usize = 64 << 10;
 
 /// Initial guest heap size, large enough that a typical call never grows its memory.
@@ -122,7 +122,7 @@ impl Toolchain {
         modules.next_back().context(NoLibrarySnafu { dir })
     }
 
-    /// Removes another workspace's artifacts that have the same names as this one's crates.
+    /// Removes artifacts left by another workspace whose names match crates in this workspace.
     fn forget_other(
         &self,
         dir: &Path,
@@ -139,8 +139,9 @@ impl Toolchain {
     }
 
     /// Reads the compiler flags from the crate's `.cargo/config.toml`. Cargo merges target-specific
-    /// flags, but ignores `[build]` flags if any exist. The `--cfg` flags are added back because
-    /// the source may need them; other `[build]` flags are meant for the host.
+    /// flags, but ignores `[build]` flags whenever target-specific flags are set. The `--cfg` flags
+    /// are added back because the source may need them; other `[build]` flags are meant for the
+    /// host.
     fn own_flags(&self, dir: &Path) -> OwnFlags {
         let setting = |key: &str| {
             let mut cargo = self.cargo(dir);
@@ -207,8 +208,8 @@ fn module_of(message: &str, dir: &Path) -> Option<PathBuf> {
     files.find(|file| file.ends_with(".wasm")).map(PathBuf::from)
 }
 
-/// Returns the command in `dir`, without the settings of an outer cargo, rustup or user for another
-/// target.
+/// Configures the command to run in `dir`, and clears settings that a parent cargo process, rustup
+/// or the user may have set for another target.
 fn clean(mut command: Command, dir: &Path) -> Command {
     for (name, _) in env::vars_os() {
         let name = name.to_string_lossy().into_owned();

@@ -16,7 +16,8 @@ pub enum ClientGenError {
     /// The file is not a valid component for upload.
     #[snafu(display("{}: {source}", path.display()))]
     Component { path: PathBuf, source: ComponentError },
-    /// The WIT does not parse, or has no such world, or several and none was named.
+    /// The WIT is invalid, does not contain the requested world, or contains several worlds and
+    /// none was selected.
     #[snafu(display("{message}"))]
     Wit {
         /// The problem and its location; `wit-parser` has no error kinds.
@@ -30,7 +31,7 @@ pub enum ClientGenError {
         "the world exports interface {interface}; export functions directly from the world"
     ))]
     InterfaceExport {
-        /// Its name.
+        /// The name of the interface.
         interface: String,
     },
     /// The world exports no function.

@@ -19,13 +19,14 @@ pub(super) struct Module {
     pub(super) component: String,
     /// The name of the client struct.
     pub(super) client: String,
-    /// The component that the module is made from; `None` for WIT.
+    /// The hash of the component that the module was generated from, or `None` if it was generated
+    /// from WIT.
     pub(super) hash: Option<ComponentHash>,
     /// The types that the functions use, in dependency order.
     pub(super) types: Vec<NamedType>,
     /// The functions in declared order.
     pub(super) functions: Vec<Function>,
-    /// The WIT name of each Rust name.
+    /// Maps each Rust name in use to its WIT name.
     taken: BTreeMap<String, String>,
 }
 
@@ -38,7 +39,7 @@ pub(super) struct NamedType {
     size: Size,
 }
 
-/// The size of a type with all the types that it names, as the upload check counts it.
+/// The size of a type including all the types that it references, computed as in the upload check.
 #[derive(Clone, Copy)]
 pub(super) struct Size {
     pub(super) parts: usize,
@@ -100,7 +101,7 @@ impl Part {
 }
 
 impl Module {
-    /// A module without types and functions.
+    /// Creates an empty module.
     pub(super) fn new(component: &str, origin: String) -> Result<Module, ClientGenError> {
         let client = camel(component);
         let is_good = aspen_core::ids::Name::new(component).is_ok() && !client.is_empty();
@@ -183,7 +184,7 @@ impl Module {
         }
     }
 
-    /// Returns the size of a type that holds others.
+    /// Returns the size of a compound type, given the types that it contains.
     fn size_around<'a>(&self, held: impl IntoIterator<Item = &'a Shape>) -> Size {
         held.into_iter().fold(Size { parts: 1, depth: 1 }, |all, shape| {
             let Size { parts, depth } = self.size(shape);

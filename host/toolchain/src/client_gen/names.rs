@@ -21,7 +21,7 @@ pub(super) const METHODS: &[&str] = &["new", "named", "check"];
 /// Reserved type names: the types that a module uses unqualified.
 const TYPES: &[&str] = &["Option", "Result", "Self", "String", "Vec"];
 
-/// Returns the name of a field, parameter or method, which is not one of `reserved`.
+/// Converts a WIT name to a field, parameter or method name, avoiding the names in `reserved`.
 pub(super) fn snake(wit: &str, reserved: &[&str]) -> String {
     let mut name = words(wit).map(|word| word.to_ascii_lowercase()).collect::<Vec<_>>().join("_");
     if KEYWORDS.contains(&name.as_str()) || reserved.contains(&name.as_str()) {

@@ -9,8 +9,8 @@ use aspen_core::function::Type;
 
 use crate::client_gen::model::{Definition, Function, Module, NamedType, Part, Shape};
 
-/// Names that no field, parameter or method may have. Source: The Python Language Reference 3.14,
-/// section 2.3.1.
+/// Reserved words that cannot be used as field, parameter or method names. Source: The Python
+/// Language Reference 3.14, section 2.3.1.
 const KEYWORDS: &[&str] = &[
     "False", "None", "True", "and", "as", "assert", "async", "await", "break", "class", "continue",
     "def", "del", "elif", "else", "except", "finally", "for", "from", "global", "if", "import",

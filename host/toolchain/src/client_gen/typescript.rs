@@ -10,8 +10,8 @@ use aspen_core::function::Type;
 
 use crate::client_gen::model::{Definition, Function, Module, NamedType, Part, Shape};
 
-/// Names that no parameter may have. Source: ECMAScript 2025, reserved words, with those of strict
-/// mode.
+/// Reserved words that cannot be used as parameter names. Source: ECMAScript 2025, including the
+/// words reserved in strict mode.
 const KEYWORDS: &[&str] = &[
     "arguments",
     "await",

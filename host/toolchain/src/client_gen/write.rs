@@ -1,4 +1,4 @@
-//! Writes a module as Rust.
+//! Generates the Rust source for a client module.
 //!
 //! Guarantees output that rustfmt leaves unchanged under both its default settings and this
 //! repository's. Each statement is one short line; longer text is inside `wit!` braces, which
@@ -161,7 +161,7 @@ impl Writer<'_> {
         let (ok, err) = match function.result.as_ref().map(|shape| self.module.behind(shape)) {
             None => ("()".into(), None),
             Some(Shape::Result(ok, err)) => (payload(ok), Some(payload(err))),
-            // The name in the WIT, not the type behind it.
+            // Use the WIT alias rather than the underlying type.
             Some(_) => (function.result.as_ref().map_or("()".into(), |s| self.owned(s)), None),
         };
         // The default error type is uninhabited.
@@ -259,7 +259,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Returns a type of a parameter: text and bytes are borrowed, as they are copied anyway.
+    /// Returns the Rust type for a parameter. Strings and bytes are borrowed, because they are
+    /// copied anyway.
     fn borrowed(&self, shape: &Shape) -> String {
         match shape {
             Shape::Leaf(Type::String) => "&str".into(),

@@ -1,18 +1,19 @@
 //! The `Cargo.lock` of a new function crate.
 //!
-//! Guarantees the dependency versions that Aspen's own functions are built and tested with.
-//! Otherwise the bindings would use whichever version was newest at the first build.
+//! Guarantees that a new crate uses the dependency versions that Aspen's own functions are built
+//! and tested with. Otherwise the bindings would use whichever version was newest at the first
+//! build.
 
 use std::collections::BTreeMap;
 
 /// This binary's own lock file.
 const OWN: &str = include_str!("../../../../Cargo.lock");
 
-/// The line between two packages.
+/// The separator between packages in a lock file.
 const PACKAGE: &str = "\n[[package]]\n";
 
-/// Returns the lock of the crate `name`, which needs the SDK and serde. `sdk` is the manifest of
-/// the SDK.
+/// Returns the lock file for the crate `name`, which depends on the SDK and serde. `sdk` is the
+/// SDK's manifest.
 pub(super) fn lock(name: &str, sdk: &str) -> String {
     let own: Vec<Package> = OWN.split(PACKAGE).skip(1).map(Package::read).collect();
     let find = |wanted: &str| {
@@ -24,7 +25,7 @@ pub(super) fn lock(name: &str, sdk: &str) -> String {
         own.iter().find(is_it)
     };
     let of_sdk = find("aspen-guest").map_or(vec![], |sdk| sdk.dependencies.clone());
-    // The others are for tests of the SDK itself.
+    // The remaining dependencies are used only by the SDK's own tests.
     let is_needed =
         |it: &&str| sdk.contains(&format!("\n{} = ", it.split(' ').next().unwrap_or_default()));
     let of_sdk: Vec<&str> = of_sdk.into_iter().filter(is_needed).collect();
@@ -50,7 +51,8 @@ struct Package<'a> {
     version: &'a str,
     /// The package's source lines; empty for a local package.
     source: &'a str,
-    /// Names, with a version where the lock has several.
+    /// Dependency names. A name includes its version if the lock file has several versions of that
+    /// package.
     dependencies: Vec<&'a str>,
 }
 

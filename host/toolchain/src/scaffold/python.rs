@@ -1,4 +1,4 @@
-//! A new function in Python: a module, its tests, and the SDK as the package `aspen_guest`.
+//! The Python project template: a module, its tests, and the SDK as the `aspen_guest` package.
 
 use super::template::{Template, WIT_WITH_IMPORTS};
 

@@ -1,11 +1,11 @@
-//! A new function in Rust: a crate, with the SDK as another crate in `aspen/`.
+//! The Rust project template: a crate, with the SDK as a second crate in `aspen/`.
 //!
 //! `lock.rs` pins its dependency versions.
 
 use super::lock::lock;
 use super::template::Template;
 
-/// Lists files of this repository with their paths, which they keep inside `aspen/`.
+/// Embeds files from this repository. Each file keeps its relative path under `aspen/`.
 macro_rules! files {
     ($($path:literal,)*) => {
         &[

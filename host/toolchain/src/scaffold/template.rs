@@ -1,4 +1,4 @@
-//! The files of a new function, whatever its language.
+//! The language-independent parts of a project template.
 
 /// The WIT for a new function in a language whose tools require explicit imports.
 pub(super) const WIT_WITH_IMPORTS: &str = "/// A starter function that maintains named counters.

@@ -1,4 +1,4 @@
-//! WIT values in the JSON of the `aspen test` protocol.
+//! The JSON encoding of WIT values in the `aspen test` protocol.
 //!
 //! Guarantees lossless conversion: integers are encoded as decimal strings and floats as their
 //! bits. A value that does not fit its type is rejected, never truncated.
@@ -10,10 +10,11 @@ use aspen_core::val::Val;
 use data_encoding::HEXLOWER;
 use serde_json::{Value as Json, json};
 
-/// The reason why a request is refused. The harness only shows it.
+/// The reason a request was rejected. The harness displays the error without inspecting it.
 pub(super) type Error = Box<dyn std::error::Error>;
 
-/// Reads a value of a type. The error names the innermost value that does not fit.
+/// Decodes a JSON value as type `ty`. The error identifies the innermost value that does not match
+/// its type.
 pub(super) fn from_json(ty: &Type, json: &Json) -> Result<Val, Error> {
     let wrong = || Error::from(format!("{json} is not of type {ty}"));
     let array = || json.as_array().ok_or_else(wrong);

@@ -1,7 +1,8 @@
-//! [`RecoverySource`]: the log and the states of one stopped node.
+//! [`RecoverySource`]: the log and shard states of one stopped node.
 //!
-//! Guarantees that the node's directory is only read, so it may be the last copy, or be mounted
-//! read-only. Opening a log or a state repairs it, so both are copied first.
+//! Guarantees that the node's directory is never modified, so recovery is safe on the last
+//! remaining copy and works on a read-only mount. Opening a log or a state can write repairs to it,
+//! so both are copied first.
 
 use std::fs::File;
 use std::io;
@@ -19,7 +20,8 @@ use crate::error::{
     DirectoryError, EmptySnafu, InUseSnafu, IoSnafu, NodeError, RaftSnafu, SourcesSnafu,
 };
 
-/// Entries per read, and the number searched for a timestamp. Raft's internal entries have none.
+/// Number of entries read at a time. Also limits how far back to search for a timestamp, which
+/// Raft's internal entries do not have.
 const READ_ENTRIES: u64 = 64;
 
 /// The data of a stopped node.
@@ -38,7 +40,7 @@ pub struct LogEnd {
     pub shard: ShardId,
     /// Term and index of the last entry; `None` if the node has no replica.
     pub last: Option<(u64, u64)>,
-    /// The time of the last proposed entry, if it is among the last 64.
+    /// The timestamp of the last proposed entry, if that entry is among the last 64 in the log.
     pub time: Option<Timestamp>,
 }
 
@@ -49,7 +51,7 @@ impl std::fmt::Debug for RecoverySource {
 }
 
 impl RecoverySource {
-    /// Opens a data directory, with a copy of its log in the new directory `scratch`.
+    /// Opens a data directory and copies its log to the new directory `scratch`.
     ///
     /// # Errors
     /// Fails if the node is running, or if the directory has no node or no readable log.
@@ -107,7 +109,7 @@ impl RecoverySource {
         if from.exists() {
             return copy_files(&from, to);
         }
-        // A complete log is enough.
+        // The state can be rebuilt from a complete log alone.
         std::fs::create_dir_all(to).context(IoSnafu { what: "create", path: to })
     }
 }
@@ -142,7 +144,7 @@ fn lock(data: &Path) -> Result<Option<File>, DirectoryError> {
     Ok(Some(lock))
 }
 
-/// Copies the files of a directory, without its subdirectories and its secrets.
+/// Copies the files in a directory, skipping subdirectories and secrets.
 fn copy_files(from: &Path, to: &Path) -> Result<(), DirectoryError> {
     std::fs::create_dir_all(to).context(IoSnafu { what: "create", path: to })?;
     for file in from.read_dir().context(IoSnafu { what: "read", path: from })? {

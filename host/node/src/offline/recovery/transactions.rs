@@ -1,7 +1,8 @@
 //! Resolves the cross-shard transactions that hold locks in recovered shards.
 //!
-//! The shards may end at different times, so presumed abort alone would tear transactions that a
-//! lost node had committed. A prepare is resolved by the first of these that exists:
+//! The shards may have been recovered to different points in time, so presumed abort alone could
+//! partially roll back a transaction that a lost node had committed. Each prepared transaction is
+//! resolved using the first of the following that is available:
 //!
 //! 1. the decision in the coordinator's state;
 //! 2. a commit decision in the coordinator's log, dropped from its state after all shards applied
@@ -9,8 +10,9 @@
 //! 3. a commit in the log of another participant;
 //! 4. nothing: the prepare is rolled back.
 //!
-//! Guarantees atomicity where every shard is complete. Otherwise it reports the transactions that
-//! the logs show to be partial or in doubt. Out of scope: transactions that no log holds any more.
+//! Guarantees atomicity if every shard was fully recovered. Otherwise, reports the transactions
+//! that are partially committed or in doubt according to the logs. Out of scope: transactions that
+//! are no longer in any log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -36,9 +38,9 @@ pub struct InDoubtTransaction {
 /// The reason why a [`InDoubtTransaction`] is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum InDoubtKind {
-    /// It committed on another shard.
+    /// The transaction committed on another shard.
     Partial,
-    /// No decision was found. A lost node may have committed it.
+    /// No decision was found, but a lost node may have committed the transaction.
     RolledBack,
 }
 
@@ -47,7 +49,7 @@ pub enum InDoubtKind {
 struct Evidence {
     decided: BTreeMap<TxnId, Decision>,
     forgotten: BTreeSet<TxnId>,
-    /// A commit, and the shards that applied it.
+    /// Each transaction's commit step and the shards that applied it.
     finished: BTreeMap<TxnId, (Finish, BTreeSet<ShardId>)>,
     doubts: BTreeSet<InDoubtTransaction>,
 }
@@ -60,7 +62,7 @@ struct Extent {
     is_complete: bool,
 }
 
-/// Commits or rolls back every prepare.
+/// Commits or rolls back every prepared transaction.
 pub(super) async fn resolve(
     shards: &mut [RecoveredShard],
     functions: &dyn Functions,
@@ -145,7 +147,8 @@ impl Evidence {
         }
     }
 
-    /// Reports the participants of a commit whose recovered log ends before their prepare.
+    /// Reports each participant in a committed transaction whose recovered log ends before the
+    /// prepare entry.
     fn report_missing_prepares(
         &mut self,
         txn: TxnId,
@@ -162,7 +165,7 @@ impl Evidence {
         }
     }
 
-    /// Returns the last step of a prepare, if its outcome is known.
+    /// Returns the step that finishes a prepared transaction, if its outcome is known.
     fn finish(
         &self,
         txn: TxnId,
@@ -175,7 +178,7 @@ impl Evidence {
             return Some(decision.finish(txn, shard, prepare_id));
         }
         let (finish, applied_by) = self.finished.get(&txn)?;
-        // A duplicate of the prepare can arrive after the commit. It must not commit again.
+        // A duplicate prepare can arrive after the commit, and must not be committed a second time.
         Some(if applied_by.contains(&shard) {
             Decision::Abort.finish(txn, shard, prepare_id)
         } else {
