@@ -104,6 +104,12 @@ pub const INITIAL_RTT: Duration = Duration::from_millis(100);
 /// is reachable again within this time (iroh's stateless reset key does not survive a restart).
 pub const IDLE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
+/// Number of `IDLE_TIMEOUT` periods without a packet after which an outgoing connection is closed,
+/// even if QUIC still considers it open. QUIC extends its idle timeout to three probe timeouts (RFC
+/// 9000, section 10.1). A process that was paused measures the pause as a round trip, and would
+/// otherwise keep using a dead connection for minutes.
+pub const SILENT_PERIODS_MAX: u32 = 3;
+
 /// Interval between keep-alive packets on an idle connection, chosen so that three are sent within
 /// `IDLE_TIMEOUT`.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(400);

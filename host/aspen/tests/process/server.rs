@@ -6,6 +6,8 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
+
 pub const ASPEN: &str = env!("CARGO_BIN_EXE_aspen");
 
 /// Returns the target directory shared by all crates that tests create.
@@ -59,6 +61,10 @@ impl Server {
         while !self.errors.recv_timeout(PATIENCE).expect(text).contains(text) {}
     }
 
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).unwrap();
+    }
+
     /// Sends SIGKILL, so the process cannot clean up.
     pub fn kill(mut self) {
         self.child.kill().unwrap();
@@ -72,8 +78,7 @@ impl Server {
 
     /// Like [`Server::interrupt`], but returns the process's stderr.
     pub fn end(mut self) -> String {
-        let id = self.child.id().to_string();
-        assert!(Command::new("kill").args(["-INT", &id]).status().unwrap().success());
+        self.signal(Signal::INT);
         assert!(self.child.wait().unwrap().success());
         self.errors()
     }

@@ -31,6 +31,9 @@ pub(super) enum ConnectionEnd {
     /// The peer accepted no data for `WRITE_STALL_MAX`.
     #[snafu(display("peer stopped reading"))]
     Stalled,
+    /// No packet arrived, although QUIC's idle timer has not expired.
+    #[snafu(display("peer stopped responding"))]
+    Silent,
     /// The peer finished its stream and left the connection open.
     #[snafu(display("peer closed the stream"))]
     Stream,

@@ -21,7 +21,7 @@ use tokio_real::{
     select,
     sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot},
     task::JoinSet,
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 
 use super::{
@@ -31,7 +31,7 @@ use super::{
 };
 use crate::error::{Cause, NetError, NoReplyCause};
 use crate::frame::{Frame, FrameDecoder, FrameError, FrameKind};
-use crate::limits::REQUESTS_IN_FLIGHT_MAX;
+use crate::limits::{IDLE_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, SILENT_PERIODS_MAX};
 use crate::peer::PeerAddr;
 
 /// A stream that the peer has accepted, with everything needed to run a link.
@@ -242,6 +242,7 @@ impl Link {
                 Some(Ok(WriteEnd::Stalled)) => LinkEnd::Lost(Arc::new(ConnectionEnd::Stalled)),
                 _ => LinkEnd::lost(&connection),
             },
+            () = self.silence() => LinkEnd::Lost(Arc::new(ConnectionEnd::Silent)),
         };
         if let LinkEnd::Malformed(error) = &end {
             connection.close(CloseCode::Malformed.to_varint(), error.to_string().as_bytes());
@@ -250,6 +251,17 @@ impl Link {
         writer.shutdown().await;
         self.end(end);
         drop(last);
+    }
+
+    /// Completes when no packet has arrived for [`SILENT_PERIODS_MAX`] consecutive periods. A pause
+    /// of this process counts as one period, however long it is.
+    async fn silence(&self) {
+        let mut silent = 0;
+        while silent < SILENT_PERIODS_MAX {
+            let before = self.packets();
+            sleep(IDLE_TIMEOUT).await;
+            silent = if self.packets() == before { silent + 1 } else { 0 };
+        }
     }
 
     async fn read(
