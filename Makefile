@@ -6,6 +6,8 @@ SEEDS ?= 600
 # The demo shares its artifacts with `make test`. `make demo PROFILE=release` runs faster, but takes
 # much longer to build.
 PROFILE ?= dev
+# Huge pages make rustc about 5% faster.
+export MALLOC_CONF ?= thp:always,metadata_thp:always
 
 # `--workspace` selects the same dependency features in every build, so nothing is compiled twice.
 ALL_PROGRAMS = --workspace --bins --tests
@@ -18,11 +20,11 @@ TESTS = $(if $(shell $(CARGO) nextest --version 2>/dev/null),$(NEXTEST),$(CARGO)
 # Given the list of binaries, nextest does not wait for the build lock. The pipe carries no data:
 # unlike `&`, it lets Ctrl-C stop both sides.
 NEXTEST = $(CARGO) nextest list --workspace $(FLAGS) --list-type binaries-only --message-format json > target/tests.json \
-  && nice -n 19 $(CARGO) sim-test --no-run > /dev/null 2>&1 | $(CARGO) nextest run --binaries-metadata target/tests.json
+  && nice -n 19 $(CARGO) sim-test $(FEATURES) --no-run > /dev/null 2>&1 | $(CARGO) nextest run --binaries-metadata target/tests.json
 
 # `CHECK=1` runs Clippy and rustdoc during compilation, which is faster than `make check` in a
 # clean clone.
-FLAGS = $(if $(CHECK),--config "build.rustc-workspace-wrapper='.ci/checked'")
+FLAGS = $(if $(CHECK),--config "build.rustc-workspace-wrapper='.ci/checked'") $(FEATURES)
 
 # $(call timed,NAME,COMMAND) runs the command and appends its duration to the file $STEPS, if set.
 timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s) - start)) $(1)" >> "$${STEPS:-/dev/null}"
@@ -39,7 +41,7 @@ demo: guest-toolchain
 test: test-programs
 	@$(call timed,doctests,$(CARGO) test --workspace --doc $(FLAGS))
 	@$(call timed,tests: run (while the simulator is built),$(TESTS))
-	@$(call timed,simulator: run,$(CARGO) sim-test -- --show-output --test-threads 2)
+	@$(call timed,simulator: run,$(CARGO) sim-test $(FEATURES) -- --show-output --test-threads 2)
 
 # Builds the test binaries and installs the tools that they run.
 test-programs: guest-toolchain
@@ -49,7 +51,8 @@ test-programs: guest-toolchain
 	$(call timed,tests: build,$(CARGO) build $(FLAGS) $(ALL_PROGRAMS)); built=$$?; \
 	wait $$languages; cat target/languages.log; exit $$built
 
-## test-all: every test with every seed and bug
+## test-all: every test with every seed and bug, and the golden calls on an interpreter
+test-all: FEATURES = --features aspen-functions/interpreter
 test-all: export ASPEN_SHARE = 1/1
 test-all: test
 

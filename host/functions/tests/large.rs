@@ -59,7 +59,13 @@ fn outcome_and_fuel_are_the_same_on_every_engine() {
             (i32.load (i32.const 2000000))))"#;
     let body = data.strip_prefix("(module $m").unwrap().strip_suffix(')').unwrap();
     let component = padded(&typed(body, "(result u32)", ""));
-    let results = [Level::Speed, Level::None, Level::Portable].map(|level| {
+    let results = [
+        Level::Speed,
+        Level::None,
+        #[cfg(feature = "interpreter")]
+        Level::Portable,
+    ]
+    .map(|level| {
         let mut shard = Shard::with(Options { level, ..Options::default() });
         // Run twice to check that the first call's writes do not persist.
         let first = shard.run(&component);
@@ -82,7 +88,13 @@ fn recursion_ends_at_the_same_depth_on_every_engine() {
         padded(&plain(&body))
     };
     // All slots except those of 63 other modules are available; a frame uses at least 11.
-    let ends = [Level::Speed, Level::None, Level::Portable].map(|level| {
+    let ends = [
+        Level::Speed,
+        Level::None,
+        #[cfg(feature = "interpreter")]
+        Level::Portable,
+    ]
+    .map(|level| {
         let mut shard = Shard::with(Options { level, ..Options::default() });
         [10_000, 20_000, 21_000, 25_000].map(|depth| shard.run(&deep(depth)).end)
     });

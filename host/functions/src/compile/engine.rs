@@ -20,7 +20,7 @@ pub enum Level {
     #[default]
     None,
     /// Interpreted bytecode, 20 times slower. Tests use it to show that outcomes are
-    /// machine-independent.
+    /// machine-independent. Requires the `interpreter` feature.
     #[doc(hidden)]
     Portable,
 }

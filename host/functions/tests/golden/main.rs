@@ -253,6 +253,7 @@ fn golden_calls_match_optimised() {
     check(Level::Speed);
 }
 
+#[cfg(feature = "interpreter")]
 #[test]
 fn golden_calls_match_on_a_portable_interpreter() {
     check(Level::Portable);
