@@ -37,8 +37,8 @@ pub fn roles() -> Vec<String> {
     imports::roles()
 }
 
-/// Writes a line to the node's call log. A node keeps the first 64 lines of a call and truncates
-/// each to 256 bytes. Log lines are not replicated and are not part of the result.
+/// Writes a line to the node's call log. A node keeps the first 64 lines of a call, 256 bytes of
+/// each. Log lines are not replicated and are not part of the result.
 pub fn log(line: impl AsRef<str>) {
     imports::log(line.as_ref());
 }

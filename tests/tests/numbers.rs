@@ -85,7 +85,7 @@ fn host_scan() -> Phrase {
 }
 
 fn host_log() -> Phrase {
-    let phrase = "A node keeps the first {} lines of a call and truncates each to {} bytes.";
+    let phrase = "A node keeps the first {} lines of a call, {} bytes of each.";
     (phrase, vec![n(LOG_LINES_MAX), n(LOG_LINE_BYTES_MAX)])
 }
 

@@ -229,7 +229,9 @@ impl Consumer {
     /// not applied.
     pub async fn commit(&mut self, effects: ClientTransaction) -> Result<Commit, Error> {
         // Take the ownership out, because the cursor's state is unknown after an error.
-        let mut ownership = self.ownership.take().ok_or_else(taken_over)?;
+        let mut ownership = self.ownership.take().ok_or_else(|| {
+            Error::precondition("receive a change before the first commit and after a failed one")
+        })?;
         let position = ownership.watch.token();
         let is_checked = !is_injected(Bug::UncheckedCursor);
         let effects =

@@ -73,7 +73,7 @@ pub struct Scan {
     heads: BTreeMap<Key, (usize, Record)>,
     /// The last key returned.
     last: Option<Key>,
-    snapshot: bool,
+    at: ReadAt,
     view: Option<OpenView>,
     /// True once the stream has returned a permanent error.
     has_failed: bool,
@@ -105,8 +105,9 @@ impl Client {
         Scan::open(self, range.into(), options, true).await
     }
 
-    /// Like [`Self::scan`], but resumes from a token, which supplies the range and
-    /// direction. Tokens do not hold a view, so a resumed snapshot scan uses a new snapshot.
+    /// Like [`Self::scan`], but resumes from a token, which supplies the range, the direction
+    /// and, for a historical scan, the time or revision. Tokens do not hold a view, so a resumed
+    /// snapshot scan uses a new snapshot.
     ///
     /// # Errors
     /// `InvalidArgument` if the token belongs to another cluster.
@@ -115,8 +116,8 @@ impl Client {
         token: &ScanToken,
         options: ScanOptions,
     ) -> Result<Scan, Error> {
-        let (range, reverse) = token.open(self.cluster_id())?;
-        Scan::open(self, range, options.reverse(reverse), true).await
+        let (range, options) = self.resumed(token, options)?;
+        Scan::open(self, range, options, true).await
     }
 
     /// Collects up to `options.limit` entries of a range, in order. Use [`Self::scan`] for
@@ -152,7 +153,7 @@ impl Client {
         self.page_of(range.into(), options).await
     }
 
-    /// Resumes a scan. The token supplies the range and direction; `options` supplies the rest.
+    /// Like [`Self::resume_scan`], but returns one page.
     ///
     /// # Errors
     /// `InvalidArgument` if the token belongs to another cluster.
@@ -161,8 +162,18 @@ impl Client {
         token: &ScanToken,
         options: ScanOptions,
     ) -> Result<ScanPage, Error> {
+        let (range, options) = self.resumed(token, options)?;
+        self.page_of(range, options).await
+    }
+
+    /// Returns the token's range, and `options` overridden by the token's settings.
+    fn resumed(
+        &self,
+        token: &ScanToken,
+        options: ScanOptions,
+    ) -> Result<(KeyRange, ScanOptions), Error> {
         let (range, reverse) = token.open(self.cluster_id())?;
-        self.page_of(range, options.reverse(reverse)).await
+        Ok((range, options.reverse(reverse).at(token.at().map_or(options.at, ReadAt::from))))
     }
 
     async fn page_of(&self, range: KeyRange, options: ScanOptions) -> Result<ScanPage, Error> {
@@ -235,7 +246,7 @@ impl Scan {
             sources,
             heads,
             last: None,
-            snapshot,
+            at,
             view,
             has_failed: false,
         })
@@ -303,7 +314,7 @@ impl Scan {
             None => self.range.clone(),
         };
         let token = ScanToken::new(self.client.cluster_id(), rest, self.reverse);
-        (!is_exhausted).then_some(token)
+        (!is_exhausted).then_some(token.with_at(self.at.historical()))
     }
 
     /// Returns the revision of the latest page of a single-shard scan.
@@ -315,7 +326,8 @@ impl Scan {
     /// `None` if this is not a consistent scan or it has not finished.
     pub fn watch_token(&self) -> Option<WatchToken> {
         let reported = self.sources.iter().map(|source| Some((source.shard(), source.revision()?)));
-        let reported = reported.collect::<Option<Vec<_>>>().filter(|_| self.snapshot)?;
+        let reported =
+            reported.collect::<Option<Vec<_>>>().filter(|_| self.at == ReadAt::Snapshot)?;
         Some(WatchToken::new(self.client.cluster_id(), self.range.clone(), reported))
     }
 

@@ -9,11 +9,12 @@ use snafu::ensure;
 use crate::token::{self, OtherClusterSnafu, TokenError};
 use aspen_core::key::KeyRange;
 use aspen_core::limits::KEY_BYTES_MAX;
+use aspen_core::view::At;
 
 const PREFIX: &str = "scan1-";
 
 /// The maximum encoded size: two keys plus framing.
-const BYTES_MAX: usize = 2 * (KEY_BYTES_MAX + 1) + 56;
+const BYTES_MAX: usize = 2 * (KEY_BYTES_MAX + 1) + 68;
 
 /// A position from which a scan can resume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,12 +22,23 @@ pub struct ScanToken {
     cluster: u128,
     rest: KeyRange,
     reverse: bool,
+    at: Option<At>,
 }
 
 impl ScanToken {
     /// Creates a token for the remainder of a range.
     pub fn new(cluster: u128, rest: KeyRange, reverse: bool) -> Self {
-        Self { cluster, rest, reverse }
+        Self { cluster, rest, reverse, at: None }
+    }
+
+    /// Sets the point in history that the scan reads.
+    pub fn with_at(self, at: Option<At>) -> Self {
+        Self { at, ..self }
+    }
+
+    /// Returns the point in history that the scan reads, if it is a historical scan.
+    pub fn at(&self) -> Option<At> {
+        self.at
     }
 
     /// Returns the remaining range and the reverse flag, if the token belongs to this cluster.

@@ -53,3 +53,23 @@ async fn cluster_get_many_reads_all_keys_as_of_one_revision() {
     assert_eq!(found.records, before.records);
     store.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_historical_scan_resumes_at_its_revision() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = aspen_node::open_sharded(dir.path(), 1).await.unwrap();
+    let client = store.client();
+    let write = |value: &'static str| {
+        client.transaction().put("a", value).put("b", value).put("c", value).commit()
+    };
+    let at = ReadAt::Revision(write("old").await.unwrap().revision);
+    write("new").await.unwrap();
+    let one = ScanOptions::default().limit(1);
+    let first = client.scan_page(.., one.at(at)).await.unwrap();
+    let token = first.next.unwrap().to_string().parse().unwrap();
+    let second = client.resume_scan_page(&token, one).await.unwrap();
+    let mut rest = client.resume_scan(&second.next.unwrap(), one).await.unwrap();
+    for item in [&second.items[0], &rest.next().await.unwrap().unwrap()] {
+        assert_eq!(item.record.value.as_bytes(), b"old");
+    }
+}

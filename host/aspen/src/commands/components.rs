@@ -129,7 +129,7 @@ pub async fn upload(client: &Client, options: &Upload) -> Result<(), Failure> {
     let bytes = read_file(file)?;
     // The nodes also check the component, but checking here fails before megabytes are sent.
     let manifest =
-        check(&bytes).map_err(|error| Failure::other(format!("{}: {error}", file.display())))?;
+        check(&bytes).map_err(|error| Failure::usage(format!("{}: {error}", file.display())))?;
     warn(&bytes, &manifest);
     compatibility.check(client, name, &manifest, Some(&bytes)).await?;
     signature.send(client, name, manifest.component).await?;

@@ -129,6 +129,7 @@ fn process_function_may_have_any_name_and_is_seeded_from_the_entry() {
     let component = source.join("numbers.wasm");
     assert_eq!(run(&dir, &["upload", path(&component), "--name", "numbers"]).0, 0);
     let refused = run(&dir, &["upload", path(&source.join("src/lib.rs")), "--name", "numbers"]);
+    assert_eq!(refused.0, 2);
     assert!(refused.2.contains("lib.rs: file is not a WebAssembly component"), "{refused:?}");
     let call = |function: &str, args: &[&str]| {
         run(&dir, &[&["call", "numbers", function, "--key", "k"], args].concat()).1

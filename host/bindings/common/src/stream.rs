@@ -147,6 +147,15 @@ impl Stream<Feed> {
         Stream::new(connection, Feed { source, sent: 0, last: None })
     }
 
+    /// Returns the token at which a watch starts, or `None` for a consumer. Call this before the
+    /// first [`Self::recv`].
+    pub fn start_token(&self) -> Option<String> {
+        match &self.source.try_lock().ok()?.as_ref()?.source {
+            FeedSource::Watch(watch) => Some(watch.token().to_string()),
+            FeedSource::Consumer(_) => None,
+        }
+    }
+
     /// Starts a watch.
     ///
     /// # Errors

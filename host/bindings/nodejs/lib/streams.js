@@ -46,6 +46,8 @@ class Feed {
   inner;
   /** The number of change sets returned so far. @protected */
   received = 0;
+  /** The resume token of a watch. @protected @type {string} */
+  position;
   #signal;
   #close;
   #isClosed = false;
@@ -55,6 +57,7 @@ class Feed {
   /** @param {unknown} inner @param {AbortSignal | null} [signal] */
   constructor(inner, signal) {
     this.inner = inner;
+    this.position = this.inner.startToken();
     this.#signal = signal;
     this.#close = closeOnAbort(signal, inner);
   }
@@ -76,6 +79,7 @@ class Feed {
     if (!this.#isClosed) this.#signal?.throwIfAborted();
     if (value === null) return { done: true, value: undefined };
     this.received += 1;
+    this.position = value.token;
     return { done: false, value };
   }
 
@@ -104,7 +108,12 @@ class Feed {
  *
  * @extends {Feed<ChangeSet & { token: string }>}
  */
-export class Watch extends Feed {}
+export class Watch extends Feed {
+  /** The position after the changes received so far. Pass it as `start` to resume. */
+  get token() {
+    return this.position;
+  }
+}
 
 /**
  * An iterator over changes, with a durable cursor for exactly-once processing. Among workers with

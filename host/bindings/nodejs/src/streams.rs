@@ -66,6 +66,11 @@ pub struct Feed(pub(crate) Arc<Stream<aspen_bindings::Feed>>);
 
 #[napi]
 impl Feed {
+    #[napi]
+    pub fn start_token(&self) -> Option<String> {
+        self.0.start_token()
+    }
+
     /// Resolves to the next change set, or null once the feed is closed.
     #[napi]
     pub fn recv<'env>(&self, env: &'env Env, received: i64) -> Reply<'env, Option<JsChangeSet>> {

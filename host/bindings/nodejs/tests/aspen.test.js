@@ -429,6 +429,18 @@ test('a conversion error includes the path', async () => {
   assert.deepEqual(await echo('points', [{ x: NaN, y: Infinity }]), [{ x: NaN, y: Infinity }]);
 });
 
+test('a watch has a token before its first change', async () => {
+  const first = await client.watch('initial/');
+  await first.close();
+  await client.put('initial/a', '1');
+  assert.ok(first.token);
+  const resumed = await client.watch('initial/', { start: first.token });
+  const { value } = await resumed.next();
+  assert.equal(String(value?.changes[0].key), 'initial/a');
+  assert.equal(resumed.token, value?.token);
+  await resumed.close();
+});
+
 test('a watch delivers concurrent writes', async () => {
   const watch = await client.watch('together/');
   await Promise.all(

@@ -18,6 +18,8 @@ export class Watch extends Feed<ChangeSet & {
 }> {
     /** @param {unknown} inner @param {AbortSignal | null} [signal] */
     constructor(inner: unknown, signal?: AbortSignal | null);
+    /** The position after the changes received so far. Pass it as `start` to resume. */
+    get token(): string;
 }
 /**
  * An iterator over changes, with a durable cursor for exactly-once processing. Among workers with
@@ -57,6 +59,8 @@ declare class Feed<T> implements AsyncIterableIterator<T, void, void> {
     protected inner: any;
     /** The number of change sets returned so far. @protected */
     protected received: number;
+    /** The resume token of a watch. @protected @type {string} */
+    protected position: string;
     /** Waits for the next change set. Concurrent calls resolve in order. */
     next(): Promise<IteratorResult<T, void>>;
     /** Called when a `for await` loop exits early. @returns {Promise<IteratorResult<T, void>>} */

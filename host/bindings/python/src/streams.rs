@@ -59,6 +59,10 @@ pub struct Feed(pub ProcessLocal<Arc<Stream<aspen_bindings::Feed>>>);
 
 #[pymethods]
 impl Feed {
+    fn start_token(&self, py: Python<'_>) -> PyResult<Option<String>> {
+        Ok(self.0.get(py)?.start_token())
+    }
+
     /// Returns the next change set and its token, or `None` once the feed is closed.
     fn recv(&self, py: Python<'_>, received: u64, event_loop: Loop<'_, '_>) -> Reply {
         let feed = self.0.get(py)?.clone();

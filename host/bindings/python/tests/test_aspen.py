@@ -169,6 +169,15 @@ class Arguments(unittest.TestCase):
             aspen.connect("aspen1").close()
             aspen.connect(Path("aspen1"), timeout=timedelta(minutes=1)).close()
 
+    def test_watch_has_a_token_before_its_first_change(self) -> None:
+        with self.client.watch("initial/") as watch:
+            token = watch.token
+        for value in ["1", "2"]:
+            self.client.put("initial/a", value)
+        self.assertTrue(token)
+        with self.client.watch("initial/", start=token) as watch:
+            self.assertEqual(next(watch).changes[0].after.value, b"1")
+
     def test_token_for_another_prefix_is_rejected(self) -> None:
         with self.client.watch("token/a") as watch:
             self.client.put("token/a", "1")

@@ -50,7 +50,7 @@ kinds! {
     ResourceExhausted: "A quota, budget or capacity limit has been reached.",
     Compacted: "The requested history is no longer retained.",
     FailedPrecondition: "The operation is not allowed in the current state.",
-    Closed: "The client has been closed.",
+    Closed: "The client, stream or transaction has already been closed or committed.",
     Internal: "An unexpected error occurred, caused by a bug or a version mismatch.",
 }
 

@@ -397,7 +397,7 @@ class _AsyncFeed:
         self._inner = inner
         self._loop = loop
         self._received = 0
-        self._token: str | None = None
+        self._token: str = inner.start_token() or ""
 
     def __aiter__(self: T) -> T:
         return self
@@ -434,8 +434,8 @@ class AsyncWatch(_AsyncFeed):
     """
 
     @property
-    def token(self) -> str | None:
-        """The position after the last change set, if any. Pass it as ``start`` to resume."""
+    def token(self) -> str:
+        """The position after the changes received so far. Pass it as ``start`` to resume."""
         return self._token
 
 

@@ -397,7 +397,7 @@ class _Feed:
         self._inner = inner
         self._loop = loop
         self._received = 0
-        self._token: str | None = None
+        self._token: str = inner.start_token() or ""
 
     def __iter__(self: T) -> T:
         return self
@@ -432,8 +432,8 @@ class Watch(_Feed):
     """
 
     @property
-    def token(self) -> str | None:
-        """The position after the last change set, if any. Pass it as ``start`` to resume."""
+    def token(self) -> str:
+        """The position after the changes received so far. Pass it as ``start`` to resume."""
         return self._token
 
 
