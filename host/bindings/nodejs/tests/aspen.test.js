@@ -436,7 +436,7 @@ test('a watch has a token before its first change', async () => {
   assert.ok(first.token);
   const resumed = await client.watch('initial/', { start: first.token });
   const { value } = await resumed.next();
-  assert.equal(String(value?.changes[0].key), 'initial/a');
+  assert.equal(String(value?.changes[0]?.key), 'initial/a');
   assert.equal(resumed.token, value?.token);
   await resumed.close();
 });
