@@ -133,7 +133,7 @@ pub struct Check {
     /// Secret key file for an encrypted backup.
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
-    /// Print times, keys and bytes as JSON.
+    /// Print the restorable time ranges, key count and size as JSON.
     #[arg(long)]
     pub json: bool,
 }

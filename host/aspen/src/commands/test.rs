@@ -1,7 +1,7 @@
 //! `aspen test`: builds a function, and runs the tests of its project against the component.
 //!
 //! The language's own test runner runs the tests; the SDK's harness sends each call to a
-//! [`TestEngine`] in this process. Guarantees exit code 0 only if the runner succeeds.
+//! [`TestEngine`] in this process. Exits with code 0 only if the runner succeeds.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -137,7 +137,7 @@ pub enum AccessError {
     KnownKey { principal: Name },
     #[snafu(display("invalid client public key"))]
     BadKey,
-    #[snafu(display("a {of} must have {required}: remove it instead"))]
+    #[snafu(display("a {of} must have {required}; to revoke all access, remove the {of}"))]
     Nothing { of: &'static str, required: &'static str },
     /// Ensures that at least one administrator remains.
     #[snafu(display("cannot revoke your own permissions: another administrator must do so"))]

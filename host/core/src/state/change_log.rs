@@ -95,7 +95,7 @@ impl ChangeLog {
         self.horizon
     }
 
-    /// Returns the current extent.
+    /// Returns the change log's retention, horizon and size.
     pub fn status(&self) -> ChangeLogStatus {
         ChangeLogStatus {
             retention: self.retention,

@@ -66,7 +66,7 @@ fn write(dir: &Path, path: &Path, code: &[u8]) -> io::Result<()> {
     fs::rename(part, path)
 }
 
-/// Returns the code in a file's contents, if they are intact.
+/// Verifies a cache file's header and checksum, and returns the compiled code.
 fn verify(bytes: &[u8]) -> Option<&[u8]> {
     let (checksum, code) = bytes.strip_prefix(MAGIC)?.split_at_checked(CHECKSUM_BYTES)?;
     (Sha256::digest(code)[..] == *checksum).then_some(code)

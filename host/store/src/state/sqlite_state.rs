@@ -243,7 +243,7 @@ impl SqliteState {
         self.db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()))?;
         #[cfg(madsim)]
         crate::files::sim_files::database_synced(&self.path)
-            .expect("the simulation's files can be copied");
+            .expect("cannot copy the simulated files");
         // Readers may have prevented the checkpoint from truncating the WAL.
         self.checkpoint_at = self.wal_bytes() + CHECKPOINT_BYTES;
         self.db.busy_timeout(Duration::ZERO)
