@@ -1,5 +1,5 @@
-//! Permission and quota overhead: a single check, and puts with and without checks in short
-//! alternating runs.
+//! Measures permission and quota overhead by timing a single check, and by comparing puts with and
+//! without checks in short alternating runs.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -72,7 +72,8 @@ async fn alternate(
         ratios.push((first + rate(with).await?) / between);
     }
     ratios.sort_by(f64::total_cmp);
-    // The sign test: 1.96 * sqrt(200) / 2 = 14 ranks to either side.
+    // The 95% confidence interval comes from the sign test: 1.96 * sqrt(200) / 2 = 14 ranks on
+    // either side of the median.
     println!("{what}: {:.3} (95%: {:.3} to {:.3})", ratios[100], ratios[85], ratios[114]);
     Ok(())
 }

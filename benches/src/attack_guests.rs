@@ -8,11 +8,11 @@ use bytes::Bytes;
 
 use self::bodies::{HOST, LOOPS, ONCE};
 
-/// A guest, and the arguments of its call.
+/// A hostile guest and the arguments to call it with.
 pub struct Attack {
-    /// The work that the attack does.
+    /// A short description of what the attack does.
     pub name: String,
-    /// Its component as text, with an export `run`.
+    /// The component in WebAssembly text format. It exports `run`.
     pub text: String,
     pub args: Option<Val>,
 }
@@ -54,8 +54,8 @@ fn looped(name: &str, body: &str) -> String {
     ))
 }
 
-/// A component with the store's functions and 16 MiB of memory, minus space for lists. Returned
-/// lists reuse one address, so memory never runs out.
+/// Builds a component that imports the store's functions and has 16 MiB of memory, minus the space
+/// reserved for lists. Returned lists all reuse one address, so memory never runs out.
 fn host(body: &str, times: u32) -> String {
     let text = include_str!("../../host/functions/tests/guest/store.wat");
     let run = format!(
@@ -105,7 +105,8 @@ fn context(body: &str) -> String {
     )
 }
 
-/// A function that takes a value of this type and returns it, once.
+/// Builds a function that takes a value of the given type and returns it unchanged, without
+/// looping.
 fn echo(ty: &str) -> String {
     format!(
         r#"(component

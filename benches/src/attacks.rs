@@ -94,7 +94,7 @@ fn run(level: Level) -> Result<Vec<AttackResult>, Failure> {
     Ok(got)
 }
 
-/// Many small keys, and some of the largest values.
+/// Builds a state with many small keys and a few maximum-size values.
 fn state() -> Result<Model, Failure> {
     let mut model = Model::new();
     let one = Revision::new(1);
@@ -150,9 +150,9 @@ fn one(
     Ok(AttackResult { name, us, fuel: result.fuel.get().max(1), end })
 }
 
-/// Microseconds of CPU time of this thread, system calls and page faults included.
+/// Returns this thread's CPU time in microseconds, including system calls and page faults.
 fn thread_us() -> Result<f64, Failure> {
-    // The kernel updates the counter on scheduling; otherwise it can be 4 ms stale.
+    // Yield so that the kernel updates the counter, which can otherwise be up to 4 ms out of date.
     std::thread::yield_now();
     let text = fs::read_to_string("/proc/thread-self/schedstat")?;
     let nanoseconds = text.split_whitespace().next().ok_or("schedstat is empty")?;

@@ -1,4 +1,5 @@
-//! Backup of 1 GB under write load, and its restore, compared with `cp` on the same volume of data.
+//! Measures backing up 1 GB under write load and restoring it, compared with `cp` on the same
+//! volume of data.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -15,7 +16,7 @@ use crate::failure::Failure;
 use crate::load;
 use crate::peers::Servers;
 
-/// Keys of 1,000 bytes each.
+/// Number of keys, each holding 1,000 bytes.
 const KEYS: u64 = 1_000_000;
 
 /// Keys per write, all with the same tag.
@@ -33,7 +34,7 @@ const AROUND: Duration = Duration::from_secs(40);
 /// Duration of the continuous backup.
 const FOLLOWED: Duration = Duration::from_secs(15);
 
-/// Measures on three nodes with eight shards.
+/// Runs the backup benchmarks on three nodes with eight shards.
 pub fn measure(time: Duration) -> Result<(), Failure> {
     println!(
         "\nbackup of {KEYS} keys with 1,000-byte values (50% random data): {}",
@@ -181,7 +182,8 @@ fn follow(
     Ok(())
 }
 
-/// Measures a snapshot of 100,000 such keys in one node of etcd, if it is installed.
+/// Measures a snapshot of 100,000 keys of the same size on a single etcd node, if etcd is
+/// installed.
 fn etcd(directory: &Path) -> Result<(), Failure> {
     let address = "http://127.0.0.1:42379";
     let mut etcd = Command::new("etcd");
@@ -205,7 +207,8 @@ fn etcd(directory: &Path) -> Result<(), Failure> {
             Err(format!("etcdctl {args:?} failed").into())
         }
     };
-    // It writes the keys, and then fails if etcd took more memory than it should.
+    // Ignore the result. This command is run only to load the keys, and it fails afterward if etcd
+    // used more memory than expected.
     let _ = control(&["check", "datascale", "--load", "m"]);
     let saved = directory.join("etcd.snapshot");
     let measured = control(&["snapshot", "save", &saved.to_string_lossy()])

@@ -27,7 +27,7 @@ pub fn measure(bank: &[u8], echo: &[u8]) -> Result<(), Failure> {
     Ok(measured.join().map_err(|_| "the measuring thread failed")??)
 }
 
-/// The median times of a call that does nothing and of a transfer, and the fuel of both.
+/// The median duration and the fuel consumption of a no-op call and of a transfer.
 pub type Cost = ([Duration; 2], [u64; 2]);
 
 /// Measures calls to a bank written in any language, after a warm-up call that compiles it.
@@ -41,7 +41,7 @@ pub fn cost(bank: Vec<u8>, calls: u64) -> Result<Cost, Failure> {
     Ok(measured.join().map_err(|_| "the measuring thread failed")??)
 }
 
-/// A shard with accounts and the component.
+/// Creates a shard preloaded with the accounts and the component.
 fn shard(bank: &Bytes) -> Result<(WasmFunctions, Model, ComponentHash), Failure> {
     let functions = WasmFunctions::new(Default::default())?;
     let mut model = Model::new();
@@ -155,7 +155,7 @@ fn call(
     }
 }
 
-/// The median over rounds of the mean time of one call.
+/// Computes the mean time per call in each round, and returns the median across rounds.
 fn median(
     calls: u64,
     mut work: impl FnMut(u64) -> Result<(), Failure>,

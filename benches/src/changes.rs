@@ -18,7 +18,8 @@ use crate::load::{self, Work};
 /// snapshots.
 const TURNS: usize = 40;
 
-/// Runs with watches, each 1/4 of the workload duration and between two baseline runs.
+/// Number of runs with watches. Each lasts 1/4 of the workload duration and falls between two
+/// baseline runs.
 const WATCH_ROUNDS: usize = 9;
 
 const IN_FLIGHT: usize = 256;
@@ -26,7 +27,7 @@ const IN_FLIGHT: usize = 256;
 /// Number of writes sampled for delivery latency.
 const DELIVERED: usize = 200;
 
-/// Measures both on three nodes with one shard.
+/// Measures write overhead and notification latency on three nodes with one shard.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!("\nchange log: {}", load::THREE_NODES);
     let directory = tempfile::tempdir_in("target")?;

@@ -32,7 +32,7 @@ const PARTS: u64 = 50;
 const CHURNED_KEYS: u64 = 10_000;
 const IN_FLIGHT: usize = 256;
 
-/// Measures the removal on three nodes.
+/// Measures bulk deletion on three nodes.
 pub fn removal() -> Result<(), Failure> {
     let directory = tempfile::tempdir_in("target")?;
     let cluster = Cluster::start(directory.path(), 3, SHARDS)?;

@@ -99,7 +99,7 @@ impl Cluster {
         self.directory.join(format!("node-{node}"))
     }
 
-    /// Returns the directory with the ticket.
+    /// Returns the directory that contains the ticket.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
@@ -126,7 +126,7 @@ impl Cluster {
         }
     }
 
-    /// Connects a client that works on the calling runtime.
+    /// Connects a client that runs on the caller's runtime.
     pub async fn client(&self) -> Result<Client, Failure> {
         let ticket = std::fs::read_to_string(self.directory.join("ticket"))?;
         Ok(Client::connect(&ticket).await?)

@@ -15,7 +15,7 @@ const TIMES: [&str; 3] = ["total outage ", "longest client wait ", ": put "];
 /// One build's results for each run.
 #[derive(Default)]
 struct Results {
-    /// The rate, and the p50 and p99 in milliseconds, of each load.
+    /// Each workload's throughput, and its p50 and p99 latencies in milliseconds.
     loads: BTreeMap<String, Vec<[f64; 3]>>,
     /// The results for [`TIMES`].
     times: BTreeMap<String, Vec<f64>>,

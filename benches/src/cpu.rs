@@ -17,7 +17,8 @@ fn thread(task: &Path) -> Option<(String, f64)> {
     Some((read("comm")?.trim().to_string(), nanoseconds / 1e9))
 }
 
-/// Name and seconds of CPU time, from a `stat` file; see proc_pid_stat(5), fields 2, 14 and 15.
+/// Reads the name and the CPU time in seconds from a `stat` file; see proc_pid_stat(5), fields 2,
+/// 14 and 15.
 pub fn stat(path: &str) -> Option<(String, f64)> {
     let text = fs::read_to_string(path).ok()?;
     let (name, rest) = text.split_once('(')?.1.rsplit_once(')')?;

@@ -59,7 +59,7 @@ impl Dev {
         Ok(std::fs::read_to_string(self.directory.join("ticket"))?)
     }
 
-    /// Stops it gracefully.
+    /// Stops the cluster gracefully.
     pub fn stop(mut self) -> Result<(), Failure> {
         Command::new("kill").arg("-TERM").arg(self.id().to_string()).status()?;
         let end = Instant::now() + STOP_WAIT;

@@ -26,7 +26,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for the nodes to apply and flush the large writes after the last response.
 const TAIL: Duration = Duration::from_secs(5);
 
-/// A cluster's first seconds are not representative.
+/// Warm-up period, needed because performance in the first seconds after startup is not
+/// representative.
 const WARM_UP: Duration = Duration::from_secs(30);
 
 /// Space counts as reclaimed once a node's usage falls to this size, most of which may be logs.

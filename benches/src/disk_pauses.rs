@@ -19,20 +19,20 @@ const PAUSE_MIN: Duration = Duration::from_millis(30);
 /// Writes scheduled within this time of a pause count as affected.
 const FELT: Duration = Duration::from_millis(100);
 
-/// Bytes that a disk reads, writes or frees in much less than [`PAUSE_MIN`].
+/// An amount of I/O small enough to complete well within [`PAUSE_MIN`].
 const FEW_BYTES: u64 = 8 << 20;
 
-/// The counters of a disk.
+/// A disk's I/O counters.
 #[derive(Clone, Copy)]
 struct Counters {
-    /// Read, written and freed.
+    /// Total bytes read, written and discarded.
     bytes: u64,
     /// Outstanding requests.
     waiting: u64,
 }
 
-/// Runs until `stop` and returns the seconds since `begun` in which the working directory's disk
-/// stalled.
+/// Monitors the working directory's disk until `stop` is set. Returns the one-second intervals,
+/// counted from `begun`, in which it stalled.
 pub fn seconds(begun: Instant, stop: &AtomicBool) -> BTreeSet<u64> {
     let mut seconds = BTreeSet::new();
     let Some(mut last) = counters() else { return seconds };

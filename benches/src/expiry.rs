@@ -18,7 +18,7 @@ const CONCURRENCY: usize = 8;
 /// Time from the first write until all keys expire; longer than loading takes.
 const DUE_AFTER: Duration = Duration::from_secs(120);
 
-/// Measures both with three nodes and one shard.
+/// Measures memory usage and deletion rate on three nodes with one shard.
 pub fn measure() -> Result<(), Failure> {
     println!("\n{KEYS} keys with a time to live in one shard, `aspen dev --nodes 3 --shards 1`");
     let (without, _) = fill_and_wait(false)?;
@@ -57,7 +57,7 @@ fn fill_and_wait(expires: bool) -> Result<(f64, Duration), Failure> {
     Ok((memory, took))
 }
 
-/// Writes all keys, each to be removed at `due`.
+/// Writes all keys, setting each to expire at `due`.
 async fn fill(client: &Client, due: Option<Instant>) -> Result<(), Failure> {
     let mut tasks = JoinSet::new();
     for from in (0..KEYS).step_by(KEYS_PER_WRITE as usize) {

@@ -21,7 +21,8 @@ const REST: Duration = Duration::from_secs(5);
 /// One client's response timestamps and failed request count.
 type Responses = (Vec<Instant>, u64);
 
-/// Measures failover with one shard and with many, of which the killed node leads its share.
+/// Measures failover with one shard and with many shards. In the latter case, the killed node leads
+/// a proportional number of them.
 pub fn measure() -> Result<(), Failure> {
     println!("\nkill -9 of the leader with {CLIENTS} clients writing, {}", load::THREE_NODES);
     for shards in [1, 256] {

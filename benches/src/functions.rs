@@ -18,16 +18,17 @@ use crate::load::{self, Done, LoadResults};
 /// Number of functions in the uploaded component, which brings it to about 100 KiB.
 const BODIES: usize = 400;
 
-/// Uploads that are measured.
+/// Number of uploads to measure.
 const UPLOADS: u64 = 7;
 
-/// Number of bulk components: the limit, minus those needed by the other measurements.
+/// Number of components uploaded in bulk: the maximum allowed, minus those needed by the other
+/// measurements.
 const EXTRA_FUNCTIONS: usize = 990;
 
 /// Infinite loops the abusive client keeps in flight across all shards, in addition to an upload.
 const ABUSIVE_CALLS: usize = 16;
 
-/// Uploads, a thousand functions, and a bad client.
+/// Measures upload latency, the cost of 1,000 functions, and the impact of an abusive client.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!("\nfunctions (three nodes in a separate process, durable)");
     let runtime = load::client_runtime()?;
@@ -129,8 +130,8 @@ async fn open_bank(client: &Client, bank: &[u8]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Calls endless loops, or uploads slow-to-compile components, without pause. Returns the numbers
-/// of loops and uploads.
+/// Continuously calls functions that loop forever, or uploads components that are slow to compile.
+/// Returns the call and upload counts.
 async fn abuse(client: Client, n: usize, stop: Arc<AtomicBool>) -> (u64, u64) {
     let (mut loops, mut uploads) = (0, 0);
     while !stop.load(Ordering::Relaxed) {
@@ -148,7 +149,7 @@ async fn abuse(client: Client, n: usize, stop: Arc<AtomicBool>) -> (u64, u64) {
     (loops, uploads)
 }
 
-/// Measures the rate of transfers while another client works, on all shards.
+/// Measures transfer throughput across all shards while another client generates load.
 async fn abusive_client(
     client: &Client,
     bad: &Client,
@@ -188,7 +189,7 @@ async fn abusive_client(
     Ok(())
 }
 
-/// Memory and speed with a thousand functions.
+/// Measures memory usage and performance with 1,000 functions deployed.
 async fn crowd(client: &Client, dev: &Dev, bank: &[u8], time: Duration) -> Result<(), Failure> {
     open_bank(client, bank).await?;
     let rate = async || load::run(client, transfer, 64, time).await;

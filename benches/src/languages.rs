@@ -1,4 +1,5 @@
-//! The costs of the same function in other languages: size, compilation, time and fuel of a call.
+//! Compares the same function across languages: component size, compilation cost, and time and fuel
+//! per call.
 //!
 //! Languages whose toolchain is not installed (`make language-toolchains`) are reported and
 //! skipped.
@@ -18,7 +19,8 @@ use crate::{call, dev};
 /// Calls per round for a large component, whose calls are about 100 times slower.
 const LARGE_CALLS: u64 = 200;
 
-/// The examples in other languages, and the installed parts of their toolchain.
+/// For each of the other languages: its name, its example directory, and a path that exists if its
+/// toolchain is installed.
 const EXAMPLES: [(&str, &str, &str); 3] = [
     ("C", "examples/bank-c", ".clang"),
     ("JavaScript", "examples/bank-js", "node_modules/@bytecodealliance/componentize-js"),

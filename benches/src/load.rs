@@ -126,7 +126,7 @@ pub async fn run_each(
     Ok(LoadResults { rate, p50: at(50), p99: at(99), count })
 }
 
-/// Prints a line.
+/// Prints one line of results.
 pub fn print(what: &str, clients: usize, how: &str, measured: &LoadResults) {
     let ms = |time: Duration| time.as_secs_f64() * 1e3;
     println!(
@@ -189,7 +189,7 @@ pub fn three_nodes(bank: &[u8], time: Duration) -> Result<(), Failure> {
     runtime.block_on(open_accounts(&client, bank))?;
     let measure = |what: &str, work: Work, clients: &[Client], how: &str| {
         let before = cluster.cpu();
-        // Spawned, so that the client's work runs on the client's thread.
+        // Spawn a task so that the client's work runs on the client's thread.
         let (count, clients) = (clients.len(), clients.to_vec());
         let run = async move { run_each(clients, work, time).await };
         let measured = runtime.block_on(runtime.spawn(run))??;

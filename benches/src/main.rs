@@ -82,9 +82,9 @@ enum Part {
     Call,
     /// The same function in Rust, JavaScript and Python, if their toolchains are installed.
     Languages,
-    /// Puts, gets and calls on three nodes, and where their CPU time goes.
+    /// Puts, gets and calls on three nodes, with a CPU time breakdown.
     Cluster,
-    /// Calls on one embedded node, and with two shards.
+    /// Calls on an embedded node, with one and with two shards.
     Embedded,
     /// Puts and calls from Python and Node.js, compared with the Rust client.
     Clients,
@@ -224,7 +224,8 @@ fn run(options: &Options) -> Result<(), Failure> {
     if wanted(Part::Idle) { idle(options) } else { Ok(()) }
 }
 
-/// Measures how long single requests take: step by step, and while a node is missing.
+/// Runs the request latency benchmarks: a per-step breakdown, and latency while a node is
+/// unavailable.
 fn measure_latencies(wanted: &dyn Fn(Part) -> bool, time: Duration) -> Result<(), Failure> {
     if wanted(Part::Timeline) {
         timeline::measure()?;

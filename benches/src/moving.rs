@@ -1,4 +1,4 @@
-//! Moving a replica of a large shard to another node while it is written to.
+//! Measures moving a replica of a large shard to another node under write load.
 
 use std::time::{Duration, Instant};
 

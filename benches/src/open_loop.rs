@@ -21,7 +21,7 @@ const RATES: [u32; 5] = [2_500, 5_000, 10_000, 20_000, 40_000];
 /// Maximum transfers in flight. Excess load is shed, as in a real service.
 const IN_FLIGHT_MAX: usize = 4_096;
 
-/// Measures every rate with two skews.
+/// Measures each rate at two levels of key skew.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!("\nopen-loop transfer calls: {}", load::THREE_NODES);
     let directory = tempfile::tempdir_in("target")?;

@@ -1,8 +1,8 @@
 //! Compares a transfer function on an embedded node with a Lua script on Redis. Both fsync before
 //! responding.
 //!
-//! Finds `redis-server` and `redis-benchmark` on the search path. Redis pays for a socket, and the
-//! embedded node does not.
+//! Finds `redis-server` and `redis-benchmark` on the search path. Redis incurs socket overhead that
+//! the embedded node does not.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -22,7 +22,7 @@ const TRANSFER: &str = "local from = tonumber(redis.call('GET', KEYS[1]) or 1e9)
     return 0 end redis.call('SET', KEYS[1], from - 1) redis.call('SET', KEYS[2], \
     (redis.call('GET', KEYS[2]) or 1e9) + 1) return 1";
 
-/// Measures three runs of each.
+/// Runs the benchmark three times on each system.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     let Ok(version) = Command::new("redis-server").arg("--version").output() else {
         println!("\nAspen vs. Redis: NOT RUN, Redis is not installed");

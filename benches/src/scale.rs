@@ -32,12 +32,14 @@ const BATCH: u64 = 512;
 const BATCHES: u64 = 400;
 const ALL: Range<u64> = 0..BATCHES;
 
-/// Number of times the state is reopened to empty its memory, and put batches after each reopen.
-/// The latter is limited by the smaller database's distinct keys and is too low to trigger a flush.
+/// Number of times the state is reopened to clear its in-memory data, and number of put batches
+/// after each reopen. The batch count is limited by the number of distinct keys in the smaller
+/// database, and is too low to trigger a flush.
 const OPENINGS: u64 = 20;
 const BATCHES_AFTER_OPENING: u64 = 19;
 
-/// Step between keys. It is coprime with the sizes, so keys repeat as late as possible.
+/// Step between successive keys. It is coprime with both database sizes, so every key is visited
+/// before any repeats.
 const STRIDE: u64 = 6_364_139;
 
 /// A shard state that receives entries directly.
@@ -65,7 +67,7 @@ impl FedShard {
         Ok(FedShard { machine, reader, index })
     }
 
-    /// Writes everything to the file.
+    /// Flushes all buffered data to the file.
     async fn close(self) {
         drop(self.machine);
         self.reader.closed().await;
@@ -192,14 +194,14 @@ fn checked(n: u64, keys: u64, optimistic: bool) -> Command {
     Command::Transact(command.into())
 }
 
-/// The costs of puts at one size.
+/// The cost of puts at one database size.
 struct Costs {
     put: f64,
     put_from_file: f64,
     read: f64,
 }
 
-/// Measures one size.
+/// Runs the benchmark at one database size.
 async fn measure_size(keys: u64) -> Result<Costs, Failure> {
     let directory = tempfile::tempdir_in("target")?;
     let mut fed = FedShard::open(directory.path())?;
@@ -235,7 +237,7 @@ async fn measure_size(keys: u64) -> Result<Costs, Failure> {
     Ok(Costs { put: cost.apply, put_from_file, read })
 }
 
-/// Measures both sizes.
+/// Runs the benchmark at both database sizes.
 pub fn measure() -> Result<(), Failure> {
     println!("\none entry in apply (no consensus, no network), CPU microseconds");
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build()?;

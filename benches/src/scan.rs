@@ -1,4 +1,4 @@
-//! A scan of a million keys: over eight shards and over one, plain and consistent.
+//! Measures plain and consistent scans of a million keys, with one shard and with eight.
 //!
 //! The nodes share one process. Client memory is measured on a separate `aspen scan` process with
 //! its output discarded; timings use the streaming client in this process.
@@ -121,7 +121,7 @@ fn client_memory(directory: &Path, consistent: bool) -> Result<f64, Failure> {
     if child.wait()?.success() { Ok(most) } else { Err("aspen scan failed".into()) }
 }
 
-/// A cluster with all keys.
+/// A cluster preloaded with all keys.
 struct Site {
     shards: u16,
     dev: Dev,

@@ -92,7 +92,8 @@ fn together(client: Client, n: u64) -> Done {
     Box::pin(write_two(client, pair(n)))
 }
 
-/// Spans two shards whenever the tags do, which is almost always with sixteen shards.
+/// Spans two shards whenever the two tags map to different shards, which is almost always the case
+/// with sixteen shards.
 fn apart(client: Client, n: u64) -> Done {
     let ([a, _], [b, _]) = (pair(2 * n), pair(2 * n + 1));
     Box::pin(write_two(client, [a, b]))
@@ -130,7 +131,7 @@ async fn open(client: &Client, bank: &[u8]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A cluster, its client, and how it is measured.
+/// A cluster, its client, and the measurement settings.
 struct Site {
     cluster: Cluster,
     client: Client,
@@ -179,7 +180,8 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
         ("two-key transaction, one shard", together),
         ("call of a two-key transfer", transfer),
     ];
-    // Batching amortizes cost, so test low total, high total and equal per-shard concurrency.
+    // Batching amortizes cost, so compare three cases: low total concurrency, high total
+    // concurrency, and equal concurrency per shard.
     for clients in [[64, 64], [1024, 1024], [64, 1024]] {
         for (what, work) in works {
             let mut cpu = [0.0; 2];
@@ -223,11 +225,11 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
 
 /// Components used in call benchmarks.
 pub struct Components {
-    /// A lean function.
+    /// A lightweight function.
     pub bank: Vec<u8>,
-    /// About twenty reads and writes.
+    /// Performs about twenty reads and writes per call.
     pub order_book: Vec<u8>,
-    /// Up to 100 reads.
+    /// Performs up to 100 reads per call.
     pub leaderboard: Vec<u8>,
 }
 

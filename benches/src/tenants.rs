@@ -23,14 +23,15 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::load::{self, THREE_NODES};
 
-/// The attacker's budget in units per second: a few percent of what the cluster can do.
+/// The attacker's budget in units per second: a few percent of the cluster's capacity.
 const BUDGET: &str = "500";
 
 const ROUNDS: usize = 5;
 
 const SHARD: ShardId = ShardId::new(0);
 
-/// Prints the median ratio of the honest tenant's put rate with each attack and without.
+/// For each attack, prints the median ratio of the honest tenant's put rate under attack to its
+/// baseline rate.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!(
         "\ntenant puts, 64 in flight, with a noisy neighbor limited to a budget of {BUDGET}: \
@@ -75,7 +76,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     cluster.stop()
 }
 
-/// Returns the name of each attack, its requests in flight, and its request.
+/// Returns each attack's name, the number of requests it keeps in flight, and the request it sends.
 fn attacks() -> Result<Vec<(&'static str, usize, Request)>, Failure> {
     let write = |command| Request::Write { shard: SHARD, request: None, command };
     let put = |bytes| {

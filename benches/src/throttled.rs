@@ -1,4 +1,4 @@
-//! Small writes at a steady rate, and their latencies.
+//! Issues small writes at a steady rate and records their latencies.
 //!
 //! Latency is measured from each write's scheduled time, so a pause affects every write scheduled
 //! during it (no coordinated omission). Failed requests are counted regardless of how the client
@@ -24,7 +24,8 @@ const HOT_VALUE: [u8; 100] = [b'h'; 100];
 /// Maximum writes in flight.
 const CLIENTS: u64 = 512;
 
-/// Maximum CPU steal for a second to count as calm: four ticks on two cores.
+/// Maximum fraction of CPU steal for a one-second interval to count as undisturbed. This equals
+/// four ticks on two cores.
 const CPU_STEAL_MAX: f64 = 0.02;
 
 fn hot_key(n: u64) -> String {
@@ -96,7 +97,7 @@ impl WriteDelays {
         }
     }
 
-    /// Prints a line, and returns the p99 in milliseconds.
+    /// Prints one line of results and returns the p99 latency in milliseconds.
     pub fn print(mut self, what: &str) -> f64 {
         self.latencies.sort();
         let at = |part: usize| {

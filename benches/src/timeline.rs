@@ -61,8 +61,8 @@ fn now() -> Result<f64, Failure> {
     Ok((SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_micros() % DAY_MICROS) as f64)
 }
 
-/// Reads a line such as `2026-12-25T21:56:02.123456Z TRACE aspen::timeline: applied`: the time as
-/// [`now`], and the event.
+/// Parses a line such as `2026-12-25T21:56:02.123456Z TRACE aspen::timeline: applied` into its
+/// timestamp, in the same form as [`now`], and its event.
 fn event(line: &str) -> Option<(f64, &str)> {
     let time = line.split_once('T')?.1.split_once('Z')?.0;
     let seconds =

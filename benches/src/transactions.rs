@@ -19,7 +19,7 @@ const ACCOUNTS: u64 = 100_000;
 /// The initial balance of an account.
 const CENTS: u64 = 1 << 40;
 
-/// Skew of the contended load: the busiest account has 38% of the picks.
+/// Skew of the contended workload: the hottest account is chosen 38% of the time.
 const ZIPF_EXPONENT: f64 = 1.5;
 
 fn account(n: u64) -> String {
@@ -51,7 +51,7 @@ impl Zipf {
         Zipf((0..ACCOUNTS).map(next).collect())
     }
 
-    /// Returns the two different accounts of request `n`.
+    /// Returns two distinct accounts for request `n`.
     pub fn pair(&self, n: u64) -> (u64, u64) {
         let [from, to] = [2 * n, 2 * n + 1].map(|n| {
             let at = load::spread(n) as f64 / u64::MAX as f64 * self.0[self.0.len() - 1];

@@ -20,7 +20,8 @@ use crate::failure::Failure;
 use crate::load::{self, THREE_NODES};
 use crate::throttled::ThrottledWrites;
 
-/// Runs with and without unauthenticated clients, each with a fixed connection count and duration.
+/// Number of runs with and without unauthenticated clients. Each run has a fixed connection count
+/// and duration.
 const ROUNDS: u32 = 9;
 const CONNECTIONS: u32 = 2_000;
 const ROUND_TIME: Duration = Duration::from_secs(10);
@@ -102,7 +103,7 @@ async fn connect_unauthenticated(node: PeerAddr, removed: Secret) -> Result<usiz
             1 => tasks.spawn(connect(removed.clone(), to, Purpose::Client, true)),
             // Connect like a node from another cluster.
             2 => tasks.spawn(connect(unknown.clone(), to, Purpose::Raft, true)),
-            // Half open.
+            // Leave the connection half-open.
             3 => tasks.spawn(connect(unknown.clone(), to, Purpose::Client, false)),
             _ => tasks.spawn(connect(recorded.clone(), to_recorder.clone(), Purpose::Client, true)),
         };

@@ -74,7 +74,7 @@ fn call_retried_by_the_shard_is_applied_once() {
     });
 }
 
-/// Deposits again after a call with an unknown outcome.
+/// Blindly retries a deposit whose outcome is unknown.
 async fn careless(client: Client, _: u64) {
     while client.call(deposit).await == Err(CallError::Unknown) {}
 }

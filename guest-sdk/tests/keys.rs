@@ -12,7 +12,7 @@
 use aspen_guest::keys::{Key, KeyError, Parts};
 use proptest::prelude::*;
 
-/// A part of any type, ordered as the encoding should order it.
+/// A key part of any type. Its ordering is the one that the encoding must preserve.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Any {
     Bytes(Vec<u8>),

@@ -1,4 +1,4 @@
-//! A typed value is read back as it was written, or the call fails.
+//! Checks that reading a typed value either returns exactly what was written or fails the call.
 //!
 //! The test vectors run against a component: see `host/aspen/tests/languages/rust`.
 
@@ -16,7 +16,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-/// Runs a call, and returns the text of its panic as an error.
+/// Runs a call. If it panics, returns the panic message as an error.
 fn call<T>(function: impl FnOnce() -> T) -> Result<T, String> {
     let result = catch_unwind(AssertUnwindSafe(|| Harness::new().run(function)));
     result.map_err(|panic| *panic.downcast::<String>().unwrap())
@@ -178,7 +178,7 @@ proptest! {
         failure_persistence: None, cases: 64, ..Default::default()
     })]
 
-    /// The lengths cross the sizes at which a header grows.
+    /// The generated lengths span the thresholds at which the encoding switches to a larger header.
     #[test]
     fn any_value_round_trips(
         map in prop::collection::btree_map(any::<i128>(), any::<Option<(String, f32)>>(), 0..30),

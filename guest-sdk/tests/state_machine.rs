@@ -27,7 +27,7 @@ use aspen_core::view::View;
 use aspen_guest::{store, testing::Harness};
 use proptest::prelude::*;
 
-/// A put, or a delete, of one of a few keys.
+/// A put or delete on a small key set.
 type Step = (u8, bool);
 
 /// Number of keys in the test.

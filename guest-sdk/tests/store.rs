@@ -16,7 +16,7 @@ use aspen_guest::{store, testing::Harness};
 use proptest::prelude::*;
 use serde::{Deserialize, Serialize};
 
-/// A step of a call while it iterates.
+/// An operation that a call performs during iteration.
 #[derive(Clone, Debug)]
 enum Step {
     Next,

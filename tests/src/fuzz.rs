@@ -75,10 +75,10 @@ pub enum Mutation {
 
 /// The values of [`Mutation::Edge`].
 const EDGES: [u8; 8] = [0, 1, 2, 0x7f, 0x80, 0x81, 0xfe, 0xff];
-/// 2^63 as a variable-length number, as postcard and WebAssembly write them.
+/// 2^63 in the variable-length integer encoding used by postcard and WebAssembly.
 const LARGEST: [u8; 10] = [0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x01];
 
-/// Any mutation.
+/// Generates an arbitrary mutation.
 pub fn mutation() -> impl Strategy<Value = Mutation> {
     let at = any::<Index>;
     let some = || prop::collection::vec(any::<u8>(), 1..12);
@@ -93,7 +93,7 @@ pub fn mutation() -> impl Strategy<Value = Mutation> {
     ]
 }
 
-/// One of `valid`, changed up to four times.
+/// Picks one of the `valid` inputs and applies up to four mutations.
 pub fn mutated(valid: Vec<Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
     let mutations = prop::collection::vec(mutation(), 1..=4);
     (prop::sample::select(valid), mutations).prop_map(|(mut bytes, mutations)| {
@@ -105,7 +105,7 @@ pub fn mutated(valid: Vec<Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
 }
 
 impl Mutation {
-    /// Changes `bytes`.
+    /// Applies this mutation to `bytes`.
     pub fn apply(&self, bytes: &mut Vec<u8>) {
         let length = bytes.len();
         let place = |at: &Index| at.index(length + 1);

@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 static BUILT: Mutex<BTreeMap<String, Vec<u8>>> = Mutex::new(BTreeMap::new());
 
-/// The component of `examples/NAME`.
+/// Returns the component built from `examples/NAME`.
 ///
 /// # Panics
 /// Panics if the build fails. The message lists the tools to install.
@@ -62,7 +62,7 @@ pub fn copy_macros(target: &Path) {
     }
     component("echo");
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/guests");
-    // The lock of `aspen build`.
+    // Take the same lock as `aspen build`.
     let lock = fs::File::create(examples.join("aspen-lock")).unwrap();
     lock.lock().unwrap();
     if !macros.exists() {
@@ -78,8 +78,7 @@ pub fn copy_macros(target: &Path) {
 /// Pads a component with a custom section of `size` zeros plus eight bytes of header.
 pub fn padded(component: &[u8], size: usize) -> Bytes {
     let mut bytes = component.to_vec();
-    // Section 0: its size in five bytes (LEB128), then the length of its name, the name, and the
-    // content.
+    // Encode a custom section (ID 0): size as a five-byte LEB128, name length, name and content.
     let content = (size + 2) as u32;
     let seven = |shift: u32| (content >> shift) as u8 & 0x7f;
     bytes.extend([0, seven(0) | 0x80, seven(7) | 0x80, seven(14) | 0x80, seven(21) | 0x80]);

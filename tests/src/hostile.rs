@@ -28,7 +28,7 @@ use crate::history::Choices;
 /// A string in other clients' keys and values that this client must never receive.
 pub const SECRET: &str = "SECRET";
 
-/// The narrow permissions of the client. `vault` is the example `bank`.
+/// The client's restricted permissions. `vault` is an alias for the `bank` example.
 pub const PERMISSIONS: [&str; 10] = [
     "read:{h}*",
     "write:{h}*",
@@ -42,7 +42,7 @@ pub const PERMISSIONS: [&str; 10] = [
     "query:vault:open",
 ];
 
-/// The source of requests.
+/// The request generator.
 pub struct Hostile {
     choices: Choices,
     router: ShardRouter,
@@ -143,7 +143,8 @@ impl Hostile {
         if self.is_rare() { inverted } else { prefix }
     }
 
-    /// Returns the shard of a key, or sometimes one that may not exist.
+    /// Usually returns the key's shard, but occasionally returns an arbitrary shard that may not
+    /// exist.
     fn shard(&mut self, key: &Key) -> ShardId {
         let any =
             self.pick(&[ShardId::new(0), ShardId::new(1), ShardId::new(999), ShardId::SYSTEM]);

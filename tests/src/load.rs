@@ -125,7 +125,7 @@ impl Load {
     }
 }
 
-/// One client and its tools.
+/// The state of one load-generating client.
 struct Worker {
     client: Client,
     workload: Workload,
@@ -204,7 +204,8 @@ impl Count {
     }
 }
 
-/// Checks a history; keeps it in `directory` if it fails, as JSON lines: `text.parse::<History>()`.
+/// Checks a history. On failure, saves it in `directory` as JSON lines, which can be loaded with
+/// `text.parse::<History>()`.
 ///
 /// # Panics
 /// If it is not strictly serializable.

@@ -1,8 +1,9 @@
 //! A standalone node, as opened by `aspen_node::open_sharded`, with a test-controlled clock.
 //!
-//! Time does not advance while the clock is behind the entries, so expected output can contain
-//! timestamps. Call `clock.set_frozen(false)` to change this. Guarantees that [`Store::open`]
-//! returns only after the whole log is applied. Out of scope: creating the data directory.
+//! Time does not advance while the clock is behind the log entries' timestamps, so expected output
+//! can contain timestamps. Call `clock.set_frozen(false)` to change this. Guarantees that
+//! [`Store::open`] returns only after the whole log is applied. Out of scope: creating the data
+//! directory.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use bytes::Bytes;
 
 use crate::cluster::{from_node, pause, to_node};
 
-/// The session of [`Store::request`], the first of its shard.
+/// The session used by [`Store::request`]. It is the first session opened on its shard.
 pub const SESSION: SessionId = SessionId::new(1);
 pub const SESSION_SHARD: ShardId = ShardId::new(0);
 
@@ -65,7 +66,8 @@ impl Transport for Alone {
 }
 
 impl Store {
-    /// Opens the directory of a node; its clock begins at `now`, in milliseconds since 1970.
+    /// Opens a node's data directory, with the clock set to `now` in milliseconds since the Unix
+    /// epoch.
     pub async fn open(path: &Path, now: u64, snapshot_interval: u64) -> Store {
         let directory = Directory::open_existing(path).unwrap();
         let mut identity = directory.identity().unwrap();
@@ -114,7 +116,7 @@ impl Store {
         from_node(&handler.handle(from.into(), Purpose::Client, to_node(request)).await)
     }
 
-    /// Proposes a command on the shard of that client's session.
+    /// Proposes a command on the shard that holds the fixed client's session.
     pub async fn propose(&self, request: Option<RequestId>, command: Command) -> Outcome {
         let shard = SESSION_SHARD;
         match self.ask(&Request::Write { shard, request, command }).await {
@@ -123,7 +125,8 @@ impl Store {
         }
     }
 
-    /// Sends a request in that client's session. A duplicate returns the stored outcome.
+    /// Sends a request in the fixed client's session. A duplicate request returns the stored
+    /// outcome.
     pub async fn request(&self, sequence: u64, command: Command) -> Outcome {
         let request = RequestId { session: SESSION, sequence, acknowledged: 1 };
         self.propose(Some(request), command).await
@@ -144,7 +147,7 @@ fn set(clock: &Clock, now: u64) {
     clock.set_ahead(now as i64 - since.as_millis() as i64);
 }
 
-/// Waits until `is_so`.
+/// Waits until `is_so` returns true.
 pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let end = Instant::now() + PATIENCE;
     while !is_so().await {

@@ -1,4 +1,4 @@
-//! Golden scripts: blocks of commands, `---`, and the lines that they print.
+//! Golden scripts. Each block consists of commands, a `---` separator, and the expected output.
 //!
 //! Scripts run `aspen_core::apply::apply` on `aspen_core::state::Model`, with one clock and no disk
 //! or network. A block's statements (`aspen::txn_text`) form one transaction in session 1. The

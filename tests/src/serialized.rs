@@ -1,5 +1,5 @@
-//! The names of a serialized type, in their order: the variants of an enum, or the fields of a
-//! struct.
+//! Extracts the variant names of a serialized enum, or the field names of a struct, in declaration
+//! order.
 //!
 //! The order defines the format, because postcard writes variant indexes and consecutive fields.
 //! The list is guaranteed to be complete, since serde's derived code passes all names to the
@@ -10,7 +10,8 @@ use std::fmt;
 use serde::de::{DeserializeOwned, Deserializer, Error, Visitor};
 use serde::forward_to_deserialize_any;
 
-/// Returns the names of `T`, in order; none if `T` is neither an enum nor a struct with names.
+/// Returns the variant or field names of `T` in order. The list is empty if `T` is neither an enum
+/// nor a struct with named fields.
 pub fn names<T: DeserializeOwned>() -> &'static [&'static str] {
     T::deserialize(Probe).err().map_or(&[], |Names(names)| names)
 }

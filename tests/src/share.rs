@@ -27,7 +27,7 @@ pub struct Share {
 }
 
 impl Share {
-    /// Everything.
+    /// The share that covers all seeds and bugs.
     pub const ALL: Share = Share { index: 0, of: 1 };
 
     /// Returns the share selected by the environment or, by default, by the current commit.
@@ -58,8 +58,8 @@ impl Share {
         place as u64 % self.of == self.index
     }
 
-    /// Returns the assignment that makes `make test` and `cargo sim-test` take this share:
-    /// `ASPEN_SHARE=2/3`.
+    /// Returns the environment variable assignment that makes `make test` and `cargo sim-test` run
+    /// this share, such as `ASPEN_SHARE=2/3`.
     pub fn variable(self) -> String {
         format!("{VARIABLE}={self}")
     }

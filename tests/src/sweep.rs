@@ -1,4 +1,4 @@
-//! Many seeds, one process each, on all cores.
+//! Runs many seeds in parallel on all cores, with one process per seed.
 //!
 //! Each seed runs in its own process, so a failure reproduces in isolation. Guarantees that every
 //! seed is reported as passed, failed or timed out.
@@ -173,7 +173,7 @@ fn wait(mut child: Child) -> Result<(bool, String, String), String> {
     let reader = |stream: Option<Box<dyn Read + Send>>| {
         thread::spawn(move || {
             let mut bytes = vec![];
-            // A broken pipe has nothing more to read.
+            // Ignore read errors, because a broken pipe has no more output to collect.
             let _ = stream.map(|mut stream| stream.read_to_end(&mut bytes));
             String::from_utf8_lossy(&bytes).into_owned()
         })

@@ -82,7 +82,7 @@ fn client_gen_output_is_the_same_for_wit_and_component() {
     }
 }
 
-/// A component as a cluster describes it.
+/// Returns a component manifest like the one that a cluster would report.
 fn manifest() -> Manifest {
     let field = |name: &str, ty| Field { name: name.into(), ty };
     let item = Type::Record(vec![field("name", Type::String), field("weight", Type::F32)]);

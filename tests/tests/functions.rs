@@ -1,4 +1,4 @@
-//! The example functions as WebAssembly, through `apply`: built, uploaded, called.
+//! Builds the example functions as WebAssembly, then uploads and calls them through `apply`.
 //!
 //! Checks that the same Rust code returns the same results natively and as a component, and that
 //! calls remain cheap. Hostile guests are tested in `aspen-functions`.
@@ -90,7 +90,7 @@ fn aborted(outcome: &Outcome) -> Vec<Val> {
     }
 }
 
-/// Everything the bank does, and the outcomes.
+/// Runs every bank operation and returns the outcomes.
 fn bank(level: Level) -> (Vec<Outcome>, Model) {
     let mut shard = Shard::new(level);
     shard.upload("bank");
@@ -166,7 +166,8 @@ fn functions_guests_are_small() {
     assert!(bytes.len() < 64 << 10, "bank has {} bytes", bytes.len());
     let (outcomes, _) = bank(Level::Speed);
     let Outcome::Returned { fuel, .. } = outcomes[2] else { panic!("{:?}", outcomes[2]) };
-    // Uses the fuel costs since profile 3; with earlier costs it was 10,000.
+    // This limit reflects the fuel costs introduced in profile 3. With the earlier costs it was
+    // 10,000.
     assert!(fuel.get() < 16_000, "a transfer costs {fuel} fuel");
 }
 

@@ -366,7 +366,8 @@ fn is_of_number(c: char) -> bool {
     c.is_ascii_digit() || c == ','
 }
 
-/// Returns where the phrase may begin: at its first words, or at the number before them.
+/// Returns the positions where the phrase may start: at its first words, or at a number that
+/// precedes them.
 fn starts(text: &str, phrase: &str) -> Vec<usize> {
     let words = phrase.split("{}").find(|part| !part.is_empty()).expect("a phrase has words");
     let is_number_first = phrase.starts_with("{}");

@@ -1,12 +1,12 @@
 //! Simulation tests: seed sweeps, regressions and injected bugs.
 //!
-//! Each run takes a share of the seeds and bugs that rotates with every commit, and prints the
+//! Each run covers a subset of the seeds and bugs, which rotates with every commit, and prints the
 //! command to reproduce it (`aspen_tests::share`). Each seed runs in its own `aspen-sim` process.
 //! In a normal build this file is empty.
 //!
-//! `cargo sim-test --test simulation -- --nocapture`, or `make test-all` with every seed and bug.
-//! The simulation and the replay of a seed: `docs/internals/simulator.md`. Long sweeps are
-//! `make sim SEEDS=2000`.
+//! Run with `cargo sim-test --test simulation -- --nocapture`, or use `make test-all` to cover
+//! every seed and bug. See `docs/internals/simulator.md` for how the simulation works and how to
+//! replay a seed. For long sweeps, use `make sim SEEDS=2000`.
 #![cfg(madsim)]
 
 use std::collections::BTreeSet;
@@ -38,10 +38,10 @@ const BUG_SEEDS: Range<u64> = 1..2_001;
 /// The arguments that best exercise the timestamp rules.
 const POINTS_IN_TIME: &str = "--workload pointintime --shards 3";
 
-/// The arguments under which calls use their context as keys.
+/// The arguments for the workload in which calls use their context values as keys.
 const STAMPS: &str = "--workload stamps --shards 3";
 
-/// The arguments under which a tenant attacks the others.
+/// The arguments for the scenario in which one tenant attacks the others.
 const HOSTILE: &str = "--scenario hostile";
 
 /// The simulator, with the components that its runs upload, built once per test.
@@ -59,7 +59,7 @@ impl Simulator {
         Simulator { components, share: Share::of_this_run() }
     }
 
-    /// Runs this run's share of the seeds, all of which must pass.
+    /// Runs the currently selected subset of the seeds, all of which must pass.
     fn must_pass(&self, args: &[&str], seeds: Range<u64>) {
         let (seeds, args) = (self.share.range(seeds), args.join(" "));
         let share = self.share.variable();
@@ -143,7 +143,8 @@ fn simulation_regression_scenarios_pass() {
         // belonging to a newer binary instead of being rebuilt. The version is now stored with its
         // complement.
         ("a value changes on the disk", "--fault statelost --workload bank --workload counters"),
-        // Seed 318. The same for uploaded code, whose name is its checksum.
+        // Seed 318. The same kind of corruption affected uploaded code, which is identified by its
+        // checksum.
         ("a component changes on the disk", "--fault statelost --workload uploads"),
         // Seed 177 corrupted a log after an unclean shutdown, which is not handled
         // (docs/internals/testing.md, "What is not covered"). After a clean shutdown redb detects

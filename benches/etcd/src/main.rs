@@ -50,7 +50,8 @@ async fn closed_loop(
         tasks.spawn(async move {
             let mut took = vec![];
             while begun.elapsed() < time {
-                // The factor has no divisor in common with the number of keys.
+                // The multiplier is coprime with the number of keys, so the sequence covers every
+                // key.
                 let key =
                     format!("key-{:012}", (first + count * took.len() as u64) * 61_803 % 100_000);
                 let asked = Instant::now();
@@ -67,7 +68,7 @@ async fn closed_loop(
     Ok(tasks.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat())
 }
 
-/// Reads a key, and writes it unless it has changed since.
+/// Reads a key, then writes it only if it has not changed since the read.
 async fn get_then_transaction(connection: &Connection, key: &[u8]) -> Result<BytesMut> {
     let found = ask(connection, "KV/Range", &[key]).await?;
     let mod_revision = match field(&found, 2) {
@@ -79,7 +80,7 @@ async fn get_then_transaction(connection: &Connection, key: &[u8]) -> Result<Byt
         Err(_) => 0,
     };
     let (mut compare, mut put) = (vec![], vec![]);
-    // The target 2 is the mod revision; the default relation is equality.
+    // Compare target 2 selects the mod revision. The comparison operator defaults to equality.
     encoding::int32::encode(2, &2, &mut compare);
     encoding::bytes::encode(3, &key.to_vec(), &mut compare);
     encoding::uint64::encode(6, &mod_revision, &mut compare);
@@ -180,7 +181,7 @@ impl Call {
     }
 }
 
-/// Returns a message whose fields 1, 2 ... are these bytes.
+/// Encodes a message with the given byte strings as its fields, numbered from 1.
 fn message(fields: &[&[u8]]) -> Vec<u8> {
     let mut bytes = vec![];
     (1..)

@@ -1,4 +1,4 @@
-//! Tests individual orders, and traders under faults.
+//! Tests individual orders, and trading under injected faults.
 
 use aspen_guest::testing::{Harness, faults};
 
@@ -80,7 +80,7 @@ fn bad_input_is_refused() {
     refuse("m", &"a".repeat(65), 1);
 }
 
-/// Places an order, and adds to the sums of all quantities placed and traded.
+/// Places an order and updates the running totals of quantity placed and quantity traded.
 fn place_and_count(side: Side, price: u64, quantity: u64) -> Result<(), String> {
     let placed = OrderBook::place("m".into(), "ada".into(), side, price, quantity)?;
     let traded: u64 = placed.trades.iter().map(|trade| trade.quantity).sum();

@@ -87,7 +87,7 @@ fn bombs_over_the_limits_are_rejected_before_compilation() {
         assert!(error.contains(what), "{error}");
         assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
     };
-    // They took 243 s, 43 s and 4.9 GB.
+    // Without the upload limits, compiling these components took 243 s, 43 s and 4.9 GB of memory.
     let loops = format!("(func {} {})", locals(1000), nested(0, "(loop) ").repeat(60_000));
     refused(component(&loops), "bytes in one function");
     refused(component(&format!("(func {})", nested(4681, ""))), "nested blocks");
@@ -237,7 +237,7 @@ fn node_serves_while_it_compiles_a_bomb_and_stops_without_waiting_for_it() {
     uploading.wait().unwrap();
 }
 
-/// The node cannot clean up, so its child must detect the kill.
+/// A killed node cannot clean up, so its child process must detect that the node has died.
 #[test]
 fn process_exits_when_its_node_is_killed() {
     let directory = tempfile::tempdir().unwrap();

@@ -56,7 +56,7 @@ fn process_example_scripts_produce_the_expected_output() {
 fn run(directory: &Path, cluster: &Path) {
     let mut command = Command::new("sh");
     command.arg(directory.join("run.sh")).env("ASPEN", ASPEN).env("ASPEN_CONNECT", cluster);
-    // Built with the tests of its package.
+    // This binary is built along with its own package's tests.
     command.env("OUTBOX_WORKER", Path::new(ASPEN).with_file_name("outbox-worker"));
     let output = command.output().unwrap();
     let printed = [output.stdout, output.stderr].concat();
@@ -89,7 +89,7 @@ fn process_functions_in_other_languages_match_rust() {
     }
 }
 
-/// The results of a tour of the SDK, the same in TypeScript and Python.
+/// The expected output of the SDK tour, which is identical for TypeScript and Python.
 const TOUR: &str = include_str!("languages/tour/tour.json");
 
 /// Runs a program and returns its exit code, stdout and stderr.

@@ -72,7 +72,8 @@ fn each_change_records_its_cause() {
 #[test]
 fn oversized_previous_values_are_not_retained() {
     let mut shard = Shard::new();
-    // Use more keys than `shard` tracks, because its check expects all values.
+    // Write more keys than `shard` tracks. This disables its change check, which expects every
+    // value to be retained.
     shard.transact(vec![], (0..300).map(|number| set(&number.to_string(), "1")).collect());
     let large = || value_of(vec![7; VALUE_BYTES_MAX]);
     for name in ["a", "b"] {
@@ -86,7 +87,7 @@ fn oversized_previous_values_are_not_retained() {
     shard.transact(vec![], vec![delete("a")]);
     assert_eq!(kept(&shard), [true]);
     shard.transact(vec![], vec![WriteOp::set(key("a"), large())]);
-    // Two of the largest values are deleted, which is a small request.
+    // The request is small, but it deletes two maximum-size values.
     shard.transact(vec![], vec![delete("a"), delete("b")]);
     assert_eq!(kept(&shard), [false, false]);
 }

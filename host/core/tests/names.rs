@@ -160,7 +160,8 @@ fn canary_gets_its_share_of_tags_and_tags_stay_together() {
     };
     let share = |percent| (0..10_000).filter(|n| goes(percent, format!("k{n}"))).count();
     assert_eq!([share(0), share(100), share(255)], [0, 10_000, 10_000]);
-    // Pinned: a different hash function would make some replicas route calls differently.
+    // These values must not change: a different hash function would make some replicas route calls
+    // differently.
     assert_eq!([share(1), share(25), share(50)], [111, 2_508, 5_054]);
     for n in 0..100 {
         assert_eq!(goes(50, format!("{{t{n}}}/a")), goes(50, format!("b/{{t{n}}}")));
@@ -185,7 +186,7 @@ fn history_is_bounded_and_releases_components() {
     assert_eq!(shard.history("a")[0].0, hash("5"));
     assert_eq!(shard.model.header().components, most as u64);
     assert_eq!(shard.point("a", "4"), refused(Refusal::ComponentUnknown));
-    // It falls out of the history while the name points to it again.
+    // The component's oldest history entry is evicted just as the alias is pointed back to it.
     shard.point("a", "5");
     assert_eq!(shard.history("a").last().unwrap().0, hash("5"));
     assert_eq!(shard.model.header().components, most as u64);

@@ -31,7 +31,7 @@ fn all(placement: &Placement) -> BTreeSet<NodeId> {
     placement.nodes.keys().copied().collect()
 }
 
-/// Every shard's leader makes the replicas agree with the target.
+/// Simulates every shard's leader moving its replicas to the target placement.
 fn arrive(placement: &mut Placement) {
     for shard in 0..placement.shards.len() {
         let target: BTreeSet<_> = placement.shards[shard].target.iter().copied().collect();
@@ -178,7 +178,7 @@ fn removal_without_majority_is_refused_with_its_reason() {
         placement.change(&PlacementChange::RemoveNode { node: id(2), force: true }, &alive);
     let text = "removing n2 would leave 1 of 2 replicas of s0 reachable: no quorum";
     assert_eq!(refused.unwrap_err().to_string(), text);
-    // The one that is gone can be removed.
+    // The unreachable node can be removed.
     placement.change(&PlacementChange::RemoveNode { node: id(1), force: true }, &alive).unwrap();
     let mut one = cluster(1, 8, 1);
     let refused = one.change(&PlacementChange::RemoveNode { node: id(1), force: true }, &all(&one));

@@ -46,7 +46,7 @@ fn scan(known: &ReadAhead, range: &KeyRange, reverse: bool, most: usize) -> Opti
     scanned.ok().map(|()| found)
 }
 
-/// The ranges that must hold, with their shards and revisions.
+/// Returns the ranges that must be unchanged at commit, with their shards and revisions.
 fn ranges(known: &ReadAhead) -> Vec<(String, u16, u64)> {
     let range = |read| {
         let Read::Range { range, unchanged_since, shard } = read else { panic!("no key was read") };

@@ -23,8 +23,9 @@ fn keys(prefix: &str) -> impl Iterator<Item = Vec<u8>> {
     (0..KEYS).map(move |n| format!("{prefix}{n}").into_bytes())
 }
 
-/// Pearson's chi-squared of these counts against equal ones, as standard deviations of a normal
-/// distribution (Wilson and Hilferty, "The Distribution of Chi-Square", 1931).
+/// Returns Pearson's chi-squared statistic for these counts against a uniform distribution,
+/// converted to standard deviations of a normal distribution (Wilson and Hilferty, "The
+/// Distribution of Chi-Square", 1931).
 fn deviation(counts: &[u32]) -> f64 {
     let expected = f64::from(KEYS) / counts.len() as f64;
     let square = |count: &u32| (f64::from(*count) - expected).powi(2) / expected;
@@ -78,7 +79,7 @@ proptest! {
     }
 }
 
-/// The measure itself: even counts pass, one shard with twice its share does not.
+/// Checks the statistic itself: even counts pass, but a shard with twice its share fails.
 #[test]
 fn deviation_distinguishes_uneven_from_even() {
     let even = vec![KEYS / 8; 8];

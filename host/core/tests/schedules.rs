@@ -118,7 +118,7 @@ fn schedules_run_one_per_entry_ordered_by_time_and_name() {
         assert_eq!(names.collect::<Vec<_>>(), left);
     }
     assert_eq!(shard.tick(9_000), Outcome::Ticked);
-    // No other entry runs one.
+    // Other kinds of entries never run a schedule.
     shard.schedule(new("d", "append", FirstRun::After(0), None));
     shard.transact(vec![], vec![set("k", "v")]);
     assert_eq!(shard.runs(), 3);

@@ -27,8 +27,8 @@ fn hash(shard: &Shard) -> StateHash {
     hash_with(&shard.model, shard.model.resident(), shard)
 }
 
-/// Keys, a lease with a key, a tombstone, a schedule, a prepared transaction; sessions and a
-/// component from the start.
+/// Returns a shard with keys, a lease with an attached key, a tombstone, a schedule and a prepared
+/// transaction, in addition to the fixture's initial sessions and component.
 fn filled() -> Shard {
     let mut shard = Shard::new();
     shard.transact(vec![], vec![set("a", "1"), set("b", "2"), set("c", "3")]);

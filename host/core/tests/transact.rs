@@ -286,7 +286,7 @@ fn each_write_resets_the_ttl() {
     shard.operate(vec![put("a", "y", Expiry::Never), put("b", "y", Expiry::Keep)]);
     shard.tick(1_500);
     assert_eq!((shard.numbers("a"), shard.numbers("b")), (Some([2, 1, 2]), None));
-    // Expire writes the same value again; version and mod revision say so.
+    // Expire rewrites the same value, so the version and mod revision advance.
     let expire = |text, expiry| WriteOp::Expire { key: key(text), expiry }.into();
     shard.operate(vec![expire("a", Expiry::After(100)), expire("absent", Expiry::After(100))]);
     assert_eq!(shard.numbers("a"), Some([3, 1, 4]));

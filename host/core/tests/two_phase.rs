@@ -79,7 +79,7 @@ fn check_point_in_time(attempt: &Attempt, transact: &Transact, keys: &[Key]) {
     let mut again = Attempt::new(swept, 2, transact);
     again.run();
     assert!(committed(&again.reply), "{:?}", again.reply);
-    // Meanwhile, the first driver may have continued unaware.
+    // Meanwhile, the first attempt's driver may have kept running, unaware of the retry.
     let mut late = Attempt { world: again.world, ..attempt.clone() };
     late.run();
     let mut world = late.world;

@@ -47,7 +47,7 @@ fn txn_reported_conflict_is_the_outcome_of_every_attempt() {
 
         let mut second = Attempt::new(world, 2, &wanted);
         let request = Some(second.request);
-        // Both votes; the decision is on its way.
+        // Deliver both votes, leaving the decision in flight.
         (0..2).for_each(|_| {
             let next = second.in_flight.remove(0);
             second.deliver(next)

@@ -23,7 +23,7 @@ use aspen_core::view::Components;
 use bytes::Bytes;
 use shard::{Native, Shard, set};
 
-/// Bytes of the large class, different for each `n`.
+/// Returns component bytes in the large size class, distinct for each `n`.
 fn large(n: u8) -> Bytes {
     vec![n; COMPONENT_BYTES_MAX + 300].into()
 }

@@ -1,4 +1,5 @@
-//! Value encoding: every type round-trips, the format is pinned, and attacks fail cheaply.
+//! Tests value encoding: every type round-trips, the format is pinned, and malicious input is
+//! rejected at little cost.
 
 #![allow(
     clippy::unwrap_used,

@@ -70,8 +70,9 @@ fn functions_call_sees_its_own_deletes() {
     assert_eq!(stored.writes, [WriteOp::Delete { key: Key::try_from("key").unwrap() }]);
 }
 
-/// Stored a, b, c; the call deletes b and puts d. Digits: keys in the page, more, first byte of the
-/// first key, and its version.
+/// The store contains a, b and c; the call deletes b and puts d. The digits of the result encode
+/// the number of keys in the page, whether more remain, the first byte of the first key, and that
+/// key's version.
 #[test]
 fn functions_scan_pages_through_stored_and_own_keys() {
     let scan = |reverse: u32, limit: u32| {
@@ -105,7 +106,8 @@ fn functions_scan_pages_through_stored_and_own_keys() {
     assert_eq!(scan(0, 2), page(2, 1, b'a', 5));
 }
 
-/// Reads an existing and a missing key. The digits are both discriminants and the version.
+/// Reads an existing key and a missing key. The digits of the result encode both discriminants and
+/// the version.
 #[test]
 fn functions_get_many_reads_multiple_keys() {
     let body = r#"(data (i32.const 0) "ab")
@@ -410,7 +412,8 @@ fn functions_truncated_component_is_refused() {
     let bytes = with_store(r#"(func (export "run") (result i64) (i64.const 1))"#);
     let whole = check(&bytes).unwrap();
     for length in 0..bytes.len() {
-        // Only debug names follow the export.
+        // A truncated component may still be valid if it loses only the debug names that follow the
+        // export.
         if let Ok(cut) = check(&bytes[..length]) {
             assert_eq!(cut.functions, whole.functions);
         }

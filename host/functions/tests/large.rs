@@ -87,7 +87,8 @@ fn recursion_ends_at_the_same_depth_on_every_engine() {
         );
         padded(&plain(&body))
     };
-    // All slots except those of 63 other modules are available; a frame uses at least 11.
+    // The guest can use every stack slot except those reserved for 63 other modules. Each frame
+    // uses at least 11.
     let ends = [
         Level::Speed,
         Level::None,

@@ -1,5 +1,6 @@
-//! Faults of one peer harm no other peer: refusals, death and return, garbage. Real iroh on
-//! 127.0.0.1, and raw iroh endpoints for bytes that our own transport never sends.
+//! Tests that one peer's failures, such as being rejected, crashing and restarting, or sending
+//! garbage, do not affect other peers. Uses real iroh on 127.0.0.1, with raw iroh endpoints to send
+//! bytes that our own transport never would.
 
 #![allow(
     clippy::unwrap_used,
@@ -44,7 +45,8 @@ async fn silent_unknown_peer_holds_no_slot() {
     let server = server(&Script::new(Some((Purpose::Client, "unknown")))).await;
     let (outsider, alpn) = (raw(b"none").await, Purpose::Client.alpn());
     let connection = outsider.connect(iroh_addr(server.local()), alpn).await.unwrap();
-    // A connection that waited for its hello would end as `Busy`.
+    // If the server had waited for this peer's hello, the connection would be closed with `Busy`
+    // instead.
     assert_eq!(
         CloseCode::of(&connection.closed().await),
         Some((CloseCode::Refused, "unknown".into()))
@@ -109,13 +111,14 @@ async fn peer_is_reachable_immediately_after_a_clean_restart() {
     }
 }
 
-/// Many at once: in about two cases of three iroh finds the new address without our help.
+/// Runs many trials concurrently, because about two times in three iroh finds the new address on
+/// its own.
 #[test]
 fn killed_peer_is_reachable_after_dialing_from_a_new_address() {
     std::thread::scope(|scope| (0..16).for_each(|_| drop(scope.spawn(move_and_reach))));
 }
 
-/// The new process connects while the connection of the killed one has not timed out.
+/// The new process connects before the killed process's connection has timed out.
 fn move_and_reach() {
     let (secret, runtime, doomed) =
         (Secret::generate(), Runtime::new().unwrap(), Runtime::new().unwrap());
@@ -136,7 +139,7 @@ fn move_and_reach() {
     });
 }
 
-/// A runtime that vanishes with the server on it: no goodbye, as after `kill -9`.
+/// Destroys the server's runtime without closing its connections, to simulate `kill -9`.
 #[test]
 fn killed_peer_is_reachable_after_a_restart() {
     let (secret, runtime) = (Secret::generate(), Runtime::new().unwrap());
@@ -164,7 +167,7 @@ async fn close_ends_requests_tasks_and_the_socket() {
     let (server, asker) = (server(&script).await, client().await);
     let hang = || asker.request(&server.local(), Purpose::Client, Bytes::from_static(HANG), PLENTY);
 
-    // At the asking end.
+    // Close the requesting side.
     let request = tokio_real::spawn(hang());
     script.hanging.acquire().await.unwrap().forget();
     asker.close().await;
@@ -173,7 +176,7 @@ async fn close_ends_requests_tasks_and_the_socket() {
     assert!(matches!(hang().await, Err(NetError::Closed)));
     UdpSocket::bind(asker.local().addr.socket().unwrap()).unwrap();
 
-    // At the answering end, and everything of the handler's is let go.
+    // Close the responding side, which must also release all of the handler's resources.
     let asker = client().await;
     let body = Bytes::from_static(HANG);
     let request = tokio_real::spawn(asker.request(&server.local(), Purpose::Raft, body, PLENTY));
@@ -207,7 +210,8 @@ async fn an_unknown_protocol_is_refused() {
     echoes(&client, server.local()).await;
 }
 
-/// Writes `bytes` to a fresh connection, after a hello if `greeted`, and returns how it ends.
+/// Writes `bytes` to a new connection, preceded by a hello if `greeted`, and returns the reason
+/// that the connection closed.
 async fn end_of(to: PeerAddr, greeted: bool, bytes: &[u8]) -> Option<(CloseCode, String)> {
     let raw = raw(b"none/1").await;
     let connection = raw.connect(iroh_addr(to), Purpose::Client.alpn()).await.unwrap();
@@ -218,7 +222,7 @@ async fn end_of(to: PeerAddr, greeted: bool, bytes: &[u8]) -> Option<(CloseCode,
         recv.read_exact(&mut welcome).await.unwrap();
         assert_eq!(welcome, *b"\0\0\0\x09\0\0\0\0\0\0\0\0\x02");
     }
-    // The peer may close before it has taken all.
+    // The peer may close the connection before reading everything.
     let _ = send.write_all(bytes).await;
     CloseCode::of(&connection.closed().await)
 }
@@ -244,7 +248,7 @@ async fn invalid_frames_close_only_their_connection() {
         let (code, _) = end_of(server.local(), greeted, &garbage(1 << 20)).await.unwrap();
         assert_eq!(code, CloseCode::Malformed);
     }
-    // On the connection opened before all that.
+    // The connection that was opened before these faults still works.
     echoes(&client, server.local()).await;
 }
 
@@ -271,7 +275,7 @@ async fn garbage_response_fails_the_request_as_malformed() {
     assert_eq!(server.await.unwrap(), CloseCode::Malformed);
 }
 
-/// Bytes without meaning, the same in every run (xorshift).
+/// Returns pseudorandom bytes (xorshift) that are the same in every run.
 fn garbage(bytes: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let next = || {
@@ -283,14 +287,14 @@ fn garbage(bytes: usize) -> Vec<u8> {
     std::iter::repeat_with(next).take(bytes).collect()
 }
 
-/// An endpoint that speaks QUIC and TLS and nothing of ours.
+/// Returns an endpoint that speaks QUIC and TLS but not Aspen's protocol.
 async fn raw(alpn: &[u8]) -> Endpoint {
     let builder = Endpoint::builder(presets::Minimal).relay_mode(RelayMode::Disabled);
     let builder = builder.clear_ip_transports().bind_addr(LOCALHOST).unwrap();
     builder.alpns(vec![alpn.to_vec()]).bind().await.unwrap()
 }
 
-/// The address of one of ours, as iroh wants it.
+/// Converts an Aspen peer address to an iroh address.
 fn iroh_addr(peer: PeerAddr) -> EndpointAddr {
     EndpointAddr::new(EndpointId::from_bytes(peer.id.as_bytes()).unwrap())
         .with_ip_addr(peer.addr.socket().unwrap())

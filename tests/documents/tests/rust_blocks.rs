@@ -1,4 +1,5 @@
-//! The Rust blocks of the README and of `docs/` run as printed, on a cluster of eight shards.
+//! Checks that the Rust examples in the README and `docs/` run as written, on a cluster with eight
+//! shards.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by a panic, also in its helper functions")]
 

@@ -296,7 +296,7 @@ mod simulator {
             Ok(plan)
         }
 
-        /// The arguments of one run with these options.
+        /// Returns the command-line arguments for a single run with these options.
         fn args(&self) -> Vec<String> {
             let mut args = vec!["run".to_string(), "--brief".to_string()];
             let mut add = |name: &str, value: &str| args.extend([name.into(), value.into()]);

@@ -25,7 +25,7 @@ pub struct Report {
     pub unknown: usize,
 }
 
-/// Checks a history for strict serializability, and the versions of its records.
+/// Checks that a history is strictly serializable and that its record versions are consistent.
 ///
 /// # Panics
 /// Panics if the history is malformed: two writes to a key store the same value, a transaction ends

@@ -54,8 +54,8 @@ pub fn check_cycles(
     }
 }
 
-/// Skips the steps between two writers of a key, then those between two transactions that are
-/// ordered in real time.
+/// Shortens a cycle by skipping the steps between two writers of the same key, and then the steps
+/// between two transactions that are ordered in real time.
 fn shorten(index: &Index<'_>, mut cycle: Vec<Edge>) -> Vec<Edge> {
     merge(&mut cycle, &[Why::Replaces]);
     merge(&mut cycle, &[Why::IsReplaced, Why::IsJoined]);
@@ -73,7 +73,8 @@ fn shorten(index: &Index<'_>, mut cycle: Vec<Edge>) -> Vec<Edge> {
     cycle
 }
 
-/// Merges edges of these reasons with edges to later writers of the same key.
+/// Merges each edge of the given types with a following edge that leads to a later writer of the
+/// same key.
 fn merge(cycle: &mut Vec<Edge>, reasons: &[Why]) {
     let mut at = 0;
     while at < cycle.len() && cycle.len() > 2 {

@@ -13,7 +13,7 @@ use crate::history::{Kind, Operation, Outcome, Record, Violation};
 
 /// The evidence gathered from a history.
 pub struct Evidence<'a> {
-    /// By transaction: true if it certainly happened.
+    /// For each transaction, true if it was definitely applied.
     pub happened: Vec<bool>,
     /// Per transaction: the shard, the revision, and the key that revealed it (`None` if the
     /// response reported it).
@@ -28,7 +28,7 @@ pub struct Evidence<'a> {
 pub struct Claim<'a> {
     pub key: u32,
     pub revision: u64,
-    /// The transaction that wrote the state, if that is known and was possible.
+    /// The transaction that wrote the state, if it is known and could have done so.
     pub writer: Option<usize>,
     /// The transaction that read the state, and the record that it read.
     pub seen: Option<(usize, &'a Record)>,
@@ -98,7 +98,7 @@ impl<'a> Evidence<'a> {
         places.iter().find(|place| place.0 == shard).map(|place| place.1)
     }
 
-    /// Returns true if a transaction created its revision on a shard. A transaction that changed
+    /// Returns true if a transaction created a new revision on a shard. A transaction that changed
     /// nothing is given an existing revision.
     fn is_own(index: &Index<'_>, transaction: usize, shard: u16) -> bool {
         let mut effects = index.effects(transaction).iter();

@@ -23,16 +23,17 @@ pub struct Plan {
     pub happens: bool,
     /// True if a successful commit reports the written versions.
     pub is_reported: bool,
-    /// Ticks from its beginning to its effect, and from there to its end.
+    /// The ticks from invocation until the transaction takes effect, and from then until
+    /// completion.
     pub around: (u64, u64),
 }
 
-/// One operation, on keys by number.
+/// A single operation. Keys are identified by number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Reads a key.
     Get(u8),
-    /// Reads the keys from the first number to before the second.
+    /// Reads the keys from the first number up to but excluding the second.
     Scan(u8, u8),
     /// Writes a key.
     Set(u8),
@@ -150,7 +151,8 @@ impl Store {
         (operations, revisions)
     }
 
-    /// `changed` has the shards that the transaction wrote to, and whether that changed anything.
+    /// `changed` records each shard that the transaction wrote to, and whether those writes changed
+    /// anything.
     fn step(
         &mut self,
         step: Step,

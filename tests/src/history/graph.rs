@@ -1,6 +1,7 @@
-//! A directed graph with reasons on its edges: strongly connected components, shortest cycles.
+//! A directed graph whose edges are labeled with dependency types. Finds strongly connected
+//! components and shortest cycles.
 //!
-//! Nothing recurses: a history of 100,000 transactions must not depend on the size of a stack.
+//! All algorithms are iterative, so a history of 100,000 transactions cannot overflow the stack.
 
 use std::collections::VecDeque;
 
@@ -46,10 +47,10 @@ const UNSEEN: u32 = u32::MAX;
 /// Per-node state for the cycle search.
 #[derive(Clone, Copy)]
 struct Visit {
-    /// The start of the search that wrote this.
+    /// The start node of the search that last visited this node.
     search: u32,
     distance: u32,
-    /// The edge it was reached by.
+    /// The edge through which this node was reached.
     by: u32,
 }
 

@@ -28,7 +28,7 @@ pub struct Index<'a> {
 #[derive(Clone, Copy)]
 pub struct Write {
     pub transaction: usize,
-    /// True if the transaction left the write in place.
+    /// True if the transaction did not later overwrite or delete this value.
     pub is_last: bool,
 }
 
@@ -36,9 +36,9 @@ pub struct Write {
 #[derive(Clone, Copy)]
 pub struct Effect<'a> {
     pub key: u32,
-    /// The total number of sets.
+    /// The total number of set operations.
     pub sets: u64,
-    /// Sets after the last delete.
+    /// The number of set operations after the last delete.
     pub tail_sets: u64,
     pub deletes: bool,
     /// The value it left; `None` if it left the key absent.
@@ -127,7 +127,7 @@ impl<'a> Index<'a> {
         self.numbers[key]
     }
 
-    /// The numbers of the keys of a range.
+    /// Returns the numbers of the keys in a range.
     pub fn range(&self, start: &str, end: Option<&str>) -> Range<u32> {
         let first = self.keys.partition_point(|key| *key < start);
         let last = end.map_or(self.keys.len(), |end| self.keys.partition_point(|key| *key < end));

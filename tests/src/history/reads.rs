@@ -12,14 +12,14 @@ use crate::history::{Kind, Operation, Record, Violation};
 /// The keys and ranges that a transaction has read or written.
 #[derive(Default)]
 struct OwnView<'a> {
-    /// By key, its value, and whether the transaction wrote it.
+    /// For each key, its value and whether the transaction wrote it.
     keys: BTreeMap<&'a str, (Option<&'a str>, bool)>,
     /// Ranges that were scanned: start and end.
     scanned: Vec<(&'a str, Option<&'a str>)>,
     wrong: Vec<(Kind, String)>,
 }
 
-/// Checks the reads of one transaction that happened.
+/// Checks the reads of one applied transaction.
 pub fn check_reads(index: &Index<'_>, transaction: usize, violations: &mut Vec<Violation>) {
     let mut view = OwnView::default();
     for operation in &index.transaction(transaction).operations {

@@ -1,4 +1,4 @@
-//! A history as JSON lines: the number of shards, then one transaction a line.
+//! Serializes a history as JSON lines: the shard count, followed by one transaction per line.
 
 use std::fmt;
 use std::str::FromStr;
@@ -21,7 +21,7 @@ pub struct StoredError {
 }
 
 impl History {
-    /// The history as text, to be parsed again.
+    /// Serializes the history as text that can be parsed back.
     pub fn to_json_lines(&self) -> String {
         let head = serde_json::to_string(&Head { shards: self.shards });
         let lines = self.transactions.iter().map(serde_json::to_string);

@@ -28,7 +28,7 @@ pub struct Timeline<'a> {
     last_begin: Vec<u64>,
 }
 
-/// A key as one transaction left it.
+/// The state of a key after one transaction.
 #[derive(Clone, Copy)]
 pub struct State<'a> {
     /// The revision that created this state, or an exclusive lower bound if `is_exact` is false.
@@ -39,7 +39,7 @@ pub struct State<'a> {
     pub record: Option<&'a Record>,
 }
 
-/// The positions at which an absent key may have been read: from the first to the last.
+/// The range of positions, first to last, at which a key may have been read as absent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Absence {
     pub first: usize,
@@ -47,7 +47,7 @@ pub struct Absence {
 }
 
 impl<'a> Timeline<'a> {
-    /// Puts the claims about one key, sorted by revision, in order.
+    /// Builds a timeline from the claims about one key, which must be sorted by revision.
     pub fn new(
         index: &Index<'a>,
         key: u32,

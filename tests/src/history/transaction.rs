@@ -37,7 +37,7 @@ pub struct Transaction {
 pub enum Outcome {
     /// All of its reads and writes took effect atomically.
     Committed {
-        /// By shard, the revision that the shard had after it. A shard may be missing.
+        /// Each shard's revision after the transaction. Some shards may be omitted.
         revisions: BTreeMap<u16, u64>,
     },
     /// It definitely changed nothing. Its reads are individually valid but may not form a snapshot.
@@ -110,7 +110,7 @@ impl Transaction {
 }
 
 impl Operation {
-    /// The key it writes, if it writes.
+    /// Returns the key that this operation writes, if any.
     pub fn written(&self) -> Option<&str> {
         match self {
             Operation::Set { key, .. } | Operation::Delete { key, .. } => Some(key),

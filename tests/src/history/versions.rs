@@ -21,7 +21,7 @@ struct Walk<'t, 'a> {
     index: &'t Index<'a>,
     /// A lower bound on the version after the previous state.
     version: u64,
-    /// Sets counted in `version` whose position is unknown.
+    /// The number of set operations included in `version` whose position is unknown.
     loose: u64,
     /// The key's create revision, if the key exists and the revision was reported.
     created: Option<u64>,
@@ -129,7 +129,7 @@ impl Walk<'_, '_> {
         };
     }
 
-    /// Compares the version that a writer found with the one that should have been there.
+    /// Compares the version that a writer observed with the expected version.
     fn compare(&mut self, at: usize, before: u64) {
         let state = &self.timeline.states[at];
         let past = self.timeline.states[at - 1].revision;

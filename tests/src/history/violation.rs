@@ -19,15 +19,15 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Kinds of violation: first those that single reads and versions show, then those that only cycles
-/// show.
+/// The kinds of violation. Those detectable from individual reads and versions come first, followed
+/// by those detectable only as cycles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     /// A value written by an aborted transaction was read (Adya's G1a).
     AbortedRead,
     /// A value was read that nobody wrote to that key.
     UnwrittenRead,
-    /// A value was read that its own transaction replaced (G1b).
+    /// A value was read that its writer later overwrote in the same transaction (G1b).
     IntermediateRead,
     /// A transaction did not see its own write.
     InternalRead,
@@ -59,7 +59,7 @@ pub enum Kind {
     LongFork,
     /// Several transactions each read a state that another one replaced (G2-item).
     WriteSkew,
-    /// A scan did not see a key that an order of the transactions requires (G2).
+    /// A scan missed a key that it should have seen, given the order of the transactions (G2).
     Phantom,
     /// A read missed a write that completed before the read began.
     StaleRead,

@@ -103,7 +103,8 @@ impl Workload {
         self.get_key(key).await;
     }
 
-    /// Reads every key. At the end of a run, this reveals which unknown writes were applied.
+    /// Reads every key. At the end of a run, this reveals which writes with unknown outcomes were
+    /// applied.
     pub async fn read_all(&self) {
         match self.is_cross_shard() {
             false => self.scan().await,
@@ -138,7 +139,7 @@ impl Workload {
         }
     }
 
-    /// A scan of every key of the workload.
+    /// Builds the history operation for a scan of all of the workload's keys.
     fn scanned(&self, items: &[Item]) -> Operation {
         let item = |item: &Item| (item.key.to_string(), record(&item.record));
         let found = items.iter().map(item).collect();
@@ -147,7 +148,7 @@ impl Workload {
         Operation::Scan { start: self.prefix.into(), end: Some(end), found }
     }
 
-    /// A write without reads.
+    /// Performs a blind write, with no preceding reads.
     async fn blind(&mut self, write: Operation) {
         let mut running = self.recorder.begin(self.process);
         running.attempt(vec![write.clone()]);
@@ -155,7 +156,8 @@ impl Workload {
         running.end(outcome, operations);
     }
 
-    /// Reads some keys or all of them, then writes some, if nothing read has changed.
+    /// Reads some or all of the keys, then writes some of them, provided that none of the keys it
+    /// read has changed.
     async fn transaction(&mut self) {
         let (read_keys, write_keys) = (self.some_keys(3), self.some_keys(3));
         let is_range = self.choices.below(4) == 0 && !self.is_cross_shard();

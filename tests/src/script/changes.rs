@@ -1,4 +1,4 @@
-//! The change log in scripts.
+//! Script commands for the change log.
 //!
 //! ```text
 //! changes              prints each retained change set: revision, cause, old and new values

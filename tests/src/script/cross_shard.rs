@@ -19,7 +19,7 @@ use crate::script::print::{print, print_answer, print_decision};
 use crate::script::words::{first_word, numbered};
 use crate::script::world::World;
 
-/// The attempts of a script, by name.
+/// A script's transaction attempts, indexed by name.
 #[derive(Default)]
 pub struct Attempts {
     by_name: BTreeMap<String, Attempt>,
@@ -30,7 +30,7 @@ struct Attempt {
     txn: TxnId,
     request: RequestId,
     transact: Transact,
-    /// None once its driver has crashed.
+    /// Set to `None` once the attempt's driver has crashed.
     coordinator: Option<Coordinator>,
     in_flight: Vec<Action>,
     /// The coordinator's encoded outcome, whether or not the client receives it.
@@ -163,7 +163,8 @@ impl Attempt {
         lines
     }
 
-    /// The coordinator hears nothing of a message, and cannot know if it arrived.
+    /// Simulates a message that gets no response, so the coordinator cannot know whether it
+    /// arrived.
     fn lose(&mut self, name: &str, action: Action) -> Vec<String> {
         match action {
             Action::Prepare(shard, _) => self.report(name, Event::Silent(shard)),
@@ -266,7 +267,7 @@ pub fn sweep(world: &mut World) -> Vec<String> {
     if lines.is_empty() { vec!["nothing is locked".into()] } else { lines }
 }
 
-/// The prepares that hold locks, and the decisions that are remembered, by shard.
+/// Lists, for each shard, the prepared transactions that hold locks and the stored decisions.
 pub fn locks(world: &World) -> Vec<String> {
     let mut lines = vec![];
     for shard in world.shards() {

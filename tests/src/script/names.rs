@@ -43,7 +43,7 @@ pub fn change(world: &mut World, word: &str, rest: &str) -> Vec<String> {
     print(&world.run(SHARD, command))
 }
 
-/// A call of a function; its key is `log`.
+/// Builds a function call with `log` as its key.
 pub fn call(component: &str, function: &str) -> Call {
     let text = component.strip_prefix("hash:").map(|text| ComponentHash::of(text.as_bytes()));
     let component = text.map_or_else(|| ComponentRef::Name(name_of(component)), ComponentRef::Hash);
@@ -85,7 +85,7 @@ pub fn means(world: &World, words: &str) -> Vec<String> {
     keys.split_whitespace().map(meant).collect()
 }
 
-/// The share of tags whose calls go to a component, in whole percent.
+/// Reports the percentage of tags whose calls are routed to a component, as a whole number.
 pub fn share(world: &World, words: &str) -> Vec<String> {
     let (name, text) = first_word(words);
     let component = ComponentHash::of(text.as_bytes()).to_string();

@@ -79,7 +79,7 @@ impl Cluster {
         vec![gone.into()]
     }
 
-    /// The replicas of every shard, and the number of replicas of every node.
+    /// Lists each shard's replicas and each node's replica count.
     pub fn print(&self) -> Vec<String> {
         let list =
             |nodes: &[NodeId]| nodes.iter().map(|node| format!(" {node}")).collect::<String>();

@@ -1,4 +1,4 @@
-//! Outcomes as lines of a script.
+//! Formats outcomes as script output.
 
 use aspen::txn_print::{print_outcome, print_results};
 use aspen_core::entry::Outcome;
@@ -37,7 +37,7 @@ fn print_vote(vote: &Vote) -> String {
     format!("votes yes, prepare {}{reads}", vote.prepare_id)
 }
 
-/// A decision: the branch, and the prepares that count.
+/// Formats a decision, including the chosen branch and the prepares that it commits.
 pub fn print_decision(decision: &Decision) -> String {
     let Decision::Commit { branch, prepare_ids, time } = decision else {
         return "decided: abort".into();

@@ -42,7 +42,7 @@ pub fn unschedule(world: &mut World, name: &str) -> Vec<String> {
     print(&world.run(SHARD, Command::Unschedule { name: name_of(name) }))
 }
 
-/// Every schedule: its next time, and its last run.
+/// Lists every schedule with its next due time and its last run.
 pub fn schedules(world: &World) -> Vec<String> {
     let schedules = &world.model(SHARD).resident().schedules;
     let lines: Vec<String> = schedules.iter().map(|(name, it)| line(name, it)).collect();

@@ -60,7 +60,7 @@ pub fn send(world: &mut World, words: &str, statements: &str) -> Vec<String> {
     lines
 }
 
-/// The open sessions of shard 0, and the numbers whose outcomes are kept.
+/// Lists the open sessions on shard 0 and the sequence numbers whose outcomes are retained.
 pub fn sessions(world: &World) -> Vec<String> {
     let sessions = &world.model(ShardId::new(0)).resident().sessions;
     let all = sessions.all().map(|(image, outcomes)| {

@@ -42,7 +42,7 @@ impl Transactions {
     }
 }
 
-/// The revision of every shard, and the keys with a prefix.
+/// Lists each shard's revision and the keys with the given prefix.
 pub fn show(world: &World, prefix: &str) -> Vec<String> {
     let range = KeyRange::prefix(prefix.as_bytes().to_vec());
     let mut lines = vec![];
@@ -60,7 +60,7 @@ pub fn show(world: &World, prefix: &str) -> Vec<String> {
     lines
 }
 
-/// The numbers of keys and leases of every shard.
+/// Reports the key and lease counts for each shard.
 pub fn count(world: &World) -> Vec<String> {
     let of_shard = |shard| {
         let model = world.model(shard);

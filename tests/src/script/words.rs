@@ -1,12 +1,12 @@
 //! Parsing helpers for script lines.
 
-/// The first word of a line, and the rest.
+/// Splits a line into its first word and the remainder.
 pub fn first_word(line: &str) -> (&str, &str) {
     let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
     (word, rest.trim())
 }
 
-/// `N STATEMENT`, N times.
+/// Expands `N STATEMENT` into N copies of the statement.
 pub fn repeated(text: &str) -> String {
     let (count, statement) = first_word(text);
     let count: u64 = number(count, "times N STATEMENT");
@@ -14,7 +14,7 @@ pub fn repeated(text: &str) -> String {
     (0..count).map(one).collect()
 }
 
-/// The statement with every `%bytes:N` replaced.
+/// Expands every `%bytes:N` in a statement.
 pub fn filled(statement: &str) -> String {
     let word = |word: &str| match word.strip_prefix("%bytes:").and_then(|n| n.parse().ok()) {
         Some(count) => "x".repeat(count),

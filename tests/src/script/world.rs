@@ -22,7 +22,7 @@ pub struct World {
     pub models: Vec<Model>,
     pub clock: u64,
     pub caller: Caller,
-    /// By shard, the last number that session 1 used.
+    /// The last sequence number that session 1 used on each shard.
     sequences: Vec<u64>,
     /// Output strings and the short names that replace them.
     names: Vec<(String, String)>,
@@ -62,7 +62,7 @@ impl World {
         &self.models[usize::from(shard.get())]
     }
 
-    /// Applies an entry of a shard; returns the encoded outcome.
+    /// Applies an entry to a shard and returns the encoded outcome.
     pub fn apply(&mut self, shard: ShardId, request: Option<RequestId>, command: Command) -> Bytes {
         let (stamp, caller) = (Timestamp::new(self.clock), self.caller);
         let entry = Entry { stamp, seed: 1, caller, tenant: None, request, command };
@@ -73,7 +73,7 @@ impl World {
         applied.expect("the model never fails").outcome
     }
 
-    /// Applies an entry of a shard.
+    /// Applies an entry to a shard.
     pub fn entry(
         &mut self,
         shard: ShardId,
@@ -131,7 +131,7 @@ impl World {
         self.names.iter().fold(line.to_string(), replace)
     }
 
-    /// The line with its shard, if there are several.
+    /// Labels a line of output with its shard if there is more than one shard.
     pub fn on(&self, shard: ShardId, line: &str) -> String {
         if self.models.len() == 1 { line.to_string() } else { format!("{shard}: {line}") }
     }

@@ -1,4 +1,4 @@
-//! The keys and addresses of simulated nodes and clients, by the number of their machine.
+//! The keys and addresses of simulated nodes and clients, derived from their machine numbers.
 
 use std::net::SocketAddr;
 
@@ -18,8 +18,8 @@ pub fn client_key(number: u8) -> PeerId {
     client_address(number).id
 }
 
-/// Returns the address of a client. Those above [`CLIENTS`] share the first key, as processes share
-/// a ticket.
+/// Returns a client's address. Clients numbered above [`CLIENTS`] all use the first key, like
+/// processes that share a ticket.
 pub fn client_address(number: u8) -> PeerAddr {
     let addr = SocketAddr::from(([10, 0, 1, number], 4000)).into();
     let key = if number > CLIENTS { 1 } else { number };

@@ -106,7 +106,7 @@ impl Boot {
     }
 }
 
-/// An error with its causes.
+/// Formats an error together with its chain of causes.
 fn text(error: impl std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

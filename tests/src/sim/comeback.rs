@@ -1,4 +1,5 @@
-//! A replica moves away and returns empty, while another member misses both moves.
+//! A replica is moved off a node and then moved back with no data, while another member misses both
+//! moves.
 //!
 //! ```text
 //! member   lags is cut off   gone moves away   gone returns, sees only lags    leader pauses

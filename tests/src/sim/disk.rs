@@ -32,7 +32,7 @@ pub struct SimDisk {
 #[derive(Debug, Default)]
 struct File {
     durable: Vec<u8>,
-    /// The bytes that a reader sees: the durable ones with all changes since.
+    /// The contents visible to a reader: the durable bytes plus all unsynced changes.
     view: Vec<u8>,
     unsynced: Vec<Change>,
 }
@@ -150,8 +150,8 @@ impl SimDisk {
         copy
     }
 
-    /// Sets the durable bytes to those that are left after the failure; returns the sectors kept
-    /// and lost.
+    /// Updates the durable contents to whatever survives the power failure. Returns the counts of
+    /// sectors kept and lost.
     pub fn settle(&self) -> (u32, u32) {
         let [log, journal] = self.image().files.each_mut().map(File::settle);
         (log.0 + journal.0, log.1 + journal.1)

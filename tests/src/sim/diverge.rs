@@ -24,8 +24,8 @@ const APPLIED_WAIT: Duration = Duration::from_secs(3);
 /// comparisons loses a response and then takes three seconds.
 const ALL_FOUND_WAIT: Duration = Duration::from_secs(30);
 
-/// Makes the clock of machine `number` leak, and checks the effect. Calls continue until
-/// `calls_end`.
+/// Makes the clock of machine `number` leak into function results, and checks the effect. Calls
+/// continue until `calls_end`.
 pub async fn diverge(
     cluster: &SimCluster,
     number: u8,

@@ -8,7 +8,7 @@
 pub enum FaultKind {
     /// A node's process is killed and started again.
     Crash,
-    /// A machine loses power in the middle of a commit: all that was not synced is lost, or torn.
+    /// A machine loses power in the middle of a commit, so unsynced writes are lost or torn.
     PowerFailure,
     /// All machines lose power at once.
     Blackout,
@@ -16,7 +16,7 @@ pub enum FaultKind {
     RestartOfAll,
     /// A machine freezes for a while and then resumes.
     Pause,
-    /// A clock jumps, ahead or back, and runs up to 2% fast or slow from then on.
+    /// A clock jumps forward or backward, and then runs up to 2% fast or slow.
     ClockJump,
     /// Two groups of machines cannot talk to each other.
     Partition,
@@ -35,9 +35,10 @@ pub enum FaultKind {
     /// Bits flip in a log after a graceful shutdown. (After an unclean shutdown, redb cannot
     /// distinguish a corrupt last commit from an incomplete one.)
     LogRot,
-    /// The state of a shard is gone, or corrupt, when its machine starts.
+    /// A shard's state is missing or corrupt when its machine starts.
     StateLost,
-    /// A shard's state and snapshot are gone when its machine starts: another replica must help.
+    /// A shard's state and snapshot are both missing when its machine starts, so it must recover
+    /// from another replica.
     ReplicaLost,
     /// The compiled functions are gone when a machine starts.
     ModulesLost,

@@ -41,9 +41,10 @@ pub struct Attack<'a> {
     trace: Trace,
     mends: BTreeMap<(Instant, u64), Heal>,
     count: u64,
-    /// Machines whose log may be corrupt, or that may have lost a replica: a minority.
+    /// Machines that may have a corrupt log or a lost replica. They are always a minority.
     corrupt: Vec<u8>,
-    /// True once every shard has committed. Until then, only the bootstrap node may have a log.
+    /// True once every shard has committed. Until then, the bootstrap node may be the only one with
+    /// a log.
     is_founded: bool,
 }
 
@@ -280,7 +281,8 @@ impl<'a> Attack<'a> {
             return false;
         }
         if !self.corrupt.contains(&number) {
-            // All replicas of a shard but one may be among few nodes.
+            // Base the limit on the replica count, because even a few nodes may hold all but one of
+            // a shard's replicas.
             let replicas = self.cluster.initial_members.min(REPLICATION_FACTOR_DEFAULT);
             if self.corrupt.len() >= (usize::from(replicas) - 1) / 2 {
                 return false;
@@ -346,7 +348,7 @@ impl<'a> Attack<'a> {
         for (_, heal) in std::mem::take(&mut self.mends) {
             self.heal(heal).await;
         }
-        // Long enough to start.
+        // Allow enough time for the nodes to start.
         sleep(Duration::from_secs(2)).await;
         for (number, reason) in self.cluster.halted() {
             assert!(self.corrupt.contains(&number), "n{number} halted unexpectedly: {reason}");

@@ -29,7 +29,7 @@ use super::site::{PATIENCE, Site, retry_until_ok};
 use super::transport::{SimTransport, socket_of};
 use crate::hostile::{Hostile, PERMISSIONS, SECRET, check_response};
 
-/// The numbers of the two tenants' clients.
+/// The client numbers of the two tenants.
 const HOSTILE: u8 = CLIENTS - 2;
 const VICTIM: u8 = CLIENTS - 1;
 
@@ -38,17 +38,17 @@ const ATTACK: Duration = Duration::from_secs(5);
 /// Maximum requests per attack, which bounds a seed's run time.
 const REQUESTS_MAX: usize = 800;
 
-/// Shorter than a view's idle timeout.
+/// Timeout for a scan. It is shorter than a read view's idle timeout.
 const SCAN_WAIT: Duration = Duration::from_secs(8);
 
 fn options() -> Options {
     Options::default().timeout(PATIENCE).attempt_timeout(Duration::from_secs(2))
 }
 
-/// The honest tenant, with what it stored before the attack.
+/// The honest tenant and the data that it stored before the attack.
 struct Victim {
     client: Client,
-    /// One with a key, and one without.
+    /// Two leases, one with an attached key and one without.
     leases: [Lease; 2],
     items: Vec<Item>,
 }
@@ -92,7 +92,7 @@ pub async fn attack_tenants(site: &Site<'_>, admin: &Client) {
     remove_and_release(admin, &client).await;
 }
 
-/// Turns one of the first administrators into a tenant.
+/// Converts one of the initial administrators into a tenant.
 async fn enroll(
     admin: &Client,
     principal: &str,
@@ -176,7 +176,7 @@ impl Attacker {
         }
     }
 
-    /// Sends a request to any node, and then to the leader that the node names.
+    /// Sends a request to an arbitrary node, and follows its redirect to the leader.
     async fn send(&self, request: &Timed<Request>) {
         let mut node = node_address(rand::random_range(1..=3));
         for _ in 0..2 {

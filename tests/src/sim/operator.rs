@@ -26,7 +26,8 @@ pub async fn pause(ms_max: u64) {
     sleep(Duration::from_millis(rand::random_range(0..ms_max))).await;
 }
 
-/// A node is lost, and so is the node that joins in its place, at any step of the change.
+/// A node fails permanently, and then its replacement also fails at an arbitrary step of the
+/// membership change.
 pub async fn lose_the_replacement(cluster: &SimCluster, client: &Client, trace: &Trace) {
     let (lost, spare) =
         (rand::random_range(1..=cluster.initial_members), cluster.initial_members + 1);

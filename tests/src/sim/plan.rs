@@ -40,7 +40,7 @@ pub struct Plan {
     pub calm: Duration,
     /// How long faults are injected.
     pub work: Duration,
-    /// Longest pause of a client between two operations.
+    /// Maximum time that a client pauses between operations.
     pub pause: Duration,
     /// The injected bug, if any.
     pub bug: Option<Bug>,
@@ -50,7 +50,8 @@ pub struct Plan {
     pub scenario: Option<Scenario>,
 }
 
-/// The log disk's capacity in runs with large values, which write more than this in total.
+/// The log disk's capacity in runs with large values. Such runs write more than this amount in
+/// total.
 const LOG_DISK_BYTES: usize = 64 << 20;
 
 /// Uses shorter timeouts than the defaults, because simulating time costs CPU. Few entries are
@@ -152,13 +153,14 @@ impl Plan {
                 // not upgraded.
                 self.nodes = 3;
             }
-            // The clients work about as long as the partitions take.
+            // Keep the clients running for about as long as it takes to go through all the
+            // partitions.
             Scenario::Shapes => {
                 (self.nodes, self.shards, self.work) = (5, 2, Duration::from_secs(60));
             }
             Scenario::Removal => self.work = Duration::from_secs(60),
-            // A copy probes for its original only once. Unlike QUIC, the simulated network does not
-            // retransmit.
+            // Disable message loss: a node started from a copied directory probes for the original
+            // only once, and unlike QUIC, the simulated network does not retransmit.
             Scenario::Directories => (self.loss, self.work) = (0.0, Duration::from_secs(40)),
             Scenario::Replace | Scenario::Rollback => {
                 (self.nodes, self.shards) = (3, self.shards.min(3));

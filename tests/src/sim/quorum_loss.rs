@@ -1,9 +1,10 @@
-//! Quorum-loss recovery: the nodes stop at different times under cross-shard writes, and the
-//! product recovers from the disks of a random subset of them.
+//! Quorum-loss recovery. The nodes stop at different times during cross-shard writes, and the
+//! production recovery code then runs on the disks of a random subset of them.
 //!
-//! Each transaction writes two keys of its own. The recovered state must have every acknowledged
-//! transaction that its report does not exclude, and both keys or neither where it claims to be
-//! complete. Recovery works on copies, so afterwards the cluster starts again.
+//! Each transaction writes its own pair of keys. The recovered state must contain every
+//! acknowledged transaction that the recovery report does not exclude. Wherever the report claims
+//! completeness, the state must contain either both keys of a pair or neither. Recovery operates on
+//! copies, so the cluster can be restarted afterward.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -22,7 +23,8 @@ use super::trace::Trace;
 
 const WRITERS: u64 = 6;
 
-/// The transactions that were sent, by number, with the commit time of the acknowledged ones.
+/// All submitted transactions, indexed by number, with commit times for those that were
+/// acknowledged.
 #[derive(Default)]
 struct Ledger {
     sent: BTreeMap<u64, Option<Timestamp>>,

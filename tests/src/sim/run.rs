@@ -42,7 +42,7 @@ pub async fn run(
     trace.event(format_args!("{plan:?}"));
     let cluster =
         SimCluster::start(&plan, &directory.join("states"), &directory.join("synced"), &trace);
-    // A change of the placement map waits 2 s for a node that is cut off.
+    // A placement map change waits 2 s for a partitioned node.
     let attempt = if matches!(
         plan.scenario,
         Some(Scenario::Comeback | Scenario::Directories | Scenario::Replace)

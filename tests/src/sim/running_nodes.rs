@@ -1,4 +1,4 @@
-//! The nodes that run in a simulated cluster, shared by the machines and the watchers.
+//! The registry of running nodes in a simulated cluster, shared by the machines and the monitors.
 //!
 //! Out of scope: starting (`boot.rs`) and stopping (`cluster.rs`) nodes.
 

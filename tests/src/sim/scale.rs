@@ -50,7 +50,7 @@ fn timing() -> Timing {
     Timing { heartbeat: heartbeat * 100, election: election * 100, ..Timing::default() }
 }
 
-/// Requests in flight for each shard: enough that its core never waits for work.
+/// Requests in flight per shard, enough to keep the shard's core saturated.
 pub const CLIENTS: usize = 512;
 
 /// The durations of leader balancing, client warmup and measurement.
@@ -61,7 +61,7 @@ const MEASURED: Duration = Duration::from_secs(20);
 /// The number of client machines.
 const MACHINES: u8 = 16;
 
-/// Returns the puts per simulated second with this many shards on this many nodes.
+/// Returns the throughput in puts per simulated second for the given shard and node counts.
 pub async fn measure(
     seed: u64,
     nodes: u8,

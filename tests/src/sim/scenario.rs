@@ -8,7 +8,8 @@ pub enum Scenario {
     Upgrade,
     /// Five voters are partitioned in every topology that leaves a quorum.
     Shapes,
-    /// A replica moves away and returns empty, while another member misses both moves.
+    /// A replica is moved off a node and then moved back with no data, while another member misses
+    /// both moves.
     Comeback,
     /// A client loses its permissions while a node is cut off.
     Removal,

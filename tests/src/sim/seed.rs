@@ -34,7 +34,7 @@ pub struct Report {
 
 /// Runs `scenario` under `seed`, in a thread of its own.
 ///
-/// With `is_shown` events are printed as they happen.
+/// If `is_shown` is set, events are printed as they happen.
 pub fn run_seed<S, F>(seed: u64, is_shown: bool, scenario: S) -> Report
 where
     S: FnOnce(Trace) -> F + Send + 'static,

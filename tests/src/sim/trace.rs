@@ -1,4 +1,4 @@
-//! The trace of a run: its events in order, the evidence that two runs were the same.
+//! An ordered trace of a run's events, used to verify that two runs were identical.
 //!
 //! A trace consists of human-readable lines with simulated timestamps, and a running hash of every
 //! message's bytes and send time. The hash is logged periodically, so the first differing line
@@ -34,7 +34,7 @@ fn now_us() -> u128 {
 }
 
 impl Trace {
-    /// An empty trace; with `is_shown` every event is printed when it happens, too.
+    /// Creates an empty trace. If `is_shown` is set, each event is also printed as it happens.
     pub fn new(is_shown: bool) -> Self {
         Self { events: Arc::default(), is_shown }
     }
@@ -76,12 +76,12 @@ impl Trace {
         self.events().faults.clone()
     }
 
-    /// Messages so far.
+    /// Returns the number of messages recorded so far.
     pub fn messages(&self) -> u64 {
         self.events().messages
     }
 
-    /// All lines.
+    /// Returns the full text of the trace.
     pub fn text(&self) -> String {
         self.events().lines.join("\n")
     }

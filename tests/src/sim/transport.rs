@@ -60,7 +60,7 @@ impl Request for WireRequest {
 }
 
 impl SimTransport {
-    /// Binds `local` on the machine that this is called on.
+    /// Binds `local` on the calling machine.
     pub async fn bind(local: PeerAddr, network: Network, trace: Trace) -> io::Result<Arc<Self>> {
         let endpoint = Endpoint::bind(socket_of(&local)).await?;
         Ok(Arc::new(Self { endpoint, local, network, trace }))
@@ -90,7 +90,7 @@ async fn pass(delay: Duration) {
     }
 }
 
-/// Returns the socket of a simulated machine: the simulation has no host names.
+/// Returns the socket address of a simulated machine. The simulation does not use host names.
 pub fn socket_of(peer: &PeerAddr) -> SocketAddr {
     peer.addr.socket().expect("machines have IP addresses")
 }
@@ -147,7 +147,7 @@ impl Transport for SimTransport {
             let is_duplicated = network.duplicates();
             if is_duplicated {
                 let (endpoint, again) = (endpoint.clone(), ask());
-                // Nobody waits for its reply.
+                // The reply to the duplicate request is discarded.
                 drop(madsim::task::spawn(async move {
                     let _ = timeout(deadline, endpoint.call(socket_of(&peer), again)).await;
                 }));

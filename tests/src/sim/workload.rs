@@ -31,11 +31,11 @@ pub enum Workload {
     Schedules,
     /// An alias is repointed during cross-shard calls.
     Versions,
-    /// Numbers are drawn by transactions that read the first key of a range.
+    /// Transactions allocate numbers by reading the first key of a range.
     Numbers,
     /// Values of up to 1 MiB on small disks.
     Large,
-    /// Keys are written while others watch them and keep a copy.
+    /// Some clients write keys while others watch them and maintain a local copy.
     Watches,
     /// A consumer's workers count key changes.
     Consumers,
@@ -43,13 +43,14 @@ pub enum Workload {
     Quotas,
     /// A continuous backup is repeatedly killed, then restored to several points in time.
     Restores,
-    /// Historical reads and copies up to a watermark are checked against a model with full history.
+    /// Historical reads, and copies that are current up to a watermark, are checked against a model
+    /// with full history.
     PointInTime,
     /// A hundred clients that share one client key increment counters.
     Crowd,
     /// One client concurrently sends writes, conflicting writes and a call that panics.
     Batches,
-    /// Calls use their revision, time and seed as keys, also across shards.
+    /// Calls, including cross-shard calls, use their revision, time and seed as keys.
     Stamps,
 }
 

@@ -48,7 +48,7 @@ async fn cluster_client_is_restricted_to_its_key_scope() {
     admin.admin().change_access(role(&permissions)).await.unwrap();
     let (client, _) = app(&cluster, &admin).await;
 
-    // All shards, one shard, a historical read and a stale read.
+    // Cover a read of all shards, a single-shard read, a historical read and a stale read.
     for number in 0..20 {
         client.put(format!("app/{number}"), "1").await.unwrap();
     }
@@ -123,7 +123,7 @@ async fn cluster_without_quorum_serves_status_but_no_data_to_an_operator() {
     admin.put("a", "1").await.unwrap();
     cluster.stop_node(0).await;
     cluster.stop_node(1).await;
-    // By then the node cannot know whether the permissions are still valid.
+    // After this delay, the node can no longer be sure that the permissions are still valid.
     tokio::time::sleep(Duration::from_secs(11)).await;
     let status = client.admin().status().await;
     assert_eq!(status.iter().filter(|(_, status)| status.is_ok()).count(), 1);

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 /// The number of infinite loops kept in flight.
 const LOOPS: u64 = 12;
 
-/// Cheap calls, one after another.
+/// The number of cheap calls to run sequentially.
 const CHEAP: u64 = 40;
 
 /// How a function is invoked.
@@ -86,7 +86,8 @@ async fn check(how: How) {
         spinning.spawn(spin(bad.clone(), how, loops.clone()));
     }
     loops.more(LOOPS).await;
-    // Earlier loops had no competition, so several were in flight.
+    // Until now the loops had no competition, so several were admitted at once. Make one call to
+    // wait them out before measuring.
     ask(&client, how, "polite", "nod").await.unwrap();
     let before = loops.ended();
     for _ in 0..CHEAP {

@@ -1,5 +1,5 @@
-//! Every kind of request from every kind of client: in the node's process, over IPv4 and over IPv6,
-//! as an administrator and with few permissions.
+//! Tests every kind of request from every kind of client: in-process, IPv4 and IPv6, with
+//! administrator and restricted permissions.
 //!
 //! Checks that every client gets the same kind of response or a permission error, and that the node
 //! remains available. Out of scope: response contents and per-command permissions
@@ -153,7 +153,8 @@ fn about_the_cluster() -> Vec<Request> {
 fn every_kind() -> Vec<Request> {
     let requests: Vec<Request> = about_keys().into_iter().chain(about_the_cluster()).collect();
     let kinds: BTreeSet<u8> = requests.iter().map(|request| encode(request)[1]).collect();
-    // A valid kind without its fields fails as truncated; any other number fails like 127.
+    // Decoding a valid kind without its fields gives a truncation error. Any other number gives the
+    // same error as the invalid kind 127.
     let format = encode(&Request::Cluster)[0];
     let error = |kind: u8| format!("{:?}", decode::<Request>(&[format, kind]).err());
     let known: BTreeSet<u8> = (0..127).filter(|kind| error(*kind) != error(127)).collect();

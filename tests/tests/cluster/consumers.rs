@@ -41,8 +41,8 @@ fn parse(text: &[u8]) -> u32 {
     std::str::from_utf8(text).unwrap().parse().unwrap()
 }
 
-/// Workers are killed in the middle of their work, and nodes stop. The cursor and the sum live on
-/// different shards.
+/// Workers are killed mid-task and nodes are stopped. The cursor and the sum are on different
+/// shards.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_consumer_acts_on_each_change_once_while_workers_are_killed() {
     let mut cluster = Cluster::with_shards(3, 4, Timing::default()).await;
@@ -136,7 +136,7 @@ async fn cluster_idle_consumer_advances_its_cursor_despite_cancelled_waits() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;
     client.put("order/1", "new").await.unwrap();
-    // The cursor is due after 3 s, and no wait lasts that long.
+    // The cursor is due to advance after 3 s, but every wait is canceled before then.
     let mut worker = orders(&client, Duration::from_millis(500));
     worker.recv().await.unwrap();
     worker.commit(client.transaction()).await.unwrap();

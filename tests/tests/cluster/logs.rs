@@ -49,7 +49,7 @@ fn must_have_failed(failed: &Error) {
     assert_eq!(failed.log(), ["hello"]);
 }
 
-/// Shard, function, lines, and whether it faulted.
+/// Summarizes each call as its shard, function name, log line count and whether it faulted.
 fn short(notes: &[CallRecord]) -> Vec<(u16, &str, usize, bool)> {
     let short = |note: &CallRecord| {
         assert!(note.lines.iter().all(|line| line == "hello"));

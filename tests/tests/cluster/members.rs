@@ -77,8 +77,8 @@ async fn cluster_transaction_conflicts_report_current_versions() {
     cluster.stop().await;
 }
 
-/// Each key is written by one client, 1, 2, 3, ...: a version that differs from the number of
-/// acknowledged writes is a write lost or applied twice.
+/// Each key has a single client that writes 1, 2, 3 and so on. If the key's version differs from
+/// the number of acknowledged writes, a write was lost or applied twice.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_leader_restart_loses_and_duplicates_nothing() {
     let mut cluster = Cluster::start(3).await;
@@ -130,7 +130,7 @@ async fn cluster_data_survives_a_restart_of_all_nodes() {
     for node in 0..3 {
         cluster.start_node(node).await;
     }
-    // The same client, the same session.
+    // The existing client keeps working with its original session.
     assert_eq!(client.put("k7", "w").await.unwrap().version.get(), 2);
     let all = client.scan_all(KeyRange::all(), ScanOptions::default()).await.unwrap();
     assert_eq!(all.len(), 50);
@@ -155,7 +155,8 @@ async fn cluster_lagging_follower_catches_up_by_snapshot() {
         n += 1;
     }
     cluster.start_node(away).await;
-    // The first status with the new state: it is taken while the installation is still in flight.
+    // Capture the first status that shows the new state, while the snapshot installation is still
+    // in progress.
     let (returned, begun) = (cluster.servers[away].as_ref().unwrap(), std::time::Instant::now());
     let installed = loop {
         let seen = status(returned);

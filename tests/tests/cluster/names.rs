@@ -11,7 +11,7 @@ use bytes::Bytes;
 /// The bank component with a custom section appended to change its hash.
 fn bank(version: u8) -> Bytes {
     let mut bytes = component("bank").to_vec();
-    // Section 0: its size, then the length of its name, the name, and the content.
+    // Append a custom section (ID 0): size, name length, name and content.
     bytes.extend([0, 3, 1, b'v', version]);
     bytes.into()
 }
@@ -61,8 +61,8 @@ async fn cluster_alias_rollback_and_removal_survive_a_restart() {
     assert!(gone.kind() == ErrorKind::NotFound, "{gone}");
     let gone = client.functions().set_alias("bank", first).await.unwrap_err();
     let Some(Refusal::ComponentUnknown) = gone.refusal().cloned() else { panic!("{gone}") };
-    // A removed component can be uploaded again, and replicas that had it compiled and those that
-    // had not agree.
+    // A removed component can be uploaded again. Replicas agree on the result whether or not they
+    // had already compiled it.
     client.functions().upload("bank", bank(1)).await.unwrap();
     touch(&client, &pinned(first)).await.unwrap();
     client.close().await;

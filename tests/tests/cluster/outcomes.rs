@@ -24,7 +24,8 @@ enum Fate {
     Reject(ErrorReply),
 }
 
-/// A transport that applies a script of fates to requests. The last fate repeats.
+/// A transport that handles each request according to the next `Fate` in a script. The last one
+/// repeats indefinitely.
 struct Scripted {
     socket: Arc<IrohTransport>,
     script: Mutex<Vec<Fate>>,
@@ -57,7 +58,8 @@ impl Transport for Scripted {
         let fate = if script.len() > 1 { script.remove(0) } else { script[0].clone() };
         let (peer, socket, reply_lost) = (*to, self.socket.clone(), self.reply_lost.clone());
         Box::pin(async move {
-            // Ignore the client's short timeout, so that a slow machine cannot change the fate.
+            // Ignore the client's short timeout, so that a slow machine cannot change the scripted
+            // result.
             let send = || socket.request(&peer, purpose, body, Duration::from_secs(60));
             match fate {
                 Fate::Deliver => send().await,

@@ -51,7 +51,7 @@ fn other_tag(same_shard: bool) -> String {
     prefixes.find(|prefix| (shard(prefix) == shard(HOME)) == same_shard).unwrap()
 }
 
-/// One node with the probe, and the keys `a` and `b` under each prefix.
+/// Starts one node, uploads the probe, and writes the keys `a` and `b` under each prefix.
 async fn start(prefixes: &[&str]) -> (Cluster, Client) {
     let cluster = Cluster::with_shards(1, SHARDS, Timing::default()).await;
     let client = cluster.client().await;

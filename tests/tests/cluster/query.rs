@@ -24,7 +24,8 @@ fn home(name: &str) -> String {
     format!("account/{name}")
 }
 
-/// Three nodes with two accounts of 100 cents on each shard: `ada` and `ben` of the tag, and alone.
+/// Starts three nodes and opens accounts with 100 cents each: `ada` and `ben`, which share a tag,
+/// and one separate account on each shard.
 async fn bank() -> (Cluster, Client) {
     let cluster = Cluster::with_shards(3, SHARDS, Timing::default()).await;
     let client = cluster.client().await;
@@ -41,7 +42,7 @@ async fn balance(client: &Client, name: &str, consistency: ReadAt) -> Result<u64
     Ok(cents)
 }
 
-/// Applied entries of all replicas.
+/// Returns the total number of entries applied across all replicas.
 async fn entries(cluster: &Cluster, client: &Client) -> u64 {
     let status = client.admin().status().await;
     assert_eq!(status.len(), cluster.servers.len());
@@ -66,7 +67,8 @@ async fn cluster_query_sees_earlier_writes_and_appends_no_entry() {
         let has = balance(&client, "{t}ben", ReadAt::Stale(Duration::from_secs(60))).await.unwrap();
         assert!([100, 130, 160, 190].contains(&has), "{has}");
     }
-    // 40 queries; an election leaves an entry on each replica.
+    // The 40 queries must not add log entries. Allow some slack, because an election adds an entry
+    // on each replica.
     assert!(entries(&cluster, &client).await - before < 20);
 
     let lean = balance(&client, "nobody", ReadAt::Latest).await.unwrap_err();

@@ -1,4 +1,4 @@
-//! The part of a range that a transaction depends on, and reads of keys on several shards.
+//! Tests which part of a range a transaction depends on, and reads of keys on several shards.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,13 +10,13 @@ use tokio::task::JoinSet;
 
 const SHARDS: u16 = 8;
 
-/// Deletes the jobs `dropped` and takes the first one left, while others write jobs. Returns the
-/// job taken, and the attempts.
+/// Deletes the jobs in `dropped` and takes the first remaining one, while other clients write jobs.
+/// Returns the job taken and the number of attempts.
 async fn take_first(client: &Client, dropped: &[&str], meanwhile: &[&str]) -> (String, u32) {
     let is_first = AtomicBool::new(true);
     let is_first = &is_first;
     let taken = client.transact(|t| async move {
-        // With writes of its own the transaction reads more keys than it returns.
+        // A transaction with pending writes reads more keys than it returns.
         t.put("done/1", "");
         for key in dropped {
             t.delete(key);
@@ -76,7 +76,7 @@ async fn cluster_range_that_is_read_again_counts_once() {
         done.await
     };
     write(1001).await.unwrap();
-    // One read on each shard.
+    // The range counts as one read per shard toward the limit.
     let Some(refusal) = write(1017).await.unwrap_err().refusal().cloned() else {
         panic!("the limit is 1024")
     };

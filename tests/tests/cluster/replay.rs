@@ -120,7 +120,7 @@ async fn replay_starts_at_the_snapshot_and_reports_purged_entries() {
     }
     transfer(&client, 1).await.unwrap();
     done += 1;
-    // Nobody else writes, and the only node keeps its lead.
+    // There are no other writers, and the only node remains the leader.
     let last = last(&cluster);
     client.close().await;
     cluster.stop_node(0).await;

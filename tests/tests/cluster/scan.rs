@@ -17,7 +17,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 use tokio::task::JoinSet;
 
-/// The records that the pages of a shard and of a scan must show.
+/// The records that both per-shard pages and full scans are expected to return.
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
 async fn cluster(shards: u16) -> (Cluster, Client) {
@@ -26,7 +26,7 @@ async fn cluster(shards: u16) -> (Cluster, Client) {
     (cluster, client)
 }
 
-/// Writes keys of all lengths and shards, some of which share tags.
+/// Writes keys of varying lengths across all shards. Some of them share tags.
 async fn fill(client: &Client, count: usize) -> Model {
     let mut model = Model::new();
     for n in 0..count {
@@ -183,7 +183,7 @@ async fn cluster_scan_pages_large_values_and_supports_keys_only() {
     let options = ScanOptions::default().keys_only(true);
     let all = client.scan_all(.., options).await.unwrap();
     assert!(all.len() == 12 && all.iter().all(|item| item.record.value.as_bytes().is_empty()));
-    // A token from another cluster, and mutually exclusive options.
+    // A token from another cluster is rejected, as are mutually exclusive options.
     let foreign = ScanToken::new(7, KeyRange::all(), false);
     for error in [
         client.resume_scan_page(&foreign, ScanOptions::default()).await.unwrap_err(),

@@ -52,7 +52,7 @@ async fn find(client: &Client, name: &str) -> Option<Schedule> {
     all.into_iter().find(|(known, _)| known.as_str() == name).map(|(_, schedule)| schedule)
 }
 
-/// Waits until `is_so`.
+/// Waits until `is_so` returns true.
 async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let end = Instant::now() + Duration::from_secs(60);
     while !is_so().await {
@@ -90,7 +90,8 @@ async fn cluster_schedules_run_exactly_once_despite_failover() {
     until("a run under the next leader", async || ran(&client, 3).await).await;
     for (number, tag) in tags.iter().enumerate() {
         assert_eq!(balance(&client, tag, "once").await, 1);
-        // The account reflects every run, bounded by two reads of the schedule.
+        // The balance counts every run, so it must lie between the run counts read before and after
+        // it.
         let again = format!("again-{number}");
         let before = find(&client, &again).await.unwrap();
         let cents = balance(&client, tag, "again").await;
@@ -102,7 +103,7 @@ async fn cluster_schedules_run_exactly_once_despite_failover() {
         assert!(client.functions().unschedule(&again, tag).await.unwrap());
         assert!(!client.functions().unschedule(&again, tag).await.unwrap());
         let cents = balance(&client, tag, "again").await;
-        // A schedule that was due before this has run, if it existed.
+        // If the removed schedule still existed, it would run before this new one does.
         let last = format!("last-{number}");
         let call = transfer(tag, "last");
         client.functions().schedule(&last, call, FirstRun::After(1_000), None).await.unwrap();
@@ -122,7 +123,7 @@ async fn cluster_schedule_survives_a_restart_and_reports_failures() {
     let client = cluster.client().await;
     client.functions().upload("bank", component("bank")).await.unwrap();
     let tag = &tags()[1];
-    // Neither the account in one call nor the function in the other exists.
+    // One call refers to a nonexistent account, and the other to a nonexistent function.
     client
         .functions()
         .schedule("poor", transfer(tag, "once"), FirstRun::After(0), SECOND)

@@ -154,7 +154,8 @@ async fn cluster_follower_tracks_its_staleness_without_reads() {
     cluster.stop().await;
 }
 
-/// The kernel once gave the ephemeral port of a stopped node to a client, and the restart failed.
+/// Regression test: the kernel assigned a stopped node's ephemeral port to a client, so the node
+/// failed to restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_nodes_do_not_listen_on_ephemeral_ports() {
     let cluster = Cluster::start(3).await;

@@ -11,7 +11,7 @@ const MIB: u64 = 1 << 20;
 /// Timeout for reclaiming disk space.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The bound on the logs, far below the bytes that are written.
+/// The log size limit, far below the amount of data that the test writes.
 const LOG_BYTES: u64 = 8 * MIB;
 
 /// Allowance for writes between two log size checks and during a snapshot.

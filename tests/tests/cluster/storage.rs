@@ -1,4 +1,5 @@
-//! Directories that are corrupt, mixed up, or in use: a clear error or a repair, and nothing lost.
+//! Tests that a data directory that is corrupt, mismatched or already in use is either repaired or
+//! rejected with a clear error, without losing data.
 
 use std::path::{Path, PathBuf};
 

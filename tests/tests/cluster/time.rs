@@ -10,7 +10,7 @@ use aspen_tests::lone_node::{NO_SNAPSHOTS, Store, until};
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR_MS: u64 = 3_600_000;
 
-/// A new directory, and a time after everything in it.
+/// Returns a new data directory and a timestamp later than any stored in it.
 async fn directory() -> (tempfile::TempDir, u64) {
     let dir = tempfile::tempdir().unwrap();
     let store = aspen_node::open(dir.path()).await.unwrap();
@@ -24,7 +24,7 @@ async fn is_there(store: &Store, key: &str) -> bool {
     store.client.get(key).await.unwrap().is_some()
 }
 
-/// A lease of a minute with the key `lock`.
+/// Grants a one-minute lease and attaches the key `lock` to it.
 async fn lock(store: &Store) -> Lease {
     let lease = store.client.leases().grant("lock", MINUTE).await.unwrap();
     store.client.put_expiring("lock", "me", lease.into()).await.unwrap();

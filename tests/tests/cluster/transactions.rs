@@ -1,5 +1,5 @@
-//! Transactions, leases and reads of every consistency, as clients use them on real clusters and
-//! on an embedded node.
+//! Tests transactions, leases and reads at every consistency level through the client API, on real
+//! clusters and on an embedded node.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -47,7 +47,7 @@ async fn cluster_transaction_builder_commits_or_reports_conflicts() {
     // The records that came with the conflict are enough for the next attempt.
     let again = client.transaction().expect("b", present).put("b", "2").commit().await.unwrap();
     assert!(again.succeeded);
-    // The builder's command goes through `write` as well.
+    // A command created by the builder can also be submitted through `write`.
     let command = TransactionBuilder::new().read("b", 2).write("b", "3").build().unwrap();
     assert!(client.commit(command).await.unwrap().succeeded);
     let long = client.transaction().put("k".repeat(1025), "").commit().await.unwrap_err();
@@ -132,7 +132,7 @@ async fn a_change_is_noticed_at_the_next_read(client: &Client) {
 }
 
 async fn a_conflict_is_not_mixed_with_later_reads(client: &Client) {
-    // The records of a conflict are not mixed with those that are read later.
+    // Records returned with a conflict are not mixed with records that are read later.
     let meanwhile = client.clone();
     let done = client.transact(|t| {
         let meanwhile = meanwhile.clone();
@@ -177,7 +177,8 @@ async fn a_scan_sees_own_writes_and_phantoms(client: &Client) {
 }
 
 async fn giving_up_writes_nothing(client: &Client) {
-    // Giving up writes nothing; bad keys and values are reported at the end.
+    // An abandoned transaction writes nothing. Invalid keys and values are reported when the
+    // transaction ends.
     let gave_up = client.transact(|t| async move {
         t.put("never", "x");
         Err::<(), _>(t.abort("no money"))

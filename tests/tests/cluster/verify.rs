@@ -50,7 +50,8 @@ fn tamper(cluster: &Cluster, node: usize) {
         sum.write_u64(blob.len() as u64);
         sum.write(blob);
     }
-    // The third write of 40 keys in turn: version 3, at the revisions 8 and 88. No lease.
+    // The 40 keys were written round-robin, so this key has version 3, create revision 8, mod
+    // revision 88 and no lease.
     for number in [3, 8, 88, 0] {
         sum.write_u64(number);
     }
@@ -85,7 +86,7 @@ async fn cluster_verify_reports_the_diverged_replica_and_its_remedy_works() {
     assert_eq!(found.majority().unwrap().keys, 41);
     assert!(found.index > before.index);
 
-    // The steps that the CLI recommends.
+    // Follow the repair steps that the CLI recommends.
     cluster.stop_node(1).await;
     std::fs::remove_dir_all(cluster.directory(1).join("shard-0")).unwrap();
     cluster.start_node(1).await;

@@ -13,7 +13,8 @@ async fn cluster_protocol_upgrade_requires_support_on_every_node() {
     let nodes: Vec<_> = cluster.servers.iter().flatten().map(|server| server.node()).collect();
     client.admin().switch_profile(ProfileId::FIRST).await.unwrap();
 
-    // Only a follower is upgraded: the leader alone would find nothing to do.
+    // Upgrade only a follower, so that checking the leader's version alone would not reveal the
+    // mismatch.
     let follower = nodes.iter().find(|node| !node.leads(ShardId::new(0))).unwrap();
     follower.override_protocol(PROTOCOL_VERSION + 1);
     let refused = client.admin().switch_profile(ProfileId::FIRST).await.unwrap_err().to_string();

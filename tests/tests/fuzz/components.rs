@@ -1,4 +1,4 @@
-//! Uploads of components with mutated bytes: real ones of the examples, and small ones.
+//! Fuzzes uploads by mutating both the real example components and small synthetic ones.
 //!
 //! The upload check terminates quickly and never panics. An accepted component either compiles or
 //! is rejected based only on its bytes. A host fault would stop replicas instead of rejecting the
@@ -57,7 +57,7 @@ fn runner(cases: u32) -> TestRunner {
     TestRunner::new(ProptestConfig::with_cases(cases))
 }
 
-/// Mutates, checks, and compiles some of what passes.
+/// Validates mutations of a component and compiles some of those that pass.
 fn fuzz(valid: Vec<u8>, cases: u32) {
     assert!(checked(&valid), "what is mutated is valid before: {:?}", check(&valid));
     let functions =

@@ -51,7 +51,8 @@ fn check(bytes: &[u8], portion: usize) -> Result<(), TestCaseError> {
         let (asked, (frames, error)) = allocated(|| decode(bytes, portion, limit));
         let (whole, whole_error) = decode(bytes, bytes.len().max(1), limit);
         prop_assert_eq!((&frames, &error), (&whole, &whole_error));
-        // At worst, one buffer block per portion plus a copy of the input.
+        // In the worst case, decoding allocates one buffer block per chunk plus a copy of the
+        // input.
         let bound = (4 + bytes.len().div_ceil(portion)) * 2 * (READ_BYTES + bytes.len());
         prop_assert!(asked <= bound, "{asked} bytes asked for, {} received", bytes.len());
         let again = encode_frames(frames.clone()).concat();

@@ -71,7 +71,7 @@ proptest! {
     }
 }
 
-/// A history from a seed.
+/// Generates a history from a seed.
 fn random(seed: u64, transactions: usize, with_deletes: bool) -> History {
     let mut choices = Choices::new(seed);
     let mut plans: Vec<Plan> = (0..transactions).map(|_| choices.plan(KEYS)).collect();
@@ -89,19 +89,19 @@ enum Change {
     ReadStale,
     /// A read returns a record from a transaction that started after the read completed.
     ReadFuture,
-    /// A transaction that writes what it read gets an older record.
+    /// A read-modify-write transaction reads an outdated record.
     LoseUpdate,
-    /// A scan does not show a key that was there before it began.
+    /// A scan omits a key that existed before the scan began.
     HideScanned,
     /// A read returns a record from an aborted transaction.
     Abort,
     /// A read returns a value that was never written.
     Invent,
-    /// A record is read at another mod revision.
+    /// A read returns a record with the wrong mod revision.
     Duplicate,
-    /// A record is read with another version.
+    /// A read returns a record with the wrong version.
     Recount,
-    /// A record is read that was written before it was created.
+    /// A read returns a record whose mod revision precedes its create revision.
     Recreate,
     /// A read returns a value that its writer later overwrote.
     Overwrite,
@@ -124,7 +124,8 @@ fn change() -> impl Strategy<Value = Change> {
     prop::sample::select(&CHANGES[..])
 }
 
-/// Kinds of cycle. Which one it is depends on what else the transactions did.
+/// The violations that are detected as cycles. Which one is reported depends on the transactions'
+/// other operations.
 const CYCLES: [Kind; 9] = [
     Kind::CircularReads,
     Kind::LostUpdate,
@@ -151,7 +152,7 @@ fn is_found(report: &Report, change: Change) -> bool {
     }
 }
 
-/// A transaction to be replaced.
+/// A mutation site: the index of a transaction, and its replacement.
 struct Site {
     at: usize,
     by: Transaction,
@@ -199,13 +200,14 @@ impl<'a> Origins<'a> {
         matches!(self.transaction(at).outcome, Outcome::Committed { .. })
     }
 
-    /// Returns the writer of a record, if it committed and nobody else did.
+    /// Returns the transaction that wrote a record, if that transaction committed.
     fn writer(&self, key: &str, record: &Record) -> Option<usize> {
         let writer = self.writers.get(&(key, &record.value[..])).copied();
         writer.filter(|writer| self.is_committed(*writer))
     }
 
-    /// Reads of one present key by transactions that committed, before their own writes of it.
+    /// Returns the single-key reads in committed transactions that found a record and preceded the
+    /// transaction's own writes to that key.
     fn reads(&self) -> Vec<(usize, usize, &'a str, &'a Record)> {
         let mut reads = vec![];
         for (at, transaction) in self.history.transactions.iter().enumerate() {
@@ -297,7 +299,8 @@ fn is_reported(transaction: &Transaction) -> bool {
     })
 }
 
-/// Scans without one key that was written before they began; nobody deletes keys.
+/// Returns mutated scans that each omit one key written before the scan began. Assumes that no keys
+/// are deleted.
 fn hidden(origins: &Origins<'_>) -> Vec<Site> {
     let mut sites = vec![];
     for (at, reader) in origins.history.transactions.iter().enumerate() {
@@ -333,8 +336,8 @@ fn history_mutations_apply_to_most_histories() {
     }
 }
 
-/// Nothing recurses and nothing is quadratic: one read among 100,000 transactions is found to be
-/// stale, in a cycle of two.
+/// Checks that the checker scales without recursion or quadratic work: it must find one stale read
+/// among 100,000 transactions and report a cycle of length two.
 #[test]
 fn history_of_many_transactions_is_checked() {
     let mut history = random(1, 100_000, true);

@@ -2,8 +2,9 @@
 //!
 //! A history is strictly serializable if some serial order consistent with real time reproduces
 //! every result; transactions with unknown outcomes may be omitted. The search tries every order.
-//! Histories are lightly mutated executions, so many are valid. No order may explain a reported
-//! violation. The checker mainly misses shard revisions that are inconsistent across keys.
+//! Histories are lightly mutated executions, so many are valid. If the checker reports a violation,
+//! the search must not find a valid order. The violations that the checker misses are mainly shard
+//! revisions that are inconsistent across keys.
 
 use std::collections::BTreeMap;
 
@@ -155,7 +156,7 @@ impl State {
     }
 }
 
-/// Returns true if some order of the transactions that are left explains all of them.
+/// Returns true if some ordering of the remaining transactions reproduces all of their results.
 fn explains(history: &History, state: &State, left: &[usize]) -> bool {
     let transaction = |at: &usize| &history.transactions[*at];
     let may_stay_out = |at: &usize| !matches!(transaction(at).outcome, Outcome::Committed { .. });

@@ -53,7 +53,7 @@ impl T {
         self.op(Operation::Delete { key: key.into(), version: Some(version) })
     }
 
-    /// The revision of shard 0 after it.
+    /// Sets the revision of shard 0 after the transaction.
     fn at(self, revision: u64) -> T {
         self.at_shard(0, revision)
     }
@@ -91,8 +91,8 @@ fn report(shards: u16, transactions: &[T]) -> Report {
     report
 }
 
-/// The bad history has violations of this kind and no other; with its last transactions replaced by
-/// the good ones, it has none.
+/// Checks that the bad history has violations of this kind only, and that replacing its last
+/// transactions with the good ones makes it valid.
 fn finds_on(shards: u16, kind: Kind, common: &[T], bad: &[T], good: &[T]) -> Report {
     let found = report(shards, &[common, bad].concat());
     let kinds: Vec<Kind> = found.violations.iter().map(|violation| violation.kind).collect();
@@ -119,7 +119,7 @@ fn history_lost_update_is_found() {
     let second = |seen| t(4, 11).get("x", seen).set("x", "b", 3).at(3);
     let (bad, good) = (second(("0", 1, 1, 1)), second(("a", 2, 1, 2)));
     finds(Kind::LostUpdate, &common, &[bad], &[good]);
-    // The same with a key that both create.
+    // The same anomaly occurs when both transactions create the key.
     let common = [t(1, 10).absent("x").set("x", "a", 1).at(1)];
     let bad = t(2, 11).absent("x").set("x", "b", 2).at(2);
     let good = t(2, 11).get("x", ("a", 1, 1, 1)).set("x", "b", 2).at(2);
@@ -178,10 +178,10 @@ fn history_stale_absence_is_found_only_if_certain() {
     let absent = |from, to| t(from, to).absent("x");
     finds(Kind::StaleRead, &common, &[absent(7, 8)], &[absent(7, 11)]);
     finds(Kind::StaleRead, &common, &[absent(7, 8)], &[absent(6, 8)]);
-    // A delete that finds nothing is a read of absence.
+    // A delete that finds nothing counts as reading the key as absent.
     let delete = |from, to| t(from, to).delete("x", 0).at(3);
     finds(Kind::StaleRead, &common, &[delete(7, 8)], &[delete(7, 11)]);
-    // A delete that may have happened explains it.
+    // A delete with an unknown outcome can explain the key's absence.
     passes(
         &[
             t(1, 2).set("x", "a", 1).at(1),
@@ -224,7 +224,7 @@ fn history_duplicate_write_is_found() {
     finds(Kind::DuplicateWrite, &common, &[bad], &[good]);
 }
 
-/// Nobody reads the first of two applications, but the version counts it.
+/// A write is applied twice. No read observes the first time, but the key's version reveals it.
 #[test]
 fn history_version_gap_is_found() {
     let common = [t(1, 2).set("x", "a", 1).at(1)];

@@ -1,7 +1,7 @@
 //! Checks that no import cycle within a crate spans more than three files.
 //!
-//! A cycle is a set of files each of which reaches every other by imports. Files of such a set can
-//! only be understood together.
+//! A cycle is a set of files that all import each other, directly or indirectly. No such file can
+//! be understood in isolation.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Doc comments begin with a verb or a noun: "Returns", "The retention". "What" and "Whether" are
-//! refused.
+//! Checks that doc comments begin with a verb or a noun phrase, such as "Returns" or "The
+//! retention". "What" and "Whether" are rejected.
 //!
 //! The rule covers file headers and comments inside macros too. Only the first word of each comment
 //! is checked.
@@ -59,7 +59,7 @@ fn beginnings(tokens: TokenStream, begun: &mut Vec<DocLine>) {
     }
 }
 
-/// The line that `[doc = "text"]` stands for.
+/// Converts a `[doc = "text"]` attribute to the comment line that it represents.
 fn doc_line(group: &Group) -> Option<DocLine> {
     if group.delimiter() != Delimiter::Bracket {
         return None;

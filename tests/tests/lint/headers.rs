@@ -1,4 +1,4 @@
-//! Every file begins with a header that says what the file is.
+//! Checks that every file begins with a header comment that describes it.
 
 use crate::sources::{Source, assert_none, sources};
 

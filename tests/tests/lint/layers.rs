@@ -28,7 +28,7 @@ fn listed(lib: &str) -> Option<Vec<String>> {
         match line.strip_prefix("//! - ") {
             Some(entry) => {
                 let names = entry.split(':').next().unwrap_or_default();
-                // In "`a`, `b`", every second part is a name.
+                // Splitting "`a`, `b`" on backticks yields a name at every other position.
                 layers.extend(names.split('`').skip(1).step_by(2).map(str::to_string));
             }
             // A continuation of the previous entry.
@@ -114,7 +114,8 @@ fn imports_point_to_lower_layers() {
     assert_none(crates().iter().flat_map(check).collect());
 }
 
-/// The findings for a crate with three files: `lib.rs` has this list and these modules.
+/// Returns the findings for a three-file crate whose `lib.rs` has the given layer list and module
+/// declarations.
 #[cfg(test)]
 fn found(list: &str, modules: &str, log: &str, apply: &str) -> Vec<String> {
     let lib = format!("//! An example.\n//!\n{TITLE}\n{list}\n//! The end.\n\n{modules}\n");

@@ -1,4 +1,5 @@
-//! Lengths: a file can be read in one sitting, a function on one screen.
+//! Enforces length limits, so that a file can be read in one sitting and a function fits on one
+//! screen.
 //!
 //! A function's length is counted from its signature to its closing brace. Out of scope: functions
 //! inside macros, which rustfmt also ignores.
@@ -9,10 +10,10 @@ use syn::{Block, Signature};
 use crate::sources::{Source, assert_none, root, sources};
 use crate::syntax::parsed;
 
-/// Longest file, tests included.
+/// Maximum lines per file, including tests.
 const FILE_LINES_MAX: usize = 500;
 
-/// Longest function, tests included.
+/// Maximum lines per function. Also applies to tests.
 const FUNCTION_LINES_MAX: usize = 70;
 
 /// The pages that a newcomer reads first, each with its line limit.

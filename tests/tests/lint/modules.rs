@@ -41,7 +41,7 @@ pub struct Import {
     /// The import as written in the file.
     pub text: String,
     pub to: String,
-    /// The top-level modules of both; none for the root's file.
+    /// The top-level modules of the importing and imported files, or `None` for the crate root.
     pub layers: (Option<String>, Option<String>),
 }
 
@@ -122,7 +122,7 @@ impl ModuleTree {
         self.modules.insert(path, module);
     }
 
-    /// Every import of a file from another one, sorted.
+    /// Returns all imports between files, sorted.
     pub fn imports(&self) -> Vec<Import> {
         let mut found = BTreeSet::new();
         for (path, module) in &self.modules {
@@ -192,7 +192,7 @@ impl ModuleTree {
         }
     }
 
-    /// The meaning of a name in a module: a child, an item, a binding, or a name from a glob.
+    /// Resolves a name in a module to a child module, an item, a binding or a glob import.
     fn named(&self, module: &ModulePath, name: &str, tried: &mut Tried) -> Option<Target> {
         let found = self.modules.get(module)?;
         let child = [&module[..], &[name.to_string()]].concat();
@@ -229,7 +229,8 @@ impl ModuleTree {
     }
 }
 
-/// The name that an item declares; none for `use`, `mod`, `impl` and calls of macros.
+/// Returns the name that an item declares, or `None` for `use`, `mod`, `impl` and macro
+/// invocations.
 fn name_of(item: &syn::Item) -> Option<String> {
     use syn::Item;
     let ident = match item {
@@ -247,7 +248,8 @@ fn name_of(item: &syn::Item) -> Option<String> {
     Some(ident.to_string())
 }
 
-/// Files of a crate, and the imports that must be found in them: `from:line text -> to`.
+/// Checks that a crate with these files has the expected imports, each written as `from:line text
+/// -> to`.
 #[cfg(test)]
 fn check(files: &[(&str, &str)], expected: &[&str]) {
     let tree = ModuleTree::read(&CrateSources::of(files), "lib.rs");

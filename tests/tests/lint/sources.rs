@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 /// A file of the project.
 #[derive(Clone, Debug)]
 pub struct Source {
-    /// Relative to the repository, with `/`.
+    /// The path relative to the repository root, with `/` as the separator.
     pub path: String,
     pub text: String,
 }
@@ -83,8 +83,8 @@ fn crate_in(directory: &str, sources: &[Source]) -> CrateSources {
     }
 }
 
-/// Calls `see` with each file under `directory`, which is empty or ends with `/`. Sorted, without
-/// hidden directories and build outputs.
+/// Calls `see` for each file under `directory` in sorted order, skipping hidden directories and
+/// build outputs. `directory` must be empty or end with `/`.
 fn walk(root: &Path, directory: &str, see: &mut impl FnMut(&str)) {
     let entries = fs::read_dir(root.join(directory)).unwrap();
     let name = |entry: fs::DirEntry| entry.file_name().into_string().unwrap();

@@ -1,4 +1,5 @@
-//! Syntax for the rules: parsed files, attributes that mark test code, tokens of macros.
+//! Syntax helpers for the lint rules: parsing files, recognizing test attributes and scanning macro
+//! tokens.
 //!
 //! Line numbers match the source file. A parse error fails the test, because rustc would also
 //! reject the file.
@@ -7,15 +8,15 @@ use proc_macro2::{TokenStream, TokenTree};
 use syn::punctuated::Punctuated;
 use syn::{Attribute, Meta, Token};
 
-/// The syntax of a file.
+/// Parses a file into a syntax tree.
 pub fn parsed(path: &str, text: &str) -> syn::File {
     syn::parse_file(text).unwrap_or_else(|error| {
         panic!("{path}:{}: the file cannot be parsed: {error}", error.span().start().line)
     })
 }
 
-/// Returns true if an item with these attributes exists in tests only: `#[test]`, `#[cfg(test)]`,
-/// or `#[cfg(all(test, ...))]`. An item of `cfg(any(test, ...))` exists elsewhere too.
+/// Returns true if these attributes make an item test-only: `#[test]`, `#[cfg(test)]` or
+/// `#[cfg(all(test, ...))]`. An item with `cfg(any(test, ...))` is also compiled outside tests.
 pub fn is_test(attributes: &[Attribute]) -> bool {
     attributes.iter().any(|attribute| match &attribute.meta {
         Meta::Path(path) => path.is_ident("test"),

@@ -1,4 +1,4 @@
-//! The weight of the client: the crates that an application compiles because it links
+//! Limits the client's dependency footprint: the crates that an application must compile to use
 //! `aspen-client`.
 //!
 //! Enforces the bound in `docs/guides/rust-client.md`. Most crates come from iroh, whose relays
@@ -10,10 +10,12 @@ use std::process::Command;
 
 use crate::sources::root;
 
-/// The bound. A new dependency of `core`, `net` or `client` that exceeds it needs a reason.
+/// The maximum number of crates. A new dependency of `core`, `net` or `client` that exceeds this
+/// limit must be justified.
 const CRATES_MAX: usize = 248;
 
-/// Returns name and version of each crate that the client needs on this machine, its own included.
+/// Returns the name and version of each crate that the client needs on this platform, including the
+/// client itself.
 fn crates_of_the_client() -> BTreeSet<String> {
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".into());
     let args = "tree --offline --locked --package aspen-client --edges normal --prefix none";

@@ -30,20 +30,22 @@ pub const SHARDS: u16 = 2;
 /// The generator's start time on its node's clock: January 1, 2026.
 pub const BASE: u64 = 1_767_225_600_000;
 
-/// The clock for a read-only run: entry time does not advance, and nothing is due.
+/// The clock setting for a read-only run. It is early enough that entry time does not advance and
+/// nothing becomes due.
 pub const BEFORE: u64 = BASE - DAY;
 
 /// A minute, and a day, in milliseconds.
 pub const MINUTE: u64 = 60_000;
 pub const DAY: u64 = 24 * 60 * MINUTE;
 
-/// The first run of the schedule, after [`BASE`].
+/// The delay from [`BASE`] until the schedule first runs.
 pub const SCHEDULE_AFTER: u64 = 10 * MINUTE;
 
-/// Requests of that session whose outcomes are kept; the one after them sends the first part.
+/// The number of requests in the stored session whose outcomes are retained. The next request sends
+/// the first part of the upload.
 pub const DELIVERED: u64 = 3;
 
-/// Where the first part of the upload ends.
+/// The size of the upload's first part.
 const PART_BYTES: usize = 6_000;
 
 /// Number of key pairs written by cross-shard transactions.
@@ -62,12 +64,12 @@ pub fn tags() -> Vec<String> {
 /// The bank component, with a different hash for each `version`.
 pub fn bank(version: u8) -> Bytes {
     let mut bytes = include_bytes!("../../../host/functions/tests/golden/bank.wasm").to_vec();
-    // A custom section: its size, then the length of its name, the name, and the content.
+    // Append a custom section: size, name length, name and content.
     bytes.extend([0, 3, 1, b'v', version]);
     bytes.into()
 }
 
-/// The text of an account's name, and an amount, as arguments.
+/// Returns a tagged account name as a call argument.
 pub fn account(tag: &str, name: &str) -> Val {
     Val::String(format!("{tag}{name}"))
 }
@@ -79,7 +81,8 @@ pub fn reported(sequence: u64) -> Command {
     Command::Transact(Transact::writes([WriteOp::set(key, value)]))
 }
 
-/// The first part of the upload, which is already stored, or the second.
+/// Returns the command for the upload's first part, which is already stored, or for its second
+/// part.
 pub fn part(is_first: bool) -> Command {
     let whole = bank(3);
     let (start, end) = if is_first { (0, PART_BYTES) } else { (PART_BYTES, whole.len()) };
@@ -91,7 +94,7 @@ pub fn part(is_first: bool) -> Command {
     })
 }
 
-/// One value for both keys of a pair, one of which lives on each shard.
+/// Returns a transaction that writes the same value to both keys of a pair, one on each shard.
 pub fn pair(pair: usize, value: u64) -> Transact {
     let key = |tag: &String| Key::try_from(format!("{tag}across/{pair}").as_str()).unwrap();
     let value = Value::try_from(value.to_string().as_str()).unwrap();

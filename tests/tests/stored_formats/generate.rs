@@ -6,8 +6,8 @@
 //! interrupted   `stopped` reopened, then stopped during cross-shard transactions
 //! ```
 //!
-//! Inspects each directory's files to check that it matches its name, and checks that reading it
-//! back gives what the original node reported.
+//! Inspects each directory's files to check that they are in the state that its name describes, and
+//! checks that reading it back gives what the original node reported.
 
 use std::fs;
 use std::path::Path;
@@ -29,7 +29,8 @@ pub enum Kind {
     Interrupted,
 }
 
-/// Entries between two snapshots while the store is filled: fewer than a shard gets.
+/// The number of entries between snapshots while the store is being filled. Every shard receives
+/// more than this, so each takes a snapshot.
 const SNAPSHOT_INTERVAL: u64 = 25;
 
 /// Idle time that a node needs to finish its background sweeps.
@@ -44,7 +45,7 @@ const TRIES_MAX: usize = 50;
 impl Kind {
     pub const ALL: [Kind; 3] = [Kind::Stopped, Kind::Killed, Kind::Interrupted];
 
-    /// The name of its files.
+    /// Returns the base name of the files for this kind of directory.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Stopped => "stopped",

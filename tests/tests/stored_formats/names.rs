@@ -41,7 +41,7 @@ use aspen_protocol::{
 };
 use aspen_tests::serialized::names;
 
-/// A line for each type: its name, and the names in it.
+/// Returns one line per type, with the type's name and its field or variant names.
 fn lines() -> String {
     macro_rules! lines {
         ($($ty:ident)*) => {

@@ -16,13 +16,15 @@ use std::path::Path;
 
 const MAGIC: &[u8] = b"aspen directory\n";
 
-/// The number of zeros that ends a run, slightly more than a run's overhead.
+/// The number of consecutive zeros that ends a run of data. It is slightly more than the overhead
+/// of encoding a new run.
 const GAP: usize = 16;
 
-/// Names that belong to a process and not to the node.
+/// Directory entries that are omitted because they belong to a running process rather than to the
+/// node's data.
 const LEFT_OUT: [&str; 2] = ["lock", "modules"];
 
-/// Files by their names within a directory.
+/// File contents, keyed by path within a directory.
 pub type Files = BTreeMap<String, Vec<u8>>;
 
 /// Reads the files in a directory recursively.
@@ -66,7 +68,7 @@ pub fn pack(files: &Files) -> Vec<u8> {
     packed
 }
 
-/// The next bytes that are not zero, up to a gap.
+/// Finds the next run of data, from the next nonzero byte up to a gap of zeros.
 fn run(bytes: &[u8], at: usize) -> Option<(usize, usize)> {
     let start = at + bytes[at..].iter().position(|byte| *byte != 0)?;
     let (mut end, mut next) = (start + 1, start + 1);
@@ -79,7 +81,7 @@ fn run(bytes: &[u8], at: usize) -> Option<(usize, usize)> {
     Some((start, end))
 }
 
-/// Writes the files that were packed into `directory`.
+/// Extracts the packed files into `directory`.
 pub fn unpack(mut packed: &[u8], directory: &Path) {
     assert_eq!(take(&mut packed, MAGIC.len()), MAGIC, "a packed directory");
     while !packed.is_empty() {

@@ -18,7 +18,7 @@ use aspen_tests::lone_node::Store;
 use crate::content::{DELIVERED, reported, tags};
 use crate::generate::Kind;
 
-/// Longest value that is written out.
+/// The maximum length of a value that is shown in full.
 const SHOWN_BYTES_MAX: usize = 32;
 
 /// Returns the full description. An interrupted store first resolves its cross-shard transactions
@@ -64,7 +64,7 @@ pub async fn content(store: &Store, with_revisions: bool) -> String {
     text
 }
 
-/// All records, with the leases of those that have one.
+/// Lists all records, each with its lease if it has one.
 async fn records(store: &Store, with_revisions: bool) -> String {
     let (client, mut text) = (&store.client, String::new());
     for item in client.scan_all(KeyRange::all(), ScanOptions::default()).await.unwrap() {
@@ -93,8 +93,8 @@ fn shown(value: &[u8]) -> String {
     }
 }
 
-/// The keys that conflict with an initial read of the deleted range: recreated keys and retained
-/// deletions.
+/// Lists the keys that conflict with a read of the deleted range at revision 0: recreated keys and
+/// retained tombstones.
 async fn removed(store: &Store, shard: ShardId, tag: &str) -> String {
     let (start, end) = (format!("{tag}gone/"), format!("{tag}gone0"));
     let range = KeyRange { start: start.into(), end: Some(end.into()) };

@@ -11,7 +11,7 @@ use rusqlite::Connection;
 use crate::content::SHARDS;
 use crate::unpack_newest;
 
-/// The remedy that every refusal names.
+/// The remedy that every format error must mention.
 const REMEDY: &str = aspen_core::codec::FORMAT_REMEDY;
 
 /// Returns the error for opening a directory, and checks that `file` is unchanged.

@@ -1,4 +1,5 @@
-//! Uses a golden directory: the store resumes where the earlier build left off, stops and reopens.
+//! Checks that a store opened from a golden directory resumes where the earlier build left off, and
+//! can then be stopped and reopened.
 //!
 //! Checks that leases, sessions, uploads, schedules and functions work both before and after their
 //! deadlines, and that old changes are readable. Out of scope: completeness (`reading.rs`).
@@ -18,8 +19,8 @@ use crate::content::{
 use crate::generate::Kind;
 use crate::reading;
 
-/// Exercises the directory, closes it, and reopens it twice: as before, and as an application
-/// would.
+/// Exercises the store, closes it, and reopens it twice: first through the test harness, then as an
+/// application would.
 pub async fn continues(store: Store, path: &Path, kind: Kind) {
     let client = &store.client;
     if kind == Kind::Interrupted {
@@ -83,7 +84,7 @@ async fn versions(store: &Store, key: &str) -> Result<Vec<ChangeSet>, Error> {
     Ok(all)
 }
 
-/// Both keys of a pair have the same value, or neither exists.
+/// Checks that either both keys of a pair have the same value or neither exists.
 async fn whole_pair(store: &Store, n: usize) {
     let mut values = vec![];
     for tag in tags() {

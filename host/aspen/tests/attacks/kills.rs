@@ -35,7 +35,7 @@ async fn process_cluster_killed_200_times_loses_and_duplicates_nothing() {
             let victims = victims(&mut choices);
             nodes.kill(&victims);
             kills += victims.len();
-            // Mostly too short for an election, sometimes long enough.
+            // The pause is usually, but not always, too short for an election to complete.
             rest(&mut choices, 300).await;
             for victim in victims {
                 nodes.restart(victim);
@@ -70,7 +70,7 @@ async fn process_multipart_upload_resumes_after_every_node_is_killed() {
             *kills += 1;
         }
     };
-    // The last kill is between the last part and the end.
+    // The final kill occurs after the last part is sent but before the upload completes.
     let size = 4 * KILL_EVERY_BYTES as usize;
     let bank = component("bank");
     let padding = size - bank.len() - 8;

@@ -63,7 +63,7 @@ impl Namespaces {
         self.address(4 * node as u8 + 2)
     }
 
-    /// The only address that all nodes reach.
+    /// The only address that is reachable from all nodes.
     pub fn relay(&self) -> Ipv4Addr {
         self.address(253)
     }

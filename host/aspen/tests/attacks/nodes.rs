@@ -32,10 +32,10 @@ pub struct Nodes {
     nodes: Vec<Node>,
 }
 
-/// A node, whether it runs or not.
+/// A node, which may be running or stopped.
 struct Node {
     dir: PathBuf,
-    /// The network namespace it starts in, if not that of the test.
+    /// The network namespace in which the node starts, if different from the test's.
     namespace: Option<String>,
     process: Option<Process>,
 }
@@ -118,7 +118,7 @@ impl Nodes {
         let mut out = BufReader::new(child.stdout.take().unwrap());
         let (reported, ready) = mpsc::channel();
         *process = Some(Process { child, ready });
-        // Ends with the process.
+        // This thread exits when the process does.
         std::thread::spawn(move || {
             let mut line = String::new();
             if out.read_line(&mut line).is_ok() && line.starts_with("ready") {
@@ -291,7 +291,8 @@ impl Drop for Nodes {
     }
 }
 
-/// A loopback address for one cluster of this process: 127.64.0.0/10, by process id and count.
+/// Returns a unique loopback address for a cluster in 127.64.0.0/10, derived from the process id
+/// and a counter.
 pub fn own_address() -> Ipv4Addr {
     static CLUSTERS: AtomicU8 = AtomicU8::new(1);
     let [_, _, high, low] = std::process::id().to_be_bytes();

@@ -1,4 +1,4 @@
-//! SIGSTOP and SIGCONT: processes that are suspended without knowing it.
+//! Suspends and resumes nodes with SIGSTOP and SIGCONT, so that they are unaware of the pause.
 //!
 //! A paused leader resumes with queued requests, believing that it is still the leader. A read
 //! served from its local state would miss the new leader's commits. The history check detects this
@@ -19,15 +19,15 @@ const CLIENTS: u64 = 6;
 
 /// The nodes that are paused in a round.
 enum Victims {
-    /// The leader, for some time.
+    /// Pauses the leader for a while.
     Leader,
-    /// The leader, until clients make progress with a new leader.
+    /// Pauses the leader until clients make progress with a new leader.
     LeaderUntilDeposed,
-    /// One follower, for some time. The cluster remains available.
+    /// Pauses one follower for a while. The cluster remains available.
     Follower,
-    /// Both followers, for some time. Nothing commits.
+    /// Pauses both followers for a while, so nothing can commit.
     Followers,
-    /// All, for some time.
+    /// Pauses all nodes for a while.
     All,
 }
 

@@ -6,9 +6,9 @@
 //!                      everybody knows      answers find their way back
 //! ```
 //!
-//! A node advertises the address of its front and listens on a socket that only the relay can
-//! reach. Every datagram therefore passes through the relay, which identifies the node pair from
-//! the sender. Partitions are one-way or two-way, and do not affect clients.
+//! Each node advertises the address of a relay socket (its "front") and listens on a socket that
+//! only the relay can reach. Every datagram therefore passes through the relay, which identifies
+//! the node pair from the sender. Partitions are one-way or two-way, and do not affect clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -26,11 +26,11 @@ const DATAGRAM_BYTES_MAX: usize = 2_048;
 /// Network fault rates, as percentages of datagrams.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Weather {
-    /// Lost.
+    /// Percentage of datagrams that are dropped.
     pub lost: u64,
-    /// Sent twice.
+    /// Percentage of datagrams that are duplicated.
     pub doubled: u64,
-    /// Delayed by up to `delay_ms`, and therefore reordered.
+    /// Percentage of datagrams that are delayed by up to `delay_ms`, and therefore reordered.
     pub delayed: u64,
     /// The longest delay.
     pub delay_ms: u64,
@@ -46,7 +46,7 @@ pub struct Relay {
 struct Net {
     /// The address of each node's own socket, once the node is started.
     nodes: Vec<Option<SocketAddr>>,
-    /// Pairs of nodes, from and to, between which nothing passes.
+    /// Blocked links, as (source, destination) pairs of nodes.
     cuts: BTreeSet<(usize, usize)>,
     weather: Weather,
     choices: Choices,
@@ -99,7 +99,7 @@ impl Relay {
     }
 }
 
-/// The socket at which datagrams to one node arrive.
+/// The relay socket that receives datagrams addressed to one node.
 struct Front {
     node: usize,
     socket: Arc<UdpSocket>,
@@ -129,7 +129,7 @@ impl Front {
         }
     }
 
-    /// Passes on the datagrams that the node sends back on one flow.
+    /// Forwards the node's replies on one flow.
     fn answers(
         &self,
         flow: Arc<UdpSocket>,
@@ -159,7 +159,7 @@ async fn pass(
     let fate = lock(net).fate(pair);
     for delay_ms in fate {
         if delay_ms == 0 {
-            // Lost if it cannot be sent, as any datagram may be.
+            // Treat a send failure as ordinary packet loss.
             let _ = socket.send_to(datagram, to).await;
             continue;
         }
@@ -176,7 +176,8 @@ impl Net {
         self.nodes.iter().position(|node| *node == Some(socket))
     }
 
-    /// The delay of each copy of a datagram: none if it is lost.
+    /// Returns a delay for each copy of a datagram to deliver. The result is empty if the datagram
+    /// is dropped.
     fn fate(&mut self, pair: (Option<usize>, Option<usize>)) -> Vec<u64> {
         let is_cut = matches!(pair, (Some(from), Some(to)) if self.cuts.contains(&(from, to)));
         let Weather { lost, doubled, delayed, delay_ms } = self.weather;

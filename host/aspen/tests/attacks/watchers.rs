@@ -1,4 +1,5 @@
-//! Watchers on a hot key that are killed along with nodes, stall, or fall behind retention.
+//! Tests watchers of a hot key when they are killed along with nodes, stall, or fall behind the
+//! retention window.
 
 use std::io::{BufRead, BufReader, Read};
 use std::ops::RangeInclusive;
@@ -59,7 +60,7 @@ impl Drop for Watcher {
     }
 }
 
-/// Writes the key until the result is dropped.
+/// Writes the key repeatedly until the returned handle is dropped.
 fn heat(client: &Client) -> JoinSet<()> {
     let write = |client: Client| async move {
         loop {

@@ -116,7 +116,7 @@ fn process_address_changes_need_only_one_stable_node() {
     let directory = tempfile::tempdir().unwrap();
     let dirs = directories(directory.path(), 3);
     drop(cluster(&dirs, &["127.0.0.1:0"; 3]));
-    // The second and the third learn of each other from the first.
+    // The second and third nodes discover each other through the first.
     let start = |dir: &Path, more: &[&str]| {
         Server::start(&[&["node", "--data", path(dir)][..], more].concat())
     };

@@ -279,7 +279,7 @@ fn process_backup_with_expiring_keys_is_restored() {
     }
     let directory = tempfile::tempdir().unwrap();
     let (backup, data) = (directory.path().join("backup"), directory.path().join("node"));
-    // As if the first attempt had been killed before it had a manifest.
+    // Simulate a first attempt that was killed before it wrote a manifest.
     std::fs::create_dir(&backup).unwrap();
     std::fs::write(backup.join("shard-0.leases.gz"), "").unwrap();
     std::fs::write(backup.join("begun.new"), "{").unwrap();
@@ -369,7 +369,7 @@ fn kill_until_complete(dir: &Path, args: &[&str], is_complete: impl Fn() -> bool
     panic!("{args:?} did not exit");
 }
 
-/// Sends Ctrl-C to a slow backup as soon as it has begun. Returns its output and its errors.
+/// Sends Ctrl-C to a slow backup as soon as it has started. Returns its stdout and stderr.
 fn interrupt(command: &mut Command, has_begun: impl Fn() -> bool) -> (String, String) {
     command.args(["--rate", "64KiB"]).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut process = command.spawn().unwrap();
@@ -378,7 +378,7 @@ fn interrupt(command: &mut Command, has_begun: impl Fn() -> bool) -> (String, St
     }
     Command::new("kill").args(["-INT", &process.id().to_string()]).status().unwrap();
     let mut ended = process.wait_with_output().unwrap();
-    // An archive is binary.
+    // The output may be a binary archive.
     let output = String::from_utf8_lossy(&std::mem::take(&mut ended.stdout)).into_owned();
     let (code, _, errors) = reported(ended);
     assert_eq!(code, 1, "{errors}");
@@ -417,7 +417,7 @@ fn process_backup_resumes_at_the_same_timestamp_after_a_kill() {
     let restore = ["backup", "restore", path(&backup), "--data", path(&data)];
     let start = ["node", "--data", path(&data)];
     kill_until_complete(&data, &restore, || {
-        // A node that starts must have everything: that is checked below.
+        // If the node starts, the restore must be complete. This is verified below.
         let Err(errors) = Server::try_start(&start) else { return true };
         let is_node = data.join("node.json").exists();
         assert!(!is_node || errors.contains("rerun `aspen backup restore`"), "{errors}");

@@ -1,4 +1,4 @@
-//! Directories that a node must refuse, and what it leaves in them.
+//! Tests which data directories a node must reject, and what state it leaves them in.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

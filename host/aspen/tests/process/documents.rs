@@ -18,7 +18,7 @@ same() { [ "$1" = "$2" ] || { echo "expected $2, got $1"; exit 1; }; }
 const CLUSTER: &str =
     "aspen dev --nodes 3 &\nuntil aspen status > /dev/null 2>&1; do sleep 1; done\n";
 
-/// Defines one test per page, given the script that establishes the page's prerequisites.
+/// Defines one test per page, given a script that sets up the page's prerequisites.
 macro_rules! pages {
     ($($name:ident: $page:literal, $setup:expr;)*) => {$(
         #[test]
@@ -172,7 +172,7 @@ fn run(page: &str, before: &str) {
     }
     let binaries = Path::new(ASPEN).parent().unwrap().display();
     bash.env("PATH", format!("{binaries}:{}", std::env::var("PATH").unwrap()));
-    // The functions of all pages need the same crates.
+    // Share one target directory, because the functions on all pages depend on the same crates.
     bash.env("ASPEN_TARGET_DIR", guests()).env("CARGO_TARGET_DIR", guests());
     let output = bash.output().unwrap();
     let printed = [output.stdout, output.stderr].concat();
@@ -184,7 +184,7 @@ fn installs_aspen(line: &str) -> bool {
     ["rustup ", "cargo build ", "export PATH="].iter().any(|start| line.starts_with(start))
 }
 
-/// A line of the script, with a comparison if the page says what the line prints.
+/// Returns a script line, adding an output check if the page specifies the expected output.
 pub fn checked(line: &str) -> String {
     let prints =
         ["aspen get ", "aspen call ", "aspen query "].iter().any(|start| line.starts_with(start));

@@ -1,4 +1,5 @@
-//! A restore reproduces the cluster at a point in time, and a verified backup is restorable.
+//! Checks that a restore reproduces the cluster as of a point in time, and that a verified backup
+//! can be restored.
 
 use std::path::Path;
 use std::time::Duration;

@@ -145,7 +145,7 @@ fn process_continuous_backup_restores_any_point_in_time() {
     write(&node, 0, &lease);
     let mut follower = Some(Follower::start_after_kill(&node, &backup));
     let mut moments = vec![];
-    // It resumes after a kill at any point, and the next full backup leaves no gap.
+    // The backup resumes after being killed at any point, and the next full backup leaves no gap.
     for round in 1..4 {
         let running = follower.take().unwrap_or_else(|| Follower::start(&node, &backup, &[]));
         let killed = running.kill_within(500);

@@ -109,7 +109,8 @@ fn process_fault_is_described_and_counted_separately() {
 fn process_dev_refuses_calls_with_keys_of_several_tags() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("cluster");
-    // On one shard every call would work by luck.
+    // With a single shard, every call would otherwise succeed simply because all keys are
+    // colocated.
     let server = Server::start(&["dev", path(&dir), "--shards", "1"]);
     let file = component(directory.path(), "deep");
     assert_eq!(run(&dir, &["upload", path(&file), "--name", "f"]).0, 0);
@@ -159,7 +160,7 @@ fn process_dry_run_replays_past_calls() {
         .0,
         0
     );
-    // It ends when the schedule has run.
+    // The watch exits once the schedule has run.
     node.does("watch account/dan --from start --commits 1 --json --timeout 60s");
     let before = node.ok(&["scan", "--json"]);
 

@@ -1,4 +1,5 @@
-//! Tenant isolation on the command line: tickets of nodes, rotation, side paths, and a restore.
+//! Tests tenant isolation on the command line: node tickets, rotation, indirect access paths, and
+//! restore.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -116,7 +117,7 @@ fn process_restore_keeps_the_owners_of_leases_and_the_scope_of_deployers() {
     assert_eq!(with(&ada, &revoke).0, 0);
 }
 
-/// Waits until the schedule of this name is paused, and returns its number of runs.
+/// Waits until the named schedule is paused, and returns its run count.
 fn wait_until_paused(ticket: &str, name: &str) -> Json {
     let begun = Instant::now();
     loop {
@@ -179,7 +180,7 @@ fn process_restore_keeps_same_named_tenant_schedules_and_reports_limits() {
     node.does(&format!("upload {} --name bank", bank(&node)));
     node.does("auth role app deploy:job* call:bank");
     let eve = node.does("auth add eve --role app --budget 700 --expires 30d");
-    // Both shards have some of these keys.
+    // These keys span both shards.
     for key in 'a'..='l' {
         assert_eq!(
             with(&eve, &format!("function schedule job --in 5h bank touch --key {key}")).0,

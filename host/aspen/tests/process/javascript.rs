@@ -13,7 +13,7 @@ const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../bindings/nodejs")
 pub const TOOLS: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/node-tools/node_modules");
 
-/// True if there is a Node.js that can use the package.
+/// Returns true if a compatible version of Node.js is installed.
 pub fn has_node() -> bool {
     let new_enough = "process.exit(Number(parseInt(process.versions.node) < 20))";
     let found = Command::new("node").args(["-e", new_enough]).status();

@@ -14,7 +14,8 @@ fn start(dir: &std::path::Path, args: &[&str]) -> Server {
     Server::start(&[&["node", "--data", path(dir)], args].concat())
 }
 
-/// Loses n3, lets n4 join with `options`, and loses n4. The other two must stay in control.
+/// Kills n3, joins n4 with `options`, and then kills n4. The two remaining nodes must retain
+/// quorum.
 fn lose_the_replacement(options: &[&str], before_its_loss: impl Fn(&[PathBuf])) {
     let (_root, dirs) = directories(4);
     let mut servers = cluster(&dirs[..3], "2", "3");
@@ -37,8 +38,8 @@ fn process_cluster_survives_a_replacement_that_dies_immediately() {
 #[test]
 fn process_cluster_survives_a_joining_node_dying_while_another_is_down() {
     lose_the_replacement(&[], |dirs| {
-        // These wait for the new node's replica of the system group, and then give its leader
-        // several rounds in which to make it a voter.
+        // These commands wait for the new node's replica of the system group, and then give the
+        // group's leader several rounds in which to promote it to voter.
         for role in ["a", "b"] {
             ok(&dirs[3], &["auth", "role", role, "read"]);
         }
@@ -61,7 +62,8 @@ fn process_cluster_repairs_a_follower_that_is_restored_from_an_older_copy() {
     copy(&dirs[restored], &older);
     let follower = start(&dirs[restored], &[]);
     ok(&dirs[leader], &["put", "k1", "later"]);
-    // The follower has applied the write, and the next one shows that the leader knows so.
+    // Wait for the follower to apply the write. The next write then proves that the leader has
+    // received its acknowledgment.
     until_healthy(&dirs[leader]);
     servers[other].take().unwrap().interrupt();
     ok(&dirs[leader], &["put", "k2", "later"]);

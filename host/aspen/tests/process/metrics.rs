@@ -99,7 +99,7 @@ fn process_metrics_are_accepted_by_production_tools() {
 
 /// Has node_exporter collect the files in a directory, as it would in production.
 fn collect(directory: &Path) {
-    // A port that was free just now.
+    // Pick a port that is currently free.
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let mut exporter = Command::new("prometheus-node-exporter");
     exporter.args(["--collector.disable-defaults", "--collector.textfile"]);

@@ -23,7 +23,7 @@ fn process_doctor_inspects_a_stopped_node_and_suggests_a_remedy() {
     let (code, report, errors) = doctor(&dir);
     assert_eq!((code, &errors[..]), (0, ""));
     assert!(report.contains("\ns0 ") && report.ends_with("no problems found"), "{report}");
-    // The time that the clock is compared with.
+    // The report includes the timestamp against which the clock is checked.
     let report: Json = run(&dir, &["cluster", "doctor", path(&dir), "--json"]).1.parse().unwrap();
     assert!(u128::from(report["time_ms"].as_u64().unwrap()) >= before, "{report}");
 

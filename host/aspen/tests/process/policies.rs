@@ -60,7 +60,7 @@ fn process_function_knows_the_principal_of_its_caller() {
     {
         assert_eq!(with(&ada, line).1, r#"(some("ada"), ["till"])"#, "{line}");
     }
-    // Other roles with the same permissions.
+    // Switch to a different set of roles that grants the same permissions.
     node.does("auth change ada --role till --role clerk");
     assert_eq!(with(&ada, "call who run --key k").1, r#"(some("ada"), ["clerk", "till"])"#);
 }
@@ -176,7 +176,7 @@ fn process_invitation_admits_one_node_once() {
     refused("other", &named, "requires the permission join:");
     let _third = join("n3", &named).unwrap();
 
-    // The disk of a removed node has its key and its ticket.
+    // A removed node's disk still contains its key and ticket.
     assert_eq!(node.run(&["cluster", "remove-node", "2", "--force"]).0, 0);
     second.kill();
     std::fs::create_dir(node.file("again")).unwrap();
@@ -304,7 +304,7 @@ fn process_prefix_budget_throttles_all_clients_on_that_prefix_only() {
     node.does("auth budget slow/* 1");
     let node = node.crash();
     assert!(with(&eve, "get slow/a").2.contains("access denied"));
-    // 256 units: the bucket is empty for minutes.
+    // This write costs 256 units, which leaves the token bucket empty for minutes.
     node.with_client(async |client| client.put("slow/a", vec![7; 1 << 20]).await.unwrap());
     for line in ["get slow/b", "put slow/b 1", "scan slow/x", "watch slow/"] {
         let (code, _, errors) = with(&ada, line);
@@ -314,7 +314,8 @@ fn process_prefix_budget_throttles_all_clients_on_that_prefix_only() {
         "upload {} --name who",
         write(&node, "who.wasm", wat::parse_str(WHO).unwrap())
     ));
-    // The function's key scope decides, regardless of the key that the caller passes.
+    // The function's key scope determines whether the budget applies, regardless of the key that
+    // the caller passes.
     for (key_scope, key, counts) in [
         ("slow/x*", "k", true),
         ("other*", "slow/a", false),

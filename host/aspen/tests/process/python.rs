@@ -12,7 +12,7 @@ pub const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../bindings/pyth
 
 const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/python-tools/bin");
 
-/// True if there is a Python that can use the package.
+/// Returns true if a compatible version of Python is installed.
 pub fn has_python() -> bool {
     let new_enough = "import sys; sys.exit(sys.version_info < (3, 10))";
     let found = Command::new("python3").args(["-c", new_enough]).status();
@@ -61,7 +61,7 @@ pub fn assemble(directory: &Path) {
     assert_eq!(code, 0, "{errors}");
 }
 
-/// Runs the example `shop` with its service in a language.
+/// Runs the `shop` example with its service implemented in the given language.
 pub fn run_shop(language: &str, ticket: &Path, env: &[(&str, PathBuf)]) {
     let script = Path::new(PACKAGE).join("../../../examples/shop/run.sh");
     let mut command = Command::new("sh");

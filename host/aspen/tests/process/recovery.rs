@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use crate::backup::{ok, records, restored};
 use crate::server::{Server, path, run};
 
-/// Returns the data directories of some nodes, and the directory that holds them.
+/// Returns data directories for the given number of nodes, along with their parent directory.
 pub fn directories(nodes: usize) -> (TempDir, Vec<PathBuf>) {
     let root = tempfile::tempdir().unwrap();
     let dirs = (1..=nodes).map(|n| root.path().join(format!("n{n}"))).collect();
@@ -148,7 +148,8 @@ fn process_recovery_needs_no_change_log_and_runs_no_schedule() {
     ok(dir, &["cluster", "retention", "--time", "0"]);
     ok(dir, &["function", "schedule", "each", "bank", "touch", "--key", "k", "--every", "1s"]);
     servers.remove(0).kill();
-    // The schedule is due during each later attempt. All of them must find the same state.
+    // The schedule is overdue during every later attempt, but all attempts must still recover the
+    // same state.
     let begun = Instant::now();
     let manifest = || {
         let (code, _, report) = run(dir, &["backup", "from-node", path(dir), path(&backup)]);

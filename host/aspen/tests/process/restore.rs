@@ -77,7 +77,7 @@ fn process_restore_pauses_schedules_until_they_are_unpaused() {
     node.does(&format!("upload {bank} --name bank"));
     node.does("function schedule opening --in 5h bank open ada 7 --key account/ada");
     node.does(&format!("backup {backup}"));
-    // As if the backup were six hours old: the call is due.
+    // Make the backup appear six hours old, so that the scheduled call is due.
     let file = node.file("backup/manifest.json");
     let mut manifest: Json = std::fs::read_to_string(&file).unwrap().parse().unwrap();
     manifest["schedules"][0]["due"] = json!(manifest["time"].as_u64().unwrap() - 3_600_000);
@@ -186,7 +186,8 @@ fn process_consumer_resumes_after_a_restore_without_silently_skipping_changes() 
     );
     ["fast", "slow"].iter().for_each(|name| assert_eq!(consume(&new, name).unwrap(), "order/3"));
 
-    // With new revisions, it is unknown which keys were delivered.
+    // This restore assigns new revisions, so there is no way to know which keys were already
+    // delivered.
     Node::restore(&format!("{backup} --shards 1")).fails(
         "cluster unpause",
         1,

@@ -46,7 +46,7 @@ impl Server {
         let mut child = command.spawn().unwrap();
         let (said, errors) = mpsc::channel();
         let stderr = BufReader::new(child.stderr.take().unwrap());
-        // The thread ends with the process; a test need not listen.
+        // The thread exits when the process does, so tests do not have to read its output.
         std::thread::spawn(move || {
             stderr.lines().map_while(Result::ok).try_for_each(|line| said.send(line))
         });
@@ -125,7 +125,7 @@ pub fn is_here(found: bool, tool: &str) -> bool {
     found
 }
 
-/// A path as an argument.
+/// Converts a path to a command-line argument.
 pub fn path(dir: &Path) -> &str {
     dir.to_str().unwrap()
 }

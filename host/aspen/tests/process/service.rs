@@ -38,7 +38,8 @@ exec chroot "$1/root" sh -euc '
 '
 "#;
 
-/// Returns a directory with the CLI tour (first write through backup) and its built function.
+/// Returns a directory containing the CLI tour, from the first write through the backup, and a
+/// build of the function that the tour uses.
 fn session(directory: &Path) -> PathBuf {
     let session = directory.join("session");
     std::fs::create_dir(&session).unwrap();

@@ -1,4 +1,5 @@
-//! The session of the README, bad input, a new function, killed processes, a full disk.
+//! Tests the README session, invalid input, creating a new function, killed processes and a full
+//! disk.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,7 +11,7 @@ use futures::future::{AbortHandle, Abortable};
 use crate::server::{ASPEN, Server, aspen, path, reported};
 use crate::testing::aspen_test;
 
-/// Returns exit code and output: the error output if there is any.
+/// Returns the exit code along with stderr, or with stdout if stderr is empty.
 fn run(dir: &Path, args: &[&str]) -> (i32, String) {
     let (code, output, errors) = crate::server::run(dir, args);
     (code, if errors.is_empty() { output } else { errors })
@@ -61,7 +62,7 @@ fn process_route_prints_tag_hash_shard_and_leader() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
     let server = Server::start(&["node", "--data", path(&dir), "--init"]);
-    // A put waits for the leader that is then shown.
+    // The put waits for a leader to be elected, so the status that follows shows one.
     assert_eq!(run(&dir, &["put", "{07592}/total", "1"]).0, 0);
     let (code, text) = run(&dir, &["debug", "route", "{07592}/total"]);
     let lines: Vec<&str> = text.lines().collect();
@@ -202,7 +203,8 @@ fn process_dev_cluster_recovers_from_a_full_disk() {
 
 fn full_disk_heals(first: fn(&str) -> Vec<&str>, later: fn(&str) -> Vec<&str>) {
     let directory = tempfile::tempdir().unwrap();
-    // Fill 32 MiB. Without the filler, the same data fits in the log, states and snapshots.
+    // Leave 32 MiB for the node to fill. Once the filler file is removed, the disk can hold the
+    // same data in the log, states and snapshots.
     let disk = SmallDisk::mount(directory.path(), 160).unwrap();
     let filler = disk.path().join("filler");
     std::fs::write(&filler, vec![0; 128 << 20]).unwrap();

@@ -6,7 +6,8 @@ use std::process::Command;
 
 use crate::server::{ASPEN, guests, reported};
 
-/// Only the Unicode classes of `regex` matter here, and the rest takes long to compile.
+/// Enables only the Unicode classes of `regex`, since its other features are not needed here and
+/// are slow to compile.
 const CRATES: &str = r#"dependency = { path = "dependency" }
 regex = { version = "=1.13.2", default-features = false, features = ["std", "unicode-perl"] }
 rust_decimal = { version = "=1.43.0", default-features = false, features = ["serde"] }

@@ -28,7 +28,7 @@ fn process_top_shows_the_cluster_on_a_terminal_and_exits() {
     };
     read("cluster is healthy: nodes 1, shards 2");
     script.stdin.as_mut().unwrap().write_all(b"\tq").unwrap();
-    // Leaving the alternate screen: xterm mode 1049.
+    // Wait for the escape sequence that leaves the alternate screen (xterm mode 1049).
     read("\x1b[?1049l");
     assert!(script.wait().unwrap().success());
 }

@@ -43,7 +43,7 @@ impl Node {
         Node { _server: Server::start(&["node", "--data", path(&dir)]), dir, _directory: directory }
     }
 
-    /// Does some work with a client in this process.
+    /// Runs `work` with an in-process client.
     pub fn with_client<T>(&self, work: impl AsyncFnOnce(&Client) -> T) -> T {
         let ticket = std::fs::read_to_string(self.dir.join("ticket")).unwrap();
         tokio_real::runtime::Runtime::new().unwrap().block_on(async {
@@ -181,7 +181,7 @@ fn process_lease_rejects_keys_of_another_shard() {
     let node = Node::start(8);
     let grant = |key: &str| node.ok(&["lease", "grant", "1h", "--key", key]);
     let mine = grant("a");
-    // The first lease of another shard, for somebody else.
+    // Grant the first lease on a different shard, to represent another user's lease.
     let keys = (0..).map(|n| format!("b{n}"));
     let shard = |lease: &str| lease.split_once(':').unwrap().0.to_string();
     let (key, theirs) = keys

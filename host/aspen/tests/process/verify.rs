@@ -74,7 +74,7 @@ fn process_verify_reports_the_diverged_replica_and_a_remedy() {
     assert_eq!((code, differs.collect::<Vec<_>>()), (1, vec![false, true, false]));
     server.interrupt();
 
-    // As advised.
+    // Follow the repair advice that the command printed.
     std::fs::remove_dir_all(dir.join(format!("node-2/shard-{shard}"))).unwrap();
     let server = Server::start(&["dev", path(&dir)]);
     let (code, text, errors) = run(&dir, &["cluster", "verify"]);

@@ -1,5 +1,5 @@
-//! Permissions: each kind of request with exactly the permissions that it needs, patterns, and
-//! changes of the access list.
+//! Tests that each kind of request needs exactly the expected permissions. Also covers patterns and
+//! access list changes.
 
 #![allow(
     clippy::unwrap_used,
@@ -80,7 +80,8 @@ fn call(component: &str, reads: Vec<Read>) -> Call {
     }
 }
 
-/// Reads `r` and the keys of `p/`; then writes `w` and gets `g`, else deletes `d`.
+/// Returns a transaction that reads `r` and the keys under `p/`. On success it writes `w` and gets
+/// `g`; otherwise it deletes `d`.
 fn transact() -> Transact {
     let reads = vec![
         Read::Key { key: key("r"), expected: Expectation::Absent },
@@ -96,7 +97,7 @@ fn transact() -> Transact {
 
 const OF_TRANSACT: [&str; 5] = ["read:r", "read:p/*", "write:w", "read:g", "write:d"];
 
-/// Commands in requests, each with the permissions that it needs.
+/// Requests that carry commands, each with the permissions that it needs.
 fn commands() -> Vec<(Request, Vec<&'static str>)> {
     let schedule = NewSchedule {
         name: name("nightly"),
@@ -254,7 +255,7 @@ fn each_request_requires_exactly_its_permissions() {
         for missing in &needs {
             let others: Vec<&str> =
                 needs.iter().copied().filter(|other| other != missing).collect();
-            // Wide permissions of other kinds do not help.
+            // Unrelated permissions do not grant access, however broad they are.
             let wide = ["read:other/*", "write:other/*", "call:other", "deploy:other/*"];
             let wide = wide
                 .into_iter()
@@ -262,7 +263,7 @@ fn each_request_requires_exactly_its_permissions() {
             let held: Vec<&str> = others.into_iter().chain(wide).collect();
             let denied = authorize(&grant(&held), &request);
             assert!(denied.is_err(), "{held:?} {request:?}");
-            // The permission that the refusal names is enough.
+            // Granting the permission named in the error is sufficient.
             let named = [denied.unwrap_err().to_string()];
             let all: Vec<&str> =
                 held.iter().copied().chain(named.iter().map(String::as_str)).collect();
@@ -324,7 +325,8 @@ fn any_bytes() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    /// The keys are all short strings over a few bytes, including those next to the range's.
+    /// Tests every short key over a small alphabet, which includes the bytes adjacent to those in
+    /// the range's bounds.
     #[test]
     fn enclosing_pattern_is_the_narrowest_that_covers_a_range(
         start in any_bytes(),
@@ -350,7 +352,7 @@ proptest! {
         };
         let around = Pattern::around(&range);
         prop_assert!(keys.iter().all(|key| has(&around, key)), "{around} {range:?}");
-        // No longer prefix covers all of them.
+        // A longer prefix would not cover all of the keys.
         for bytes in 0..=range.start.len() {
             let text = format!("{}*", aspen_core::key::escape(&range.start[..bytes]));
             let wider: Pattern = text.parse().unwrap();

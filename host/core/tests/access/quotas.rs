@@ -1,4 +1,4 @@
-//! Quotas in apply. After each entry `Model::check` counts all keys again.
+//! Tests quota enforcement during apply. `Model::check` recounts all keys after each entry.
 
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{ShardId, Timestamp, TxnId};
@@ -79,7 +79,7 @@ fn quota_counts_existing_keys_incrementally_during_writes() {
         fits(shard, &[set("z1", "")]) && !fits(shard, &[set("z2", "")]),
         "no wait for the other"
     );
-    // Before, at and after the cursor.
+    // Modify keys before, at and after the counting cursor.
     assert!(fits(shard, &[delete("a4095"), delete("a4096"), set("a8999", "1"), set("a9", "")]));
     for _ in 0..2 {
         assert_eq!(shard.model.resident().next_due(), Some(Timestamp::default()));

@@ -1,4 +1,5 @@
-//! Owners and shares in apply: a tenant neither uses nor crowds out what others hold.
+//! Tests ownership and shares during apply: a tenant can neither use other tenants' resources nor
+//! crowd them out.
 
 use aspen_core::access::{Tenant, share_of};
 use aspen_core::entry::{Command, Outcome, Upload, UploadPart};

@@ -22,7 +22,7 @@ pub fn router() -> ShardRouter {
     ShardRouter::new(SHARDS).unwrap()
 }
 
-/// A key of this shard.
+/// Returns a key that maps to the given shard.
 pub fn key(shard: u16, name: &str) -> Key {
     let keys = (0..).map(|n| Key::try_from(format!("{name}{n}").as_str()).unwrap());
     keys.into_iter().find(|key| router().shard(key.as_bytes()).get() == shard).unwrap()
@@ -40,7 +40,7 @@ pub fn txn(nonce: u64) -> TxnId {
 pub struct World {
     pub models: Vec<Model>,
     pub clock: u64,
-    /// Milliseconds that the clock of each shard's leader is ahead.
+    /// How far ahead each shard leader's clock is, in milliseconds.
     pub ahead: [u64; SHARDS as usize],
 }
 

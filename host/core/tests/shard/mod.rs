@@ -1,4 +1,4 @@
-//! A shard under test: the model, native functions, one open session.
+//! A shard fixture built on the model, with native functions and one open session.
 
 #![allow(dead_code, reason = "each test file uses another part")]
 
@@ -180,7 +180,7 @@ impl Shard {
         self.run(call(function))
     }
 
-    /// `version create-revision mod-revision` of a key.
+    /// Formats a key's metadata as `version create-revision mod-revision`.
     pub fn numbers(&self, text: &str) -> Option<[u64; 3]> {
         let record = self.model.get(&key(text)).unwrap()?;
         Some([record.version.get(), record.create_revision.get(), record.mod_revision.get()])

@@ -47,7 +47,7 @@ pub fn with_store_and(body: &str, params: &str) -> Bytes {
 pub fn padded(component: &Bytes) -> Bytes {
     let mut bytes = component.to_vec();
     let mut size = COMPONENT_BYTES_MAX as u32 + 2;
-    // Section 0: its size, then the length of its name, the name, and the content.
+    // Encode a custom section (ID 0): size, name length, name and content.
     bytes.push(0);
     while size > 0x7f {
         bytes.push((size & 0x7f) as u8 | 0x80);
@@ -124,7 +124,7 @@ impl Shard {
             principal: None,
             profile: aspen_core::ids::ProfileId::FIRST,
         };
-        // Model is Sync; `dyn View` is not known to be.
+        // Borrow the concrete model, which is Sync, because `dyn View` is not guaranteed to be.
         let (functions, model) = (&self.functions, &self.model);
         thread::scope(|scope| {
             let thread = thread::Builder::new().stack_size(STACK_BYTES);

@@ -16,18 +16,18 @@ use aspen_net::{
 use bytes::Bytes;
 use tokio_real::sync::Semaphore;
 
-/// Long enough for the slowest machine; tests that pass never wait for it.
+/// A timeout long enough for the slowest machine. Passing tests never reach it.
 pub const PLENTY: Duration = Duration::from_secs(60);
 
 pub const LOCALHOST: &str = "127.0.0.1:0";
 
-/// Echoes, except for the bodies below.
+/// A handler that echoes every request, except for the special bodies defined below.
 pub struct Script {
     /// Peers that connect for this purpose are rejected with this message.
     pub refuse: Option<(Purpose, String)>,
     /// Connections admitted.
     pub admitted: AtomicUsize,
-    /// One permit per `HANG` that has begun.
+    /// Gains one permit each time the handler starts a `HANG` request.
     pub hanging: Arc<Semaphore>,
 }
 

@@ -218,8 +218,8 @@ fn commit() -> Decision {
 
 #[test]
 fn entries_are_pinned() {
-    // format 1, stamp 300, seed 5, caller, no tenant, session 1, sequence 2, acknowledged 1, then
-    // the command
+    // The prefix before the command: format 1, stamp 300, seed 5, caller, no tenant, session 1,
+    // sequence 2, acknowledged 1.
     let start = format!("01ac0205{}0001010201", "00".repeat(32));
     let tails = [
         "00",
@@ -475,7 +475,7 @@ fn key_over_its_limit_cannot_be_smuggled_in() {
     let (keys, consistency) = (vec![key(&"k".repeat(1024))], Consistency::Linearizable);
     let good = encode(&Request::Get { shard, keys, reads: vec![], consistency });
     assert!(decode::<Request>(&good).is_ok());
-    // The same message with one byte more in the key: its length prefix and the byte itself.
+    // Make the key one byte longer by updating its length prefix and inserting a byte.
     let mut bad = good.to_vec();
     bad[4] += 1;
     bad.insert(6, b'k');

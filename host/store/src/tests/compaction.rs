@@ -167,7 +167,8 @@ impl LogDirectory for Directory {
 }
 
 impl File {
-    /// Counts an operation, unless it belongs to the log.
+    /// Counts an operation toward the power failure, unless it is on the current log file or the
+    /// journal.
     fn step(&self) -> io::Result<()> {
         let mut machine = self.directory.0.lock().unwrap();
         let cost = u32::from(![machine.now().log, JOURNAL].contains(&self.number));
@@ -207,7 +208,7 @@ struct Answers {
     entries: Vec<RaftEntry>,
     purged: u64,
     term: u64,
-    /// The entries of [`MOVES`] since its replica came back.
+    /// The entries appended to [`MOVES`] since its replica was re-added.
     moved: Vec<RaftEntry>,
 }
 

@@ -19,7 +19,8 @@ fn divergence(index: u64, agreed: Option<u64>) -> Divergence {
     Divergence { index, agreed, own, theirs, others: 2, voters: 3, members }
 }
 
-/// A state with entries 1 to 6, a snapshot of entry 3, and the digest after each.
+/// Returns a state with entries 1 to 6 applied and a snapshot at entry 3, along with the digest
+/// after each entry.
 async fn filled(dir: &Path) -> (StateMachine, StateReader, Vec<Option<Digest>>) {
     let (mut machine, reader) = open_state(dir);
     let first = vec![members(1, &[1, 2, 3]), put(2, None, "a", "1"), put(3, None, "b", "1")];
@@ -96,7 +97,7 @@ fn storage_diverged_replica_uses_neither_its_state_nor_a_tainted_snapshot() {
                 assert!(matches!(lost, StoreError::StateLost { applied: None, .. }), "{lost}");
                 assert!(mark_of(dir.path()).is_some(), "the state is not rebuilt yet");
             }
-            // A complete log is as good as a snapshot.
+            // The state can also be rebuilt from a complete log, without a snapshot.
             let (mut machine, reader) = open_state(dir.path());
             assert_eq!(machine.applied_state().await.unwrap().0, None);
             assert_eq!((value(&reader, "a"), mark_of(dir.path())), (None, None));

@@ -176,7 +176,7 @@ fn command() -> impl Strategy<Value = Command> {
     });
     let unschedule = name().prop_map(|name| Command::Unschedule { name });
     let pinned = pinned().prop_map(Command::Call);
-    // Three uploads of two parts, of which the second may come first, or not at all.
+    // Three uploads with two parts each. The second part may arrive first or never arrive.
     let whole = |number: u8| Bytes::from(vec![number, number + 1]);
     let part = (3..6u8, 0..2usize).prop_map(move |(number, at)| {
         let whole = whole(number);
@@ -328,8 +328,9 @@ async fn check_resident(reader: &StateReader, model: &Model) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
 
-    /// The digest in the header is chained over every outcome and write, so equal headers mean
-    /// equal outcomes, and those of repeated requests depend on the kept sessions.
+    /// The header's digest is chained over every outcome and write, so equal headers imply equal
+    /// outcomes. This also covers the stored sessions, which determine the outcomes of retried
+    /// requests.
     #[test]
     fn storage_state_equals_the_model(
         batches in vec(batch(), 1..8),

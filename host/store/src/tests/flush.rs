@@ -46,7 +46,8 @@ fn storage_crash_loses_the_buffer_and_the_log_restores_it() {
     });
 }
 
-/// Every batch sets all keys to its number; with a bound of one byte a flush always runs.
+/// Each batch sets all keys to the batch number. The one-byte memtable limit keeps a flush running
+/// at all times.
 #[test]
 fn storage_readers_see_one_batch_while_flushes_run() {
     const KEYS: u64 = 16;
@@ -163,12 +164,13 @@ fn storage_apply_waits_when_the_flusher_is_behind() {
         let entries = puts(batch * 40 + 1..=batch * 40 + 40);
         let entries = entries.into_iter().map(|entry| (entry, None)).collect();
         let (done, answer) = oneshot::channel();
-        // Nobody waits for any of the entries.
+        // No client is waiting on these entries, so their replies are discarded.
         let replies = mpsc::unbounded_channel().0;
         sender.try_send(ApplyRequest::Apply { entries, replies, done }).ok().unwrap();
         answer
     };
-    // Each batch is larger than the bound: one is being written, one is in memory.
+    // Each batch exceeds the memtable limit, so one is being flushed while another is held in
+    // memory.
     let (mut first, mut second, mut third) = (send(0), send(1), send(2));
     assert!(worker.as_mut().now_or_never().is_none());
     first.try_recv().unwrap().unwrap();

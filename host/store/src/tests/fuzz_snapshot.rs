@@ -37,7 +37,7 @@ enum Announce {
     Bytes(u64),
 }
 
-/// Length and checksum as announced, and pieces with their offsets.
+/// The announced length and checksum, followed by the chunks with their offsets.
 type Transfer = (u64, [u8; 32], Vec<(u64, Vec<u8>)>);
 
 fn harm() -> impl Strategy<Value = Fault> {

@@ -125,7 +125,8 @@ fn storage_journal_that_is_corrupt_missing_or_newer_than_its_log_is_refused() {
         for index in 1..=3 {
             write(&log, entry(1, index, 100)).await;
         }
-        // Checksum, generation, length, shard and entry, of the first record and of the second.
+        // Corrupt the checksum, generation, length, shard and entry fields in each of the first two
+        // records.
         for at in [0, 8, 16, 19, 20, 140].into_iter().flat_map(|at| [at, JOURNAL_BLOCK_BYTES + at])
         {
             let copy = crashed(dir.path());

@@ -81,7 +81,8 @@ fn storage_log_truncates_replaces_and_purges_in_order() {
     });
 }
 
-/// Otherwise, startup would fail to find the entry.
+/// If a missing entry were reported as committed, startup would fail when it tried to read that
+/// entry.
 #[test]
 fn storage_log_never_reports_a_missing_entry_as_committed() {
     let mut tail = Tail::default();

@@ -20,7 +20,7 @@ async fn pin(reader: &StateReader) -> (PinnedView, Gate) {
     pinned.await.unwrap().expect("nothing is locked")
 }
 
-/// Every value, and the revision.
+/// Returns all values in the view, and its revision.
 fn all(view: &PinnedView) -> (Vec<u64>, u64) {
     let read = |view: &dyn View, header: Header| -> Result<(Vec<u64>, u64), HostError> {
         let mut values = vec![];
@@ -38,7 +38,7 @@ fn all(view: &PinnedView) -> (Vec<u64>, u64) {
 fn storage_pinned_views_survive_batches_flushes_and_snapshots() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     run(async {
-        // With a bound of one byte a flush always runs.
+        // The one-byte memtable limit keeps a flush running at all times.
         let (mut machine, reader) = open_bounded(dir.path(), 1);
         let mut views = vec![];
         for end in (40..=400).step_by(40) {
@@ -54,7 +54,7 @@ fn storage_pinned_views_survive_batches_flushes_and_snapshots() {
             }
         };
         check(&views);
-        // A snapshot takes the place of the file.
+        // Installing a snapshot replaces the state file.
         let (mut ahead, ahead_reader) = open_state(other.path());
         apply(&mut ahead, puts(1..=1000)).await.unwrap();
         let mut builder = ahead.get_snapshot_builder().await;

@@ -20,7 +20,7 @@ use crate::throttle::IoThrottle;
 use crate::types::RaftEntry;
 use crate::{Identity, StateConfig, StateMachine, StoreError};
 
-/// A session, members and some keys: entries 1 to 5.
+/// Returns entries 1 to 5, which set up a session, the membership and some keys.
 fn entries() -> Vec<RaftEntry> {
     vec![
         proposal(1, None, Command::OpenSession),
@@ -99,7 +99,7 @@ fn storage_corrupt_state_is_set_aside_and_rebuilt_from_the_log() {
     }
 }
 
-/// An index repeats the content of rows, and has no checksums.
+/// An index duplicates data from the rows but has no checksums of its own.
 #[test]
 fn storage_corrupt_key_in_the_lease_index_is_detected() {
     let places = |bytes: &[u8]| {
@@ -199,7 +199,7 @@ fn storage_state_behind_the_log_is_replayed_at_startup() {
         openraft::storage::RaftLogStorage::save_committed(&mut log, Some(log_id(1, 4)))
             .await
             .unwrap();
-        // The suite's logs begin at 0; ours at 1, as after a purge of entry 0.
+        // The test suite's logs start at index 0. Ours starts at 1, as if entry 0 had been purged.
         openraft::storage::RaftLogStorage::purge(&mut log, log_id(0, 0)).await.unwrap();
         let (mut machine, reader) = open_state(dir.path());
         apply(&mut machine, vec![proposal(1, None, Command::OpenSession)]).await.unwrap();

@@ -11,7 +11,7 @@ fn puts(range: std::ops::RangeInclusive<u64>) -> Vec<crate::types::RaftEntry> {
     range.map(|index| put(index, None, &format!("k{index:04}"), &index.to_string())).collect()
 }
 
-/// Sends `file` in chunks, each changed by `spoil`, until the receiver refuses.
+/// Sends `file` in chunks, applying `spoil` to each, and stops if the receiver rejects one.
 pub fn send(
     file: &SnapshotFile,
     reader: &StateReader,

@@ -128,7 +128,7 @@ fn storage_state_reclaims_the_space_of_deleted_rows() {
         reader.vacuum().await;
         assert!(lengths(dir.path()).0 > 20 << 20);
         apply(&mut machine, vec![put(21, None, "stays", "here")]).await.unwrap();
-        // The view sees the old file, and keeps its write-ahead log.
+        // The view still reads the old file and keeps that file's write-ahead log alive.
         let (view, gate) = reader.pin(|_| None::<()>).await.unwrap().unwrap();
         drop(gate);
         apply(&mut machine, (22..=40).map(|at| delete(at, &format!("k{}", at - 20))).collect())

@@ -60,7 +60,7 @@ fn storage_altered_value_with_a_valid_checksum_changes_the_hash() {
                 let row = (record.value.as_bytes(), sum, key.as_bytes());
                 assert_eq!(file(dir.path()).execute(sql, row).unwrap(), 1);
             }
-            // The computed digests are the same, and nothing else notices.
+            // The digests still match, so only the full state hash detects the change.
             hashes.push((hash(&mut machine, &reader, 101).await, reader.status().header));
             close_state(machine, reader).await;
         }

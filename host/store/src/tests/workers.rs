@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 
 use crate::runtime::Pool;
 
-/// More workers than a pool has threads, on any machine that runs this.
+/// A worker count that exceeds the pool's thread count on any test machine.
 const MANY: usize = 1_000;
 
 #[test]

@@ -1,4 +1,4 @@
-//! Entry time is near true time, whatever the clock of one machine says.
+//! Entry timestamps stay close to true time, even if one machine's clock is wrong.
 //!
 //! True time is the simulation's clock, which clients read exactly. Out of scope: lagging entry
 //! times, which are allowed after an outage.

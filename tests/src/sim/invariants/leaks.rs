@@ -9,7 +9,8 @@ use madsim::time::{sleep, timeout};
 
 use crate::sim::cluster::SimCluster;
 
-/// Longer than any lease that a workload leaves behind, allowing for clock jumps.
+/// Timeout for leases to expire. It exceeds the TTL of any lease that a workload leaves behind,
+/// allowing for clock jumps.
 const EXPIRE_WAIT: Duration = Duration::from_secs(60);
 
 /// Waits until no replica has any leases or cross-shard transactions.

@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A list's longest read and acknowledged appends. Clones share the same state.
+/// Tracks the longest observed value of a list and its acknowledged appends. Clones share the same
+/// state.
 #[derive(Clone, Debug, Default)]
 pub struct ListTally(Arc<Mutex<ListReads>>);
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 use aspen_client::Client;
 use madsim::time::timeout;
 
-/// Longer than an election, a snapshot and a restart together.
+/// Timeout for a shard to become available. It exceeds the combined time of an election, a snapshot
+/// and a restart.
 const SERVE_WAIT: Duration = Duration::from_secs(20);
 
 /// Writes to and reads from every shard.

@@ -1,4 +1,4 @@
-//! Revisions follow the log, and log and state agree.
+//! Revisions are assigned in log order, and the state is consistent with the log.
 //!
 //! An entry has the same revision on every replica, revisions never decrease, a replica applies
 //! only entries in its log, and a snapshot contains only applied entries.
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use aspen_core::ids::{LogIndex, NodeId, Revision, ShardId};
 use aspen_protocol::ReplicaStatus;
 
-/// The revision after each entry, as first seen.
+/// The first revision observed for each applied entry.
 #[derive(Default)]
 pub struct Order {
     revisions: BTreeMap<ShardId, BTreeMap<LogIndex, Revision>>,

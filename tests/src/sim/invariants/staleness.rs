@@ -1,11 +1,11 @@
-//! A stale read is not older than its bound.
+//! A stale read never returns data older than its staleness bound.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use madsim::time::Instant;
 
-/// The times at which a client's writes of increasing numbers were acknowledged.
+/// Records when each write was acknowledged, for a client that writes increasing numbers.
 #[derive(Debug, Default)]
 pub struct Acknowledgements {
     writes: VecDeque<(Instant, u64)>,

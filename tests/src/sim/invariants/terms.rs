@@ -16,7 +16,7 @@ use crate::sim::trace::Trace;
 pub struct Terms {
     trace: Trace,
     seen: BTreeMap<(NodeId, ShardId), (u64, Option<NodeId>)>,
-    /// The last term that a replica led in.
+    /// The last term in which each replica was leader.
     led: BTreeMap<(NodeId, ShardId), u64>,
 }
 

@@ -5,7 +5,7 @@ use aspen_client::{Client, Error, ErrorKind, KeyRange, ScanOptions, Val};
 use crate::sim::invariants::money;
 use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
-/// One tag: all accounts live on one shard.
+/// All accounts share this tag, so they live on one shard.
 const TAG: &str = "{bank}";
 const ACCOUNTS: u64 = 6;
 const CENTS: u64 = 1_000;

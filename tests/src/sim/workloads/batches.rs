@@ -10,7 +10,8 @@ use futures::future::{join, join_all, join3};
 use crate::sim::invariants::acknowledged::Tally;
 use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
-/// Keys that each burst writes. Their versions count the writes, and differ.
+/// Number of keys that each burst writes. Each key's version counts its writes, and the versions
+/// differ between keys.
 const KEYS: usize = 5;
 /// An existing key with the same tag as all other keys here.
 const TAKEN: &str = "{pack}/taken";
@@ -60,7 +61,8 @@ async fn put(worker: &Worker, slot: usize, tally: &Tally) {
     }
 }
 
-/// Requires an existing key to be absent. If the write were applied, it would corrupt a count.
+/// Forces a conflict by requiring an existing key to be absent. If the write were applied, it would
+/// corrupt a count.
 async fn conflict(worker: &Worker) {
     match worker.client.transaction().expect_absent(TAKEN).put(key(0), "y").commit().await {
         Err(_) => {}

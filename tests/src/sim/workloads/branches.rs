@@ -17,10 +17,10 @@ use crate::sim::workloads::backups;
 
 const ACCOUNTS: u64 = 8;
 const CENTS: u64 = 1_000;
-/// Scans during which notes are written.
+/// Number of scans that run while notes are being written.
 const CHECKS: usize = 4;
 
-/// No tag: the accounts live on all shards.
+/// Account names have no tag, so the accounts are spread across all shards.
 fn name(account: u64) -> String {
     format!("branch-{account}")
 }
@@ -86,7 +86,7 @@ async fn audit(client: &Client) -> Result<u64, Error> {
     Ok(audit.await?.value)
 }
 
-/// As [`audit`], by one read of all accounts.
+/// Like [`audit`], but fetches all accounts in a single read.
 async fn audit_read(client: &Client) -> Result<u64, Error> {
     let read = client.get_many((0..ACCOUNTS).map(key), ReadAt::Latest).await?;
     let cents = |record: &Option<Record>| {
@@ -232,7 +232,8 @@ async fn notes(worker: &Worker, acknowledged: &Mutex<Vec<String>>) {
 async fn check_notes(worker: &Worker, mut acknowledged: Vec<String>) {
     let at = if rand::random_range(0..3) == 0 { past(worker).await } else { None };
     if at.is_some() {
-        // They may be later than that timestamp.
+        // The acknowledged writes may have committed after that timestamp, so the scan need not see
+        // them.
         acknowledged.clear();
     }
     let found = match at.is_some() || rand::random_bool(0.5) {
@@ -262,7 +263,7 @@ async fn check_notes(worker: &Worker, mut acknowledged: Vec<String>) {
     assert_eq!(alone, None, "a scan saw a later write without an earlier one");
 }
 
-/// An idle view is closed.
+/// Checks that an idle read view is closed.
 async fn expire(client: &Client) {
     for part in 0..4 {
         let keys = (0..1000).map(|n| format!("{{idle}}/{part}{n:03}"));

@@ -10,10 +10,11 @@ use madsim::time::{Instant, sleep, timeout};
 
 use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 
-/// The number of changes that were counted.
+/// The key that stores the number of changes counted so far.
 const COUNTED: &str = "counted";
 
-/// Longer than a worker takes to get its turn.
+/// Timeout for receiving changes. It exceeds the time that a worker needs to take over the
+/// consumer.
 const SILENCE: Duration = Duration::from_secs(10);
 
 /// Longer than the lifetime of any locks left by a stopped node.
@@ -29,7 +30,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
             loop {
                 match timeout(SILENCE, count(&client, &mut consumer, false)).await {
                     Ok(Ok(_)) => end = Instant::now() + PATIENCE,
-                    // The next attempt may get the turn.
+                    // The next attempt may succeed in taking over the consumer.
                     Ok(Err(_)) => {}
                     Err(_) => {
                         let (counted, written) = retry_until_ok(|| look(&client)).await;

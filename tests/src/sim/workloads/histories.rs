@@ -3,7 +3,7 @@
 use crate::history::{self, Recorder, check};
 use crate::sim::site::{RunningWorkload, Site};
 
-/// The base for client numbers in a history, offset by kind.
+/// The process number under which the final check is recorded in the history.
 const CHECKER: u64 = 99;
 
 /// The kind of work that the clients perform.
@@ -16,7 +16,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Every kind has keys of its own.
+    /// Returns the key prefix. Each kind uses a separate set of keys.
     fn prefix(self) -> &'static str {
         match self {
             Kind::Registers => "{register}/",

@@ -1,7 +1,7 @@
 //! Values of up to 1 MiB, on disks that hold only a few of them.
 //!
-//! One client writes each key, so it knows what the key may hold: its last acknowledged write, or
-//! one of unknown outcome.
+//! Each key has a single writer, which therefore knows the key's possible values: the last
+//! acknowledged write, or any write whose outcome is unknown.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,12 +19,13 @@ const CLIENTS: usize = 3;
 /// the one second of log that a leader retains for an unresponsive follower.
 const PAUSE: Duration = Duration::from_millis(60);
 
-/// The writes that a key may hold, by number: the length of the value, none for a deletion.
+/// The possible values of a key. Maps each write's number to the length of its value, or to `None`
+/// for a deletion.
 #[derive(Clone)]
 struct Possible(Arc<Mutex<BTreeMap<u64, Option<usize>>>>);
 
 impl Possible {
-    /// A key that nobody has written.
+    /// Creates the state for a key that has never been written.
     fn new() -> Self {
         Self(Arc::new(Mutex::new(BTreeMap::from([(0, None)]))))
     }

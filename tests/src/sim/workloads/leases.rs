@@ -18,7 +18,8 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     }
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            // All leases expire within seconds of entry time, which advances automatically.
+            // Entry time advances automatically, and all leases expire once it has advanced by a
+            // few seconds.
             retry_until_ok(|| client.get("{lease}/any")).await;
         })
     };
@@ -29,7 +30,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
 /// leader.
 const HELD_TTL: Duration = Duration::from_secs(8);
 
-/// Holds one lease all the time.
+/// Keeps one lease alive for the entire run.
 async fn hold(worker: Worker) {
     let key = format!("{{held}}/{}", worker.number);
     let lease = loop {

@@ -40,7 +40,7 @@ fn elements(list: &Value) -> Vec<String> {
 
 async fn work(worker: Worker, lists: Vec<ListTally>, next: Arc<AtomicU64>) {
     while worker.continues().await {
-        // Two lists in one transaction: one is read, the other grows.
+        // The transaction uses two lists: it reads one and appends to the other.
         let (read, write) = (rand::random_range(0..LISTS), rand::random_range(0..LISTS));
         let element = next.fetch_add(1, Ordering::Relaxed).to_string();
         let done = worker.client.transact(|t| {

@@ -1,4 +1,5 @@
-//! Checks historical reads and copies up to a watermark against a model with full history.
+//! Checks historical reads, and copies that are current up to a watermark, against a model with
+//! full history.
 //!
 //! Each commit writes a unique value. Clients record their responses, and the final change log must
 //! agree with all of them. Readers use timestamps near the current time, when changes may still be

@@ -1,6 +1,6 @@
 //! Keys are created and deleted under a small quota, on one shard and across shards.
 //!
-//! No shard ever exceeds its share, and the final count matches the stored keys.
+//! No shard ever exceeds its share of the quota, and the final count matches the stored keys.
 
 use aspen_client::{Amount, Client, KeyRange, QuotaLimit, ScanOptions};
 

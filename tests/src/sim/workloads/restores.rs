@@ -2,8 +2,8 @@
 //! time are restored, with the same and with different shard counts.
 //!
 //! The directory must pass `backup check` after every kill. Each point in time must have the record
-//! hash that the cluster reports for it, and restored leases must remain valid. A directory with a
-//! missing segment yields the correct records or none.
+//! hash that the cluster reports for it, and restored leases must remain valid. Restoring from a
+//! directory with a missing segment must yield either the correct records or none at all.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use madsim::time::{sleep, timeout};
 use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 use crate::sim::workload::Workload;
 
-/// Longer than any run, with any clock.
+/// A duration longer than any run, even allowing for clock errors.
 const DAY: Duration = Duration::from_secs(86_400);
 
 const STEP: &str = "{step}number";
@@ -76,8 +76,8 @@ async fn write(worker: Worker) {
     }
 }
 
-/// Changes the catalog in rounds of five steps, and writes the number of each step to [`STEP`]
-/// first.
+/// Modifies the catalog in rounds of five steps. Before each step, writes the step number to
+/// [`STEP`].
 async fn change_catalog(worker: Worker, bank: Bytes) {
     let (client, prefix) = (&worker.client, "{step}unused/*".parse().expect("valid pattern"));
     let component = retry_until_ok(|| client.functions().upload("kept", bank.clone())).await;
@@ -201,7 +201,7 @@ async fn restore(client: &Client, files: &Files, time: Timestamp, shards: u16) -
     hash
 }
 
-/// Returns true if the segment was between two others.
+/// Deletes a random segment. Returns true if it was neither the first nor the last.
 fn lose_a_segment(changes: &Path) -> bool {
     let all = (1..).map(|number| changes.join(format!("segment-{number}.json")));
     let all: Vec<_> = all.take_while(|file| file.exists()).collect();

@@ -69,7 +69,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
         Box::pin(async move {
             retry_until_ok(|| look(&client)).await;
             retry_until_ok(|| client.functions().unschedule("again", TAG)).await;
-            // All one-time schedules run within seconds of entry time.
+            // All one-time schedules run once entry time has advanced by a few seconds.
             let begun = Instant::now();
             while !retry_until_ok(|| client.functions().schedules()).await.is_empty() {
                 assert!(begun.elapsed() < RUN_WAIT, "schedules: a due schedule did not run");

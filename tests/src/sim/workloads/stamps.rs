@@ -1,7 +1,8 @@
 //! Calls use their revision, time and seed as keys, on one shard and across shards.
 //!
-//! Checks that no revision or seed is given to two calls, that time does not go back between calls
-//! that read each other's writes, and that every acknowledged call keeps its key.
+//! Checks that no two calls receive the same revision or seed, that time never moves backward
+//! between calls that read each other's writes, and that the key written by each acknowledged call
+//! still exists.
 
 use std::sync::{Arc, Mutex};
 

@@ -11,11 +11,12 @@ use madsim::time::{sleep, timeout};
 use crate::guests::padded;
 use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
-/// Two examples: only the first has a function `touch`, only the second one `place`.
+/// Two example components. Only the first exports `touch`, and only the second exports `place`.
 const COMPONENTS: [&str; 2] = ["bank", "purchases"];
 const NAME: &str = "teller";
 
-/// One in this many uploads is multipart, but only with few shards, since each receives every part.
+/// One in this many uploads is multipart. This applies only to clusters with few shards, because
+/// every shard receives every part.
 const LARGE_EVERY: usize = 3;
 const LARGE_SHARDS_MAX: u16 = 2;
 

@@ -6,7 +6,8 @@
 //! mark    0    | 1 ....... | 0 |      0     | 2 ....... | 0 |  0  | 1
 //! ```
 //!
-//! Only the bank can read the marker, and no call to it may see a 2.
+//! Only the bank component can read the marker. The marker is 2 only while the alias points
+//! elsewhere, so no call may observe that value.
 
 use aspen_client::{Client, Error, Val};
 use aspen_core::ids::ComponentHash;
@@ -31,7 +32,8 @@ fn account_key(account: &str) -> String {
     format!("account/{account}")
 }
 
-/// A key on the last shard to learn of a change, so that the marker follows immediately.
+/// Returns a key on the shard that is last to learn of an alias change, so that the marker is
+/// updated immediately afterward.
 fn key(shards: u16) -> String {
     let router = ShardRouter::new(shards).expect("a plan has shards");
     let last = router.all().last().expect("there are shards");

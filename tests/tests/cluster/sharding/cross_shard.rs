@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 
 const SHARDS: u16 = 3;
 
-/// A key of this shard.
+/// Returns a key that maps to the given shard.
 fn key(shard: u16, name: &str) -> String {
     let mut keys = (0..).map(|n| format!("{name}{n}"));
     keys.find(|key| router().shard(key.as_bytes()) == ShardId::new(shard)).unwrap()
@@ -71,7 +71,7 @@ async fn cluster_cross_shard_commits_everywhere_or_reports_every_conflict() {
     assert_eq!(keys[0].record.as_ref().unwrap().value.as_bytes(), b"2");
     assert_eq!(text(&client, &c).await, None);
 
-    // The other branch, with results in the order of the operations.
+    // Take the other branch. Its results are returned in operation order.
     let to_key = |text: &str| Key::try_from(text).unwrap();
     let set = |key: &str| WriteOp::set(to_key(key), Value::try_from("3").unwrap()).into();
     let either = Transact {
@@ -250,8 +250,8 @@ async fn cluster_cross_shard_call_behaves_like_a_single_shard_call() {
     cluster.stop().await;
 }
 
-/// Workers write while a cross-shard range has too few keys. Each writes a different key, but none
-/// may miss another's write.
+/// Workers insert keys as long as a cross-shard range holds fewer than a target number. Each writes
+/// a different key, but none may miss another's write.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_cross_shard_range_read_covers_absent_keys() {
     const WANTED: usize = 6;

@@ -18,7 +18,7 @@ use aspen_server::server::{BoundServer, ServerError};
 use aspen_tests::cluster::{Cluster, from_node, pause, to_node};
 use tokio::task::JoinHandle;
 
-/// Generous even for a slow machine.
+/// A timeout that is generous even for a slow machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 fn id(node: u64) -> NodeId {
@@ -41,7 +41,8 @@ async fn settled(client: &Client) -> ClusterInfo {
     tokio::time::timeout(PATIENCE, all).await.expect("replicas arrive").unwrap()
 }
 
-/// Waits until each node runs exactly the replicas that the map gives it, and has deleted others.
+/// Waits until each node runs exactly the replicas that the map assigns to it and has deleted all
+/// others.
 async fn as_on_the_map(cluster: &Cluster, info: &ClusterInfo) {
     let end = Instant::now() + PATIENCE;
     loop {
@@ -378,7 +379,7 @@ async fn placement_duplicate_node_identity_is_rejected() {
     settled(&client).await;
     client.put("k", "v").await.unwrap();
     cluster.equal_digests().await;
-    // A copy of a stopped node's directory, as a careless backup would be.
+    // Copy a stopped node's directory, as a naive backup would.
     cluster.stop_node(2).await;
     let copy = cluster.directory(9);
     copy_directory(&cluster.directory(2), &copy);

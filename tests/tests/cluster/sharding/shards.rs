@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use aspen_node::Timing;
 use aspen_tests::cluster::{Cluster, pause};
 
-/// Generous even for a slow machine.
+/// A timeout that is generous even for a slow machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Returns the number of shards that each node reports leading.
@@ -17,7 +17,7 @@ fn leads(cluster: &Cluster) -> Vec<usize> {
     cluster.servers.iter().map(of).collect()
 }
 
-/// Waits until the nodes lead these numbers of shards.
+/// Waits until each node leads the expected number of shards.
 async fn settled(cluster: &Cluster, wanted: &[usize]) {
     let end = Instant::now() + PATIENCE;
     while leads(cluster) != wanted {
