@@ -71,8 +71,7 @@ pub struct SimCluster {
     drifter: JoinHandle<()>,
 }
 
-/// The number of milliseconds that a clock gains per [`DRIFT_STEP`]. A negative value means that
-/// the clock runs slow.
+/// The milliseconds that a clock gains in [`DRIFT_STEP`]; it loses them if negative.
 type Drift = Arc<AtomicI64>;
 
 struct Machine {
@@ -208,8 +207,7 @@ impl SimCluster {
         running.nodes.iter().find(leads).map(|(number, _)| *number)
     }
 
-    /// Returns true once every shard has committed. Until then, the bootstrap node may be the only
-    /// one with a log.
+    /// Returns true once every shard commits. Before, only the bootstrap node may have a log.
     pub fn is_founded(&self) -> bool {
         let all = self.running.status();
         let has_committed = |shard: u16| {
@@ -218,7 +216,7 @@ impl SimCluster {
         (0..self.shards).all(has_committed)
     }
 
-    /// Returns the reason why each halted node refused to start, keyed by machine.
+    /// Returns the reasons why nodes do not start, by machine.
     pub fn halted(&self) -> BTreeMap<u8, String> {
         self.running.lock().halted.clone()
     }
@@ -240,8 +238,7 @@ impl SimCluster {
         is_ended
     }
 
-    /// Cuts a machine's power after `operations` more operations on its log disk, and waits for the
-    /// failure to occur.
+    /// Cuts a machine's power after `operations` more log disk operations, and waits for it.
     pub async fn fail_power(&self, number: u8, operations: u32) {
         let Machine { handle, states, disk, .. } = &self.machines[&number];
         disk.fail_power(handle.id(), operations, PARTITION_WAIT).await;
@@ -328,7 +325,7 @@ impl SimCluster {
         self.machines[&number].disk.rot(sectors);
     }
 
-    /// Returns the directory that holds a machine's state files.
+    /// The directory with the states of a machine.
     pub fn states(&self, number: u8) -> &Path {
         &self.machines[&number].states
     }
@@ -359,7 +356,7 @@ impl SimCluster {
         lock(&self.watch).parted(shard)
     }
 
-    /// Returns the id of the node on a machine.
+    /// The node of a machine.
     pub fn node_id(&self, number: u8) -> Option<NodeId> {
         lock(&self.machines[&number].seat).as_ref().map(|identity| identity.node)
     }
@@ -393,8 +390,7 @@ impl SimCluster {
         self.set_port(to, socket_of(&node_address(to)).port());
     }
 
-    /// Returns a recovery source for a stopped machine, consisting of a copy of its log and the
-    /// path to its state files.
+    /// Returns a copy of the log of a machine that is down, with its states.
     pub fn recovery_source(&self, number: u8) -> aspen_node::RecoverySource {
         let Machine { disk, seat, states, .. } = &self.machines[&number];
         let identity = lock(seat).clone().expect("the machine has a node");

@@ -6,8 +6,6 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
-
 pub const ASPEN: &str = env!("CARGO_BIN_EXE_aspen");
 
 /// Returns the target directory shared by all crates that tests create.
@@ -46,7 +44,7 @@ impl Server {
         let mut child = command.spawn().unwrap();
         let (said, errors) = mpsc::channel();
         let stderr = BufReader::new(child.stderr.take().unwrap());
-        // The thread exits when the process does, so tests do not have to read its output.
+        // The thread ends with the process; a test need not listen.
         std::thread::spawn(move || {
             stderr.lines().map_while(Result::ok).try_for_each(|line| said.send(line))
         });
@@ -59,10 +57,6 @@ impl Server {
     /// Waits for a line on stderr that contains `text`.
     pub fn says(&self, text: &str) {
         while !self.errors.recv_timeout(PATIENCE).expect(text).contains(text) {}
-    }
-
-    pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
     /// Sends SIGKILL, so the process cannot clean up.
@@ -78,7 +72,8 @@ impl Server {
 
     /// Like [`Server::interrupt`], but returns the process's stderr.
     pub fn end(mut self) -> String {
-        self.signal(Signal::INT);
+        let id = self.child.id().to_string();
+        assert!(Command::new("kill").args(["-INT", &id]).status().unwrap().success());
         assert!(self.child.wait().unwrap().success());
         self.errors()
     }
@@ -125,7 +120,7 @@ pub fn is_here(found: bool, tool: &str) -> bool {
     found
 }
 
-/// Converts a path to a command-line argument.
+/// A path as an argument.
 pub fn path(dir: &Path) -> &str {
     dir.to_str().unwrap()
 }

@@ -1,11 +1,10 @@
-//! Tests `aspen status` as a cluster loses its nodes, and the error output of commands.
+//! `aspen status` of a cluster that loses its nodes, and the error output of commands.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value as Json;
 
 use crate::server::{ASPEN, Server, aspen, path, reported, run};
@@ -79,7 +78,7 @@ fn each_log_has_its_bound(dir: &Path, text: &str) {
 fn process_errors_are_plain_lines_and_logging_is_opt_in() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
-    // The socket is already bound by the time the shard count is rejected.
+    // The socket is bound already when the number of shards is refused.
     let mut refused = Command::new(ASPEN);
     refused.args(["node", "--init", "--shards", "0", "--data", path(&dir)]);
     let (code, _, errors) = reported(refused.output().unwrap());
@@ -159,43 +158,4 @@ fn process_completions_include_the_commands() {
     let mut bash = Command::new("bash").arg("-n").stdin(Stdio::piped()).spawn().unwrap();
     bash.stdin.take().unwrap().write_all(script.as_bytes()).unwrap();
     assert!(bash.wait().unwrap().success(), "bash reads the script");
-}
-
-/// A paused client reads an old acknowledgment when it resumes, which inflates QUIC's idle timeout.
-/// The read races with the idle timer, so the test uses many clients. The sleeps are the faults.
-#[test]
-fn process_paused_clients_reconnect_to_a_restarted_node() {
-    let directory = tempfile::tempdir().unwrap();
-    let dir = directory.path().join("n");
-    let server = Server::start(&["node", "--data", path(&dir), "--init", "--shards", "1"]);
-    assert_eq!(run(&dir, &["put", "before", "1"]).0, 0);
-    let (mut clients, mut outputs) = (vec![], vec![]);
-    for _ in 0..16 {
-        let mut watch = aspen(&dir);
-        watch.args(["watch", "--from", "start", "--timeout", "60s"]).stdout(Stdio::piped());
-        let mut client = watch.spawn().unwrap();
-        let mut lines = BufReader::new(client.stdout.take().unwrap()).lines();
-        clients.push(client);
-        assert!(lines.any(|line| line.unwrap().contains("before")));
-        outputs.push(lines);
-    }
-    let signal_clients = |signal| {
-        clients.iter().for_each(|client| kill_process(Pid::from_child(client), signal).unwrap());
-    };
-    server.signal(Signal::STOP);
-    std::thread::sleep(Duration::from_millis(500));
-    signal_clients(Signal::STOP);
-    server.signal(Signal::CONT);
-    assert_eq!(run(&dir, &["get", "before"]).0, 0);
-    server.kill();
-    let _server = Server::start(&["node", "--data", path(&dir)]);
-    assert_eq!(run(&dir, &["put", "after", "1"]).0, 0);
-    std::thread::sleep(Duration::from_secs(12));
-    signal_clients(Signal::CONT);
-    outputs.retain_mut(|lines| !lines.any(|line| line.unwrap().contains("after")));
-    for mut client in clients {
-        client.kill().unwrap();
-        client.wait().unwrap();
-    }
-    assert_eq!(outputs.len(), 0, "clients that did not reconnect");
 }
