@@ -23,7 +23,7 @@ use iroh::{
     endpoint::{Connection, presets},
 };
 use peers::{HANG, LOCALHOST, PLENTY, Script, ask, bind, client, server};
-use tokio_real::runtime::Runtime;
+use tokio_real::runtime::{Builder, Runtime};
 
 async fn echoes(client: &IrohTransport, to: PeerAddr) {
     assert_eq!(ask(client, to, Purpose::Client, b"x").await.unwrap(), "x");
@@ -298,4 +298,35 @@ async fn raw(alpn: &[u8]) -> Endpoint {
 fn iroh_addr(peer: PeerAddr) -> EndpointAddr {
     EndpointAddr::new(EndpointId::from_bytes(peer.id.as_bytes()).unwrap())
         .with_ip_addr(peer.addr.socket().unwrap())
+}
+
+/// A single-threaded runtime runs only inside `block_on`, so it behaves like a paused process at
+/// all other times.
+#[test]
+fn dead_connection_is_closed_after_a_pause_inflates_the_round_trip_time() {
+    let runtime = || Builder::new_current_thread().enable_all().build().unwrap();
+    let (remote, local) = (runtime(), runtime());
+    let (server, client) = (remote.block_on(server(&Script::new(None))), local.block_on(client()));
+    let to = server.local();
+    let request = |timeout| {
+        local.block_on(async { client.request(&to, Purpose::Client, "x".into(), timeout).await })
+    };
+    let step = Duration::from_millis(50);
+    let run = |runtime: &Runtime| runtime.block_on(async { tokio_real::time::sleep(step).await });
+    std::thread::scope(|scope| {
+        let connecting = scope.spawn(|| request(PLENTY).unwrap());
+        while !connecting.is_finished() {
+            run(&remote);
+        }
+    });
+    // The acknowledgment of this request waits in the client's socket during the pause. QUIC's idle
+    // timeout then grows to more than three times the pause.
+    request(step).unwrap_err();
+    run(&local);
+    run(&remote);
+    std::thread::sleep(Duration::from_secs(8));
+    // Read the socket before a new request makes the connection check its timers.
+    run(&local);
+    let error = request(Duration::from_secs(20)).unwrap_err();
+    assert!(!matches!(error, NetError::Deadline { .. }), "{error:?}");
 }
