@@ -12,6 +12,7 @@ export MALLOC_CONF ?= thp:always,metadata_thp:always
 # `--workspace` selects the same dependency features in every build, so nothing is compiled twice.
 ALL_PROGRAMS = --workspace --bins --tests
 DEMO_PROGRAMS = --workspace --bin aspen --bin aspen-demo
+BENCH_PROGRAMS = --bin aspen --bin aspen-bench --bin aspen-load
 
 # cargo-nextest runs test binaries in parallel; `cargo test` runs them one at a time.
 TESTS = $(if $(shell $(CARGO) nextest --version 2>/dev/null),$(NEXTEST),$(CARGO) test --workspace --tests $(FLAGS))
@@ -77,13 +78,15 @@ bench: guest-toolchain
 ifdef BASE
 	rm -rf target/base/source && mkdir -p target/base/source
 	git archive $(BASE) | tar xm -C target/base/source
-	cd target/base/source && $(CARGO) build --target-dir .. --profile dist --workspace --bin aspen --bin aspen-bench
+	@# Both builds use the current load generator, which Cargo discovers in src/bin.
+	install -D -m 644 -t target/base/source/benches/src/bin benches/src/bin/aspen-load.rs
+	cd target/base/source && $(CARGO) build --target-dir .. --profile dist --workspace $(BENCH_PROGRAMS)
 	@# An older build may reject the current examples, so it runs with its own.
 	mkdir -p target/base/source/target
 	printf '#!/bin/sh\ncd target/base/source && exec ../dist/aspen-bench "$$@"\n' > target/base/bench
 	chmod +x target/base/bench
 endif
-	$(CARGO) build --profile dist --workspace --lib --bin aspen --bin aspen-bench
+	$(CARGO) build --profile dist --workspace --lib $(BENCH_PROGRAMS)
 	target/dist/aspen-bench $(if $(BASE),--base target/base/bench) $(PARTS)
 
 ## package: build a Debian package in target/
