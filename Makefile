@@ -74,6 +74,7 @@ check: format spelling dependencies
 
 ## bench: run the benchmarks with the production profile
 ## PARTS="cluster embedded" selects benchmarks; BASE=<revision> compares with that revision
+## With BASE, the default is PARTS=path: puts, gets and watches against their targets
 bench: guest-toolchain
 ifdef BASE
 	rm -rf target/base/source && mkdir -p target/base/source
@@ -85,6 +86,7 @@ ifdef BASE
 	mkdir -p target/base/source/target
 	printf '#!/bin/sh\ncd target/base/source && exec ../dist/aspen-bench "$$@"\n' > target/base/bench
 	chmod +x target/base/bench
+	ln -sf dist/aspen-load target/base/aspen-load
 endif
 	$(CARGO) build --profile dist --workspace --lib $(BENCH_PROGRAMS)
 	target/dist/aspen-bench $(if $(BASE),--base target/base/bench) $(PARTS)

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use crate::failure::Failure;
 
 /// Number of runs per build.
-const ROUNDS: usize = 3;
+pub const ROUNDS: usize = 3;
 
 /// Text that precedes the results of `failover` and `scale`.
 const TIMES: [&str; 3] = ["total outage ", "longest client wait ", ": put "];
@@ -61,11 +61,7 @@ pub fn measure(base: &Path, arguments: &[String]) -> Result<(), Failure> {
 
 /// Runs a binary once and records its results.
 fn run(program: &Path, arguments: &[String], results: &mut Results) -> Result<(), Failure> {
-    let run = Command::new(program).args(arguments).stderr(Stdio::inherit()).output()?;
-    if !run.status.success() {
-        return Err(format!("{} failed", program.display()).into());
-    }
-    for line in String::from_utf8(run.stdout)?.lines() {
+    for line in output(program, arguments)?.lines() {
         if let Some((load, turn)) = load(line) {
             results.loads.entry(load).or_default().push(turn);
         }
@@ -79,6 +75,16 @@ fn run(program: &Path, arguments: &[String], results: &mut Results) -> Result<()
     Ok(())
 }
 
+/// Runs a binary and returns its standard output.
+pub fn output(program: &Path, arguments: &[String]) -> Result<String, Failure> {
+    let run = Command::new(program).args(arguments).stderr(Stdio::inherit()).output();
+    let run = run.map_err(|error| format!("cannot run {}: {error}", program.display()))?;
+    if !run.status.success() {
+        return Err(format!("{} failed", program.display()).into());
+    }
+    Ok(String::from_utf8(run.stdout)?)
+}
+
 /// Parses a `load::print` line into the workload name, rate, and p50 and p99 in milliseconds.
 fn load(line: &str) -> Option<(String, [f64; 3])> {
     let load = line.split_once(" in flight ")?.0.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -86,7 +92,7 @@ fn load(line: &str) -> Option<(String, [f64; 3])> {
     Some((load, [rate?, p50?, p99?]))
 }
 
-fn number_after(line: &str, words: &str) -> Option<f64> {
+pub fn number_after(line: &str, words: &str) -> Option<f64> {
     let rest = line.split_once(words)?.1.trim_start();
     rest.split(|c: char| !c.is_ascii_digit() && c != '.').next()?.parse().ok()
 }

@@ -5,6 +5,7 @@
 //! These are not tests.
 
 mod access;
+mod allocations;
 mod attack_guests;
 mod attacks;
 mod backup;
@@ -30,6 +31,7 @@ mod load;
 mod machine;
 mod moving;
 mod open_loop;
+mod path;
 mod throttled;
 mod peers;
 mod plot;
@@ -51,9 +53,6 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::failure::Failure;
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 /// Measures Aspen on this machine.
 #[derive(Debug, Parser)]
 struct Options {
@@ -70,6 +69,9 @@ struct Options {
     /// Compare with another build's `aspen-bench`, in three alternating runs each.
     #[arg(long, value_name = "BINARY")]
     base: Option<PathBuf>,
+    /// Run the node in this directory and count its allocations.
+    #[arg(long, hide = true)]
+    counted_node: Option<PathBuf>,
     /// Run only these benchmarks.
     #[arg(value_enum)]
     only: Vec<Part>,
@@ -134,6 +136,9 @@ enum Part {
     Scale,
     /// An idle cluster of three nodes.
     Idle,
+    /// Puts, gets, watches and allocations against their targets. The default with --base, and
+    /// otherwise not run by default.
+    Path,
     /// CPU time per unit of fuel for hostile calls. Not run by default.
     Attacks,
     /// Generate the charts for docs/performance.md without measuring. Not run by default.
@@ -142,7 +147,7 @@ enum Part {
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    match run(&options) {
+    match options.counted_node.as_deref().map_or_else(|| run(&options), allocations::run_node) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("aspen-bench: {error}");
@@ -153,8 +158,16 @@ fn main() -> ExitCode {
 
 /// Runs the same benchmarks alternately with another build.
 fn compare_with(base: &Path, options: &Options) -> Result<(), Failure> {
+    if options.only.is_empty() || options.only.contains(&Part::Path) {
+        machine::measure()?;
+        path::measure(Some(base), Duration::from_secs(options.seconds))?;
+    }
+    let others = Vec::from_iter(options.only.iter().filter(|part| **part != Part::Path));
+    if others.is_empty() {
+        return Ok(());
+    }
     let seconds = ["--seconds".to_string(), options.seconds.to_string()];
-    let parts = options.only.iter().filter_map(ValueEnum::to_possible_value);
+    let parts = others.into_iter().filter_map(ValueEnum::to_possible_value);
     let parts = parts.map(|part| part.get_name().to_string());
     compare::measure(base, &seconds.into_iter().chain(parts).collect::<Vec<_>>())
 }
@@ -168,18 +181,21 @@ fn run(options: &Options) -> Result<(), Failure> {
     if options.only == [Part::Plots] {
         return Ok(());
     }
-    if let Some(base) = &options.base {
-        return compare_with(base, options);
-    }
     // Hundreds of clients need several sockets each. If the limit cannot be raised, only those
     // workloads fail.
     let files = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
+    if let Some(base) = &options.base {
+        return compare_with(base, options);
+    }
     machine::measure()?;
+    if options.only.contains(&Part::Path) {
+        path::measure(None, time)?;
+    }
     if options.only.contains(&Part::Attacks) {
         attacks::measure()?;
     }
-    if options.only == [Part::Attacks] {
+    if matches!(options.only[..], [Part::Attacks | Part::Path]) {
         return Ok(());
     }
     let build = |example: &str| {

@@ -9,13 +9,12 @@ use std::time::Duration;
 
 use aspen_client::Client;
 use futures::future::join_all;
+use tokio_real::runtime::Runtime;
 
 use crate::cluster::Cluster;
-use crate::compare::median;
+use crate::compare::{ROUNDS, median};
 use crate::failure::Failure;
 use crate::{changes, load};
-
-const ROUNDS: usize = 3;
 
 /// Each workload's kind, number of in-flight requests or watches, and connection count.
 const LOADS: [(&str, usize, usize); 12] = [
@@ -61,12 +60,7 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     let cluster = Cluster::start(&directory.path().join("aspen"), 3, 1)?;
     let runtime = load::client_runtime()?;
     for load @ (kind, count, connections) in LOADS {
-        let mut results: [Vec<f64>; 4] = Default::default();
-        for _ in 0..ROUNDS {
-            let both = [runtime.block_on(on_aspen(&cluster, load, time))?, on_etcd(load, time)?];
-            results.iter_mut().zip(both.concat()).for_each(|(all, figure)| all.push(figure));
-        }
-        let [rate, p50, its_rate, its_p50] = results.map(median);
+        let [rate, p50, its_rate, its_p50] = medians(&runtime, &cluster, load, time)?;
         print!(
             "{kind:<5} {count:>5} over {connections:>3} connections: p50 {:.2}x ({p50:.2}, \
              {its_p50:.2} ms)",
@@ -78,6 +72,35 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
         }
     }
     cluster.stop()
+}
+
+/// Returns the milliseconds from a put until one watcher has it, on Aspen and on etcd, or `None` if
+/// etcd is not installed.
+pub fn one_watcher(time: Duration) -> Result<Option<[f64; 2]>, Failure> {
+    if Command::new("etcd").arg("--version").output().is_err() {
+        return Ok(None);
+    }
+    let directory = tempfile::tempdir_in("target")?;
+    let _etcd = start_etcd(directory.path())?;
+    let cluster = Cluster::start(&directory.path().join("aspen"), 3, 1)?;
+    let [_, p50, _, its_p50] = medians(&load::client_runtime()?, &cluster, ("watch", 1, 1), time)?;
+    cluster.stop()?;
+    Ok(Some([p50, its_p50]))
+}
+
+/// Returns Aspen's rate and p50, and then etcd's, from alternating runs.
+fn medians(
+    runtime: &Runtime,
+    cluster: &Cluster,
+    load: (&str, usize, usize),
+    time: Duration,
+) -> Result<[f64; 4], Failure> {
+    let mut results: [Vec<f64>; 4] = Default::default();
+    for _ in 0..ROUNDS {
+        let both = [runtime.block_on(on_aspen(cluster, load, time))?, on_etcd(load, time)?];
+        results.iter_mut().zip(both.concat()).for_each(|(all, figure)| all.push(figure));
+    }
+    Ok(results.map(median))
 }
 
 /// Returns the rate and the p50 in milliseconds. Watch latency runs from a put until all watches
