@@ -311,6 +311,8 @@ fn conditions(bug: Bug) -> &'static str {
         | Bug::ReorderedWatermark => POINTS_IN_TIME,
         // Requires a read of old history on a rebuilt replica.
         Bug::SnapshotGap => "--workload pointintime --shards 3 --fault replicalost",
+        // A single replica that loses its segments is repaired from another one.
+        Bug::UnsyncedChanges => "--workload watches --fault blackout",
         Bug::OldPermissions => "--scenario removal",
         Bug::UnreservedQuota => "--workload quotas --shards 3",
         Bug::ManifestFirst | Bug::ForgetStart | Bug::IgnoreHole | Bug::EndLeases => {

@@ -88,6 +88,8 @@ pub enum Bug {
     PruneEarly,
     /// A replica installs a snapshot without the preceding changes, but keeps its old horizon.
     SnapshotGap,
+    /// A flush commits without syncing the change log segment that it wrote.
+    UnsyncedChanges,
     /// A consumer stores its cursor after the effects, in another transaction.
     NonAtomicCursor,
     /// Callers in a batch receive each other's outcomes.
@@ -123,7 +125,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 54] = [
+    pub const ALL: [Bug; 55] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -163,6 +165,7 @@ impl Bug {
         Bug::RepeatRevision,
         Bug::PruneEarly,
         Bug::SnapshotGap,
+        Bug::UnsyncedChanges,
         Bug::NonAtomicCursor,
         Bug::MixedBatch,
         Bug::GuessedRevision,
@@ -222,6 +225,7 @@ impl Bug {
             Bug::RepeatRevision => "repeat-revision",
             Bug::PruneEarly => "prune-early",
             Bug::SnapshotGap => "snapshot-gap",
+            Bug::UnsyncedChanges => "unsynced-changes",
             Bug::NonAtomicCursor => "non-atomic-cursor",
             Bug::MixedBatch => "mixed-pack",
             Bug::GuessedRevision => "guessed-revision",

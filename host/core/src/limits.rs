@@ -215,8 +215,8 @@ pub const CHANGE_OVERHEAD_BYTES: usize = 64;
 /// Default change log retention time: one hour.
 pub const CHANGE_LOG_MS_DEFAULT: u64 = 3_600_000;
 
-/// Default change log size: 64 MiB. It is kept small because the change log is copied to snapshots
-/// and new replicas. This covers a few minutes at a thousand small writes per second per shard.
+/// Default change log size: 64 MiB. It is kept small because the change log is copied to new
+/// replicas. This covers a few minutes at a thousand small writes per second per shard.
 pub const CHANGE_LOG_BYTES_DEFAULT: u64 = 64 << 20;
 
 /// Number of parts into which the change log's retention is divided. The log is trimmed one part at

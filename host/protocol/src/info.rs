@@ -154,9 +154,9 @@ pub struct DiskUse {
     pub log_max: u64,
     /// The log's file.
     pub log_file: u64,
-    /// Stored rows, including partially filled pages.
+    /// Stored rows, including partially filled pages, and change logs.
     pub states: u64,
-    /// State files and their write-ahead logs.
+    /// State files, their write-ahead logs, and change log segments.
     pub state_files: u64,
     /// Snapshot files.
     pub snapshots: u64,

@@ -136,6 +136,19 @@ pub enum StoreError {
         /// The last purged log entry.
         purged: LogId,
     },
+    /// The change log is corrupt and cannot be rebuilt locally. The state file is left in place,
+    /// because it may hold the last copy of the records.
+    #[snafu(display(
+        "change log of {shard} is corrupt ({reason}) and cannot be rebuilt locally; if no other \
+         replica is left, save the data with `aspen backup from-node` and restore that backup"
+    ))]
+    ChangeLogLost {
+        shard: ShardId,
+        /// A description of the corruption.
+        reason: String,
+        /// The last purged log entry.
+        purged: LogId,
+    },
     /// A snapshot does not match its checksum or metadata.
     #[snafu(display("snapshot {} is corrupt: {what}", path.display()))]
     SnapshotCorrupt {
@@ -144,6 +157,14 @@ pub enum StoreError {
         /// A description of the mismatch.
         what: &'static str,
     },
+}
+
+impl StoreError {
+    /// Returns true if a file is missing or too short.
+    pub(crate) fn is_missing_data(&self) -> bool {
+        let kinds = [std::io::ErrorKind::NotFound, std::io::ErrorKind::UnexpectedEof];
+        matches!(self, Self::File { source, .. } if kinds.contains(&source.kind()))
+    }
 }
 
 /// Includes the full chain of causes in the message, because openraft keeps only the message.

@@ -7,9 +7,10 @@
 //!
 //! One redb file holds the log for all shards, keyed by (shard, index) and written by one thread
 //! with group commit. Appends are first synced to a small journal. Each shard's state is a SQLite
-//! database (WAL, `synchronous=NORMAL`) that Raft can rebuild. Snapshots are complete SQLite files,
-//! copied by a reader, checksummed with SHA-256 and sent in chunks on a separate stream. Large
-//! files are synced incrementally so that they do not stall the log.
+//! database (WAL, `synchronous=NORMAL`) that Raft can rebuild. Its change log is in append-only
+//! segment files. A snapshot is a copy of the database that shares those segments; it is
+//! checksummed and sent in chunks on a separate stream. Large files are synced incrementally so
+//! that they do not stall the log.
 //!
 //! Out of scope: consensus (openraft), command semantics (`aspen-core`) and function execution.
 //! Start with [`ShardLog`], then [`StateMachine`].
@@ -24,7 +25,7 @@
 //! - `files`: durable file operations
 //! - `log`: the Raft log in redb, with its journal and single writer
 //! - `memtable`: sorted writes in memory
-//! - `state`: a shard's SQLite state file
+//! - `state`: a shard's SQLite state file and change log segments
 //! - `buffer`: write buffering and flushes
 //! - `snapshot`: the snapshot that a shard keeps, sends and receives
 //! - `recovery`: rebuilding a lost, corrupt or diverged state

@@ -66,6 +66,10 @@ pub const THROTTLE_BURST_BYTES: u64 = 128 << 10;
 /// CPU than I/O.
 pub const PROGRESS_COST_BYTES: u64 = 512;
 
+/// Number of bytes that a flush accumulates before it charges them to the throttle. Each charge
+/// takes a lock and reads the clock, which is too expensive to do for every small row.
+pub const FLUSH_CHARGE_BYTES: u64 = 16 << 10;
+
 /// Number of bytes charged to the throttle for each write-back chunk. The resulting pause leaves
 /// the disk idle for a millisecond. The charge is less than the chunk size because each page is
 /// either clean or was already charged when it was written.
@@ -248,13 +252,21 @@ pub const COPY_FREE_BYTES_MIN: u64 = 64 << 20;
 /// the next checkpoint copies the remaining pages.
 pub const CHECKPOINT_WAIT: Duration = Duration::from_millis(100);
 
-/// Target size of a database row that stores change sets. Change log readers always load entire
-/// rows.
+/// Target size of the block of change sets that one index row refers to. Change log readers always
+/// load entire blocks.
 pub const CHANGE_ROW_BYTES: usize = 64 << 10;
 
-/// Maximum number of expired change log rows deleted per flush. This amounts to 64 MiB, which is
-/// more than a flush adds, so deletion keeps up with writes.
-pub const EXPIRED_CHANGE_ROWS_MAX: u32 = 1_024;
+/// Size at which a change log segment file is closed. Disk space is reclaimed in whole segments, so
+/// a change log can exceed its retention by about this amount.
+pub const CHANGE_SEGMENT_BYTES: u64 = 16 << 20;
+
+/// Maximum number of change log segments deleted per flush or vacuum, because apply may be waiting.
+/// This is far more than a flush adds, so deletion keeps up with writes.
+pub const EXPIRED_CHANGE_SEGMENTS_MAX: usize = 32;
+
+/// Maximum number of times that a failed change log read is repeated. A read fails if a concurrent
+/// flush deletes its segment, and the next attempt sees that the changes have expired.
+pub const CHANGE_READ_RETRIES_MAX: usize = 3;
 
 /// Maximum number of change set batches read from memory at a time. The limit keeps each read
 /// short, because entries cannot be applied while it runs.

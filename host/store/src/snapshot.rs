@@ -1,10 +1,10 @@
-//! Snapshots of a shard's state: one file per shard, built locally or received from another
-//! replica.
+//! Snapshots of a shard's state, built locally or received from another replica.
 //!
 //! Guarantees that at most one snapshot is current, and that it is complete and durable. Out of
 //! scope: openraft's snapshot policy, the network, and rebuilding lost state (`recovery`). Start
 //! reading at `snapshots.rs`.
 
+mod checksum;
 mod confirmation;
 mod due;
 mod file;

@@ -1,11 +1,11 @@
-//! A shard's state file: the SQLite database, and how Aspen reads and writes its rows.
+//! A shard's state on disk: the SQLite database, its rows, and the segments of its change log.
 //!
 //! Guarantees that a file is rejected unless it holds a complete state of this shard, that flushes
 //! are atomic, and that a corrupt row is never used (every row has a checksum). Out of scope:
 //! unflushed writes (`buffer`) and rebuilding lost state (`recovery`). Start reading at
 //! `schema.rs`, then `sqlite_state.rs`.
 
-mod change_rows;
+mod change_index;
 mod check;
 mod checksum;
 mod copy;
@@ -14,20 +14,24 @@ mod meta;
 mod records;
 mod resident_store;
 mod schema;
+pub mod segments;
 mod session_store;
 mod sqlite_state;
 mod state_file;
 mod vacuum;
 mod view;
 
-pub use change_rows::{first_after as first_change_after, read as read_changes};
+pub use change_index::{
+    BLOCK_HEADER_BYTES, extents as change_extents, first_after as first_change_after,
+    read as read_changes,
+};
 pub use check::examine;
 pub use copy::copy;
 pub use error::StateFileError;
 pub use meta::{MEMBERSHIP, Owner, PROGRESS, Progress, get};
 pub use resident_store::ResidentStore;
 pub use schema::{close, create, open_for_apply, open_read_only};
-pub use sqlite_state::{Flush, SqliteState, sync};
+pub use sqlite_state::{Flush, SqliteState, StateBytes, sync};
 pub use state_file::{StateFile, find_newest, newest};
 pub use vacuum::{MovedState, vacuum};
 pub use view::SqliteView;

@@ -381,7 +381,11 @@ fn lose_states(cluster: &SimCluster, number: u8) {
             continue;
         }
         match rand::random_bool(0.5) {
-            true => fs::remove_file(&file).expect("the file can be deleted"),
+            true => {
+                fs::remove_file(&file).expect("the file can be deleted");
+                // A later power failure must not bring it back without its change log.
+                sim_files::removed(&file);
+            }
             false => {
                 let mut bytes = fs::read(&file).expect("the file can be read");
                 for _ in 0..bytes.len() / 1_000 {

@@ -16,7 +16,7 @@ pub struct SnapshotChunk {
     pub meta: SnapshotMeta,
     /// Total size of the snapshot.
     pub bytes: u64,
-    /// SHA-256 of the entire snapshot.
+    /// Checksum of the entire snapshot.
     pub checksum: [u8; 32],
     pub offset: u64,
     pub data: Bytes,
@@ -49,7 +49,7 @@ pub struct SnapshotPart {
     pub meta: SnapshotMeta,
     /// Total size of the snapshot.
     pub bytes: u64,
-    /// SHA-256 of the entire snapshot.
+    /// Checksum of the entire snapshot.
     pub checksum: [u8; 32],
     pub data: Bytes,
 }

@@ -58,7 +58,10 @@ fn wait_for_state(
     shard: ShardId,
     error: NodeError,
 ) -> Result<(), NodeError> {
-    let NodeError::Store { source: StoreError::StateLost { purged, .. } } = error else {
+    let NodeError::Store {
+        source: StoreError::StateLost { purged, .. } | StoreError::ChangeLogLost { purged, .. },
+    } = error
+    else {
         return Err(error);
     };
     let Some(lost) = LostState::of(node, shard, purged)? else { return Err(error) };

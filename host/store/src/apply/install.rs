@@ -22,6 +22,7 @@ impl ApplyWorker {
         snapshots.adopt(snapshot)?;
         snapshot_due.made(snapshot_due.begun());
         let (mut state, file) = (opened.state, opened.file);
+        state.set_pins(snapshots.pins());
         let next = LiveState::new(file.clone(), &state, snapshots.last());
         let buffered = BufferedState::new(&mut state, live.clone());
         let buffered = buffered.map_err(StateFileError::into_sqlite);

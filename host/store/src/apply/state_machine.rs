@@ -179,7 +179,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     /// can continue without it.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         let shared = &self.handle.shared;
-        let is_due = force || shared.snapshot_due.take(shared.used_bytes());
+        let is_due = force || shared.snapshot_due.take(shared.state_bytes().pages);
         is_due.then(|| SnapshotBuilder { handle: Arc::downgrade(&self.handle), is_awaited: force })
     }
 

@@ -223,7 +223,7 @@ impl ApplyWorker {
     /// Handles the result of a flush or other file operation.
     fn flushed(&mut self, ended: io::Result<FileResult>) {
         let result = ended.and_then(|ended| match ended {
-            FileResult::Flushed(reached) => {
+            FileResult::Flushed(reached, _in_use) => {
                 lock(&self.shared.live).end_flush(reached);
                 lock(&self.shared.flush_times).count(self.flusher.elapsed().as_micros() as u64);
                 Ok(())
@@ -236,7 +236,7 @@ impl ApplyWorker {
             return;
         }
         self.copying = None;
-        lock(&self.shared.live).page_bytes = self.flusher.page_bytes();
+        lock(&self.shared.live).bytes = self.flusher.bytes();
         if let Err(error) = &result {
             self.shared.fail(error);
         }

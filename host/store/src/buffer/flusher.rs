@@ -21,7 +21,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::memtable::{ChangeBatches, Memtables};
 use crate::runtime::{Pool, Worker};
-use crate::state::{Flush, MovedState, SqliteState, StateFile, vacuum};
+use crate::state::{Flush, MovedState, SqliteState, StateBytes, StateFile, vacuum};
 use crate::throttle::{Boost, IoThrottle};
 use crate::types::LogId;
 
@@ -42,13 +42,13 @@ enum FileWork {
     Remove(Box<SqliteState>),
 }
 
-/// The writes of a flush.
-type FlushedWrites = (Memtables, Arc<ChangeBatches>);
+/// The writes of a flush, and a receiver that resolves when apply has released them.
+type FlushedWrites = Option<(Memtables, Arc<ChangeBatches>, oneshot::Receiver<()>)>;
 
 /// The result of work on the file.
 pub enum FileResult {
-    /// The memtables were flushed, up to this entry.
-    Flushed(Option<LogId>),
+    /// The memtables were flushed, up to this entry. Drop the sender after releasing them.
+    Flushed(Option<LogId>, oneshot::Sender<()>),
     /// Any reclaimable space was freed.
     Vacuumed,
     /// The state is in a new file; the old one is still open.
@@ -171,10 +171,9 @@ impl Flusher {
         result
     }
 
-    /// Returns the bytes in used and free pages, or 0 while a task is running.
-    pub fn page_bytes(&self) -> (u64, u64) {
-        // This is only a metric, so ignore errors.
-        self.file.as_ref().and_then(|file| file.page_bytes().ok()).unwrap_or_default()
+    /// Returns the disk usage, or zeros while a task is running.
+    pub fn bytes(&self) -> StateBytes {
+        self.file.as_ref().map(SqliteState::bytes).unwrap_or_default()
     }
 
     /// Replaces the file and returns the previous one. The flusher must be idle.
@@ -195,15 +194,14 @@ impl Flusher {
 }
 
 async fn work(mut tasks: mpsc::Receiver<FileTask>) {
-    // Apply may still be reading the flushed memtables, and whichever thread drops them last must
-    // free hundreds of thousands of allocations. Keep them until the next flush so that apply does
-    // not pay that cost.
-    let mut written = FlushedWrites::default();
     while let Some(task) = tasks.recv().await {
         #[cfg(madsim)]
         task.throttle.drain().await;
-        drop(written);
-        written = task.run();
+        // Whichever thread drops the flushed writes last must free hundreds of thousands of
+        // allocations. Keep them until apply has released them, so that it does not pay that cost.
+        if let Some((_memtables, _changes, released)) = task.run() {
+            let _: Result<(), _> = released.await;
+        }
     }
 }
 
@@ -213,22 +211,21 @@ impl FileTask {
         let Self { mut file, work, throttle, is_interrupted, done } = self;
         let (file, result, written) = match work {
             FileWork::Flush(flush) => {
-                let reached = flush.progress.applied;
-                let result = file.write(&flush, &throttle).map(|()| FileResult::Flushed(reached));
-                (file, result, (flush.memtables, flush.changes))
+                let (in_use, released) = oneshot::channel();
+                let flushed = FileResult::Flushed(flush.progress.applied, in_use);
+                let result = file.write(&flush, &throttle).map(|()| flushed);
+                (file, result, Some((flush.memtables, flush.changes, released)))
             }
             FileWork::Vacuum(current) => {
                 match vacuum(&mut file, &current, &throttle, &is_interrupted) {
                     Ok(Some(MovedState { state, file: moved })) => {
                         let result = FileResult::Moved { file: moved, old: Box::new(file) };
-                        (state, Ok(result), FlushedWrites::default())
+                        (state, Ok(result), None)
                     }
-                    other => (file, other.map(|_| FileResult::Vacuumed), FlushedWrites::default()),
+                    other => (file, other.map(|_| FileResult::Vacuumed), None),
                 }
             }
-            FileWork::Remove(old) => {
-                (file, old.remove().map(|()| FileResult::Vacuumed), FlushedWrites::default())
-            }
+            FileWork::Remove(old) => (file, old.remove().map(|()| FileResult::Vacuumed), None),
         };
         // The apply worker may have panicked in the meantime.
         let _: Result<(), _> = done.send((file, result.map_err(io::Error::from)));

@@ -20,15 +20,15 @@ use aspen_core::state::{ChangeLogStatus, Header, Resident};
 
 use super::digests::DigestRing;
 use crate::memtable::{ChangeBatches, ChangeTail, Memtable, Memtables};
-use crate::state::{Progress, SqliteState, StateFile};
+use crate::state::{Progress, SqliteState, StateBytes, StateFile};
 use crate::types::LogId;
 
 /// A state, as of the last applied batch.
 pub struct LiveState {
     pub file: StateFile,
     pub status: Status,
-    /// Bytes in the file's used and free pages, as of the last flush.
-    pub page_bytes: (u64, u64),
+    /// Disk usage, as of the last flush.
+    pub bytes: StateBytes,
     /// The digests after the latest entries.
     pub digests: DigestRing,
     /// The change sets that are not in the file.
@@ -66,10 +66,9 @@ impl LiveState {
         let digests = applied.map(start).unwrap_or_default();
         let (changes, memtables, immutable) =
             (ChangeTail::new(header.clock), Memtables::default(), 0);
-        // This is only a metric, so ignore errors.
-        let page_bytes = state.page_bytes().unwrap_or_default();
+        let bytes = state.bytes();
         let flushed = applied;
-        Self { file, status, page_bytes, digests, changes, memtables, immutable, flushed }
+        Self { file, status, bytes, digests, changes, memtables, immutable, flushed }
     }
 
     /// Returns the last entry known to be flushed.

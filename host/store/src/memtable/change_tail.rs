@@ -2,7 +2,7 @@
 //!
 //! Readers and flushes hold a lock that blocks apply, so this module guarantees that a reader
 //! copies only a few pointers and a flush copies only one. Out of scope: flushed change sets
-//! (`state/change_rows.rs`).
+//! (`state/change_index.rs`).
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Reading the change log of a shard, and waiting for changes.
 //!
 //! ```text
-//! revisions   compacted | rows in the file | in memory: change tail
+//! revisions   compacted | in segment files | in memory: change tail
 //!                       horizon            flushed                  applied
 //! ```
 //!
@@ -10,14 +10,18 @@
 //! retention horizon. Readers that are caught up read only from memory. Out of scope: key filtering
 //! and response size (`aspen-node`).
 
+use std::path::Path;
+
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
 use aspen_core::ids::{Revision, Timestamp};
 use aspen_core::state::ChangeLogStatus;
 use aspen_core::view::HostError;
+use rusqlite::Connection;
 
 use super::reader::StateReader;
-use crate::state;
+use crate::limits::CHANGE_READ_RETRIES_MAX;
+use crate::state::{self, StateFileError};
 use crate::sync::lock;
 
 /// The progress of a change log read.
@@ -93,9 +97,9 @@ impl StateReader {
                 let mut sets = batches.iter().flat_map(|batch| batch.sets());
                 sets.all(|set| reading.take(set));
             } else {
-                let transaction = self.shared.begin_read()?;
-                state::read_changes(transaction.db(), through, &mut |set| reading.take(&set))?;
-                self.shared.end_read(transaction)?;
+                self.read_flushed(|db, dir| {
+                    state::read_changes(db, dir, reading.through, &mut |set| reading.take(&set))
+                })?;
             }
         }
     }
@@ -113,15 +117,31 @@ impl StateReader {
         let mut sets = batch.iter().flat_map(|batch| batch.sets());
         let mut first = sets.find(|set| set.time > time).map(|set| set.revision);
         if may_be_in_file {
-            let transaction = self.shared.begin_read()?;
-            first = state::first_change_after(transaction.db(), time)?.or(first);
-            self.shared.end_read(transaction)?;
+            first =
+                self.read_flushed(|db, dir| state::first_change_after(db, dir, time))?.or(first);
         }
         let found = first.map_or(revision, |first| Revision::new(first.get().saturating_sub(1)));
         // Check this last, because the horizon may have passed `time` during the read.
         let log = lock(&self.shared.live).status.change_log;
         let is_kept = log.retention.is_on() && time >= log.horizon_time;
         Ok(if is_kept { Ok(found.max(log.horizon)) } else { Err(log) })
+    }
+
+    /// Runs `read` on the change log on disk. A transaction does not prevent the deletion of
+    /// segments, so a failed read is repeated in a new one.
+    fn read_flushed<T>(
+        &self,
+        mut read: impl FnMut(&Connection, &Path) -> Result<T, StateFileError>,
+    ) -> Result<T, HostError> {
+        let mut retries = 0..CHANGE_READ_RETRIES_MAX;
+        loop {
+            let transaction = self.shared.begin_read()?;
+            let result = read(transaction.db(), &self.shared.dir);
+            self.shared.end_read(transaction)?;
+            if result.is_ok() || retries.next().is_none() {
+                return result.map_err(|error| HostError::new("reading the change log", error));
+            }
+        }
     }
 
     /// Waits for the shard to advance past `revision`, which it must have reached. Only one task

@@ -95,24 +95,27 @@ impl StateReader {
         lock(&self.shared.live).status.next_due
     }
 
-    /// Returns the combined size of the state file and its write-ahead log.
+    /// Returns the combined size of the state file, its write-ahead log and all segments.
     pub fn bytes(&self) -> u64 {
-        self.shared.file_bytes()
+        let bytes = self.shared.state_bytes();
+        self.shared.file_bytes() + bytes.changes + bytes.expired
     }
 
-    /// Returns the size of the pages in use in the state file.
+    /// Returns the size of the pages in use in the state file, plus that of the change log.
     pub fn used_bytes(&self) -> u64 {
-        self.shared.used_bytes()
+        let bytes = self.shared.state_bytes();
+        bytes.pages + bytes.changes
     }
 
-    /// Returns the size of the current snapshot file.
+    /// Returns the size of the current snapshot file, without the segments that it shares.
     pub fn snapshot_bytes(&self) -> u64 {
-        self.shared.snapshots.current().map_or(0, |snapshot| snapshot.snapshot.bytes)
+        self.shared.snapshots.current().map_or(0, |snapshot| snapshot.snapshot.file_bytes)
     }
 
     /// Returns true if the state has shrunk enough that a new snapshot would reclaim space.
     pub fn has_outgrown_snapshot(&self) -> bool {
-        self.snapshot_bytes() > 2 * self.used_bytes() + STATE_WASTE_BYTES_MAX
+        let bytes_max = 2 * self.used_bytes() + STATE_WASTE_BYTES_MAX;
+        self.shared.snapshots.current().is_some_and(|current| current.snapshot.bytes > bytes_max)
     }
 
     /// Flushes applied entries and reclaims the disk space left by deleted rows, old views and

@@ -10,7 +10,7 @@ use snafu::{ResultExt, ensure};
 use crate::error::{SnapshotCorruptSnafu, StateStorageSnafu, StoreError};
 use crate::files;
 use crate::snapshot::Snapshot;
-use crate::state::{self, Owner, SqliteState, StateFile, StateFileError};
+use crate::state::{self, Owner, SqliteState, StateFile, StateFileError, segments};
 
 /// An open state and its file.
 pub struct OpenState {
@@ -27,24 +27,42 @@ pub fn install(
     let file = current.next();
     let new = files::with_suffix(&file.path, ".new");
     files::remove_database(&new)?;
-    snapshot.snapshot.copy_to(&new)?;
+    let newest = segments::list(file.dir())?.pop();
+    if let Err(error) = unpack(snapshot, owner, &new) {
+        // Otherwise each failed attempt would leave more segments on a disk that may be full.
+        for segment in segments::list(file.dir())?.into_iter().filter(|it| Some(*it) > newest) {
+            files::remove(&segments::path(file.dir(), segment))?;
+        }
+        return Err(error);
+    }
+    publish(file, &new)
+}
+
+/// Copies a snapshot's database to `path` and its change log to new segments.
+fn unpack(snapshot: &Snapshot, owner: &Owner, path: &Path) -> Result<(), StoreError> {
+    let mut offset = snapshot.snapshot.database_bytes()?;
+    snapshot.snapshot.copy_to(path, offset)?;
+    let next_block = |block: &mut [u8]| {
+        snapshot.snapshot.read(offset, block)?;
+        offset += block.len() as u64;
+        Ok(())
+    };
     let check = || -> Result<(Owner, bool), StateFileError> {
-        let (mut state, found) = SqliteState::open(&new, false)?;
+        let (mut state, found) = SqliteState::open(path, false)?;
         let same = state.applied() == snapshot.meta.last_log_id
             && *state.membership() == snapshot.meta.last_membership;
         if same && found.shard == owner.shard {
-            state.set_owner(owner)?;
+            state.import(owner, next_block)?;
         }
         state.close()?;
         Ok((found, same))
     };
-    let path = &new;
     let checked = check().map_err(StateFileError::into_sqlite);
     let (found, same) = checked.context(StateStorageSnafu { what: "opening a snapshot", path })?;
     let what = "contents do not match the metadata";
     ensure!(same, SnapshotCorruptSnafu { path: &snapshot.snapshot.path, what });
     let ours = (found.shard, found.identity.cluster) == (owner.shard, owner.identity.cluster);
-    if ours { publish(file, &new) } else { Err(foreign(path, owner, &found)) }
+    if ours { Ok(()) } else { Err(foreign(path, owner, &found)) }
 }
 
 /// Creates a state in the empty directory `dir`, from `snapshot` if one is given.

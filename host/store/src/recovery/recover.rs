@@ -8,7 +8,8 @@
 //! ```
 //!
 //! A diverged replica's state (`divergence.rs`) is treated as corrupt, as is any snapshot taken
-//! after the divergence.
+//! after the divergence. A state with a corrupt change log is set aside only if it can be rebuilt,
+//! because the snapshot may share the corrupt segment. Otherwise the result is `ChangeLogLost`.
 //!
 //! Guarantees that the state covers at least the last purged log entry. After a power failure it
 //! may trail the committed entries, which Raft then reapplies. A state that belongs to another node
@@ -21,10 +22,11 @@ use snafu::{ResultExt, ensure};
 
 use super::divergence;
 use super::install::{OpenState, create, foreign, install};
-use crate::error::{FileSnafu, StateLostSnafu, StateStorageSnafu, StoreError};
+use crate::error::{ChangeLogLostSnafu, FileSnafu, StateLostSnafu, StateStorageSnafu, StoreError};
 use crate::files;
 use crate::snapshot::{Snapshot, Snapshots};
-use crate::state::{Owner, SqliteState, StateFile, newest};
+use crate::state::{Owner, SqliteState, StateFile, StateFileError, newest};
+use crate::throttle::IoThrottle;
 use crate::types::LogId;
 
 /// A marker file that exists while a state is open. At startup, it indicates an unclean shutdown.
@@ -37,6 +39,26 @@ pub fn recover(
     purged: Option<LogId>,
     snapshots: &Snapshots,
 ) -> Result<OpenState, StoreError> {
+    recover_with(dir, owner, purged, snapshots, true)
+}
+
+/// Like [`recover`], for a caller that never reads the change log.
+pub fn recover_records(
+    dir: &Path,
+    owner: &Owner,
+    purged: Option<LogId>,
+    snapshots: &Snapshots,
+) -> Result<OpenState, StoreError> {
+    recover_with(dir, owner, purged, snapshots, false)
+}
+
+fn recover_with(
+    dir: &Path,
+    owner: &Owner,
+    purged: Option<LogId>,
+    snapshots: &Snapshots,
+    needs_changes: bool,
+) -> Result<OpenState, StoreError> {
     divergence::discard_diverged(dir, owner.shard, snapshots, || match newest(dir)? {
         Some(file) => quarantine(&file),
         None => Ok(()),
@@ -47,6 +69,10 @@ pub fn recover(
         Some(file) => open_or_quarantine(file, owner, unclean)?,
         None => Err(StateFile::new(dir, 0)),
     };
+    let opened = match opened {
+        Ok(opened) if needs_changes => check_changes(opened, owner, unclean, purged, snapshots)?,
+        other => other,
+    };
     let mut opened = match restore_if_behind(opened, owner, purged, snapshots)? {
         Ok(opened) => opened,
         Err(file) => create(file.next(), owner)?,
@@ -56,8 +82,12 @@ pub fn recover(
         let covered = applied >= Some(purged);
         ensure!(covered, StateLostSnafu { shard: owner.shard, dir, applied, purged });
     }
-    // Raft may purge the log up to the reported applied entry, so the state must be durable.
     let path = &opened.file.path;
+    opened.state.set_pins(snapshots.pins());
+    let reclaimed = opened.state.reclaim_segments(&IoThrottle::unlimited());
+    let what = "deleting unused segments";
+    reclaimed.map_err(StateFileError::into_sqlite).context(StateStorageSnafu { what, path })?;
+    // Raft may purge the log up to the reported applied entry, so the state must be durable.
     opened.state.checkpoint().context(StateStorageSnafu { what: "checkpointing", path })?;
     fs::write(&mark, []).context(FileSnafu { what: "creating", path: &mark })?;
     files::sync_directory(&mark)?;
@@ -95,6 +125,31 @@ fn open_or_quarantine(
             Err(error.into_sqlite()).context(StateStorageSnafu { what: "opening", path })
         }
     }
+}
+
+/// Like [`open_or_quarantine`], for the change log of an open state.
+fn check_changes(
+    opened: OpenState,
+    owner: &Owner,
+    unclean: bool,
+    purged: Option<LogId>,
+    snapshots: &Snapshots,
+) -> Result<Result<OpenState, StateFile>, StoreError> {
+    let Err(error) = opened.state.check_changes(unclean) else { return Ok(Ok(opened)) };
+    let OpenState { state, file } = opened;
+    drop(state);
+    if !error.is_corruption() {
+        let path = &file.path;
+        return Err(error.into_sqlite()).context(StateStorageSnafu { what: "opening", path });
+    }
+    let (shard, reason) = (owner.shard, error.to_string());
+    tracing::warn!("change log of {shard} is corrupt: {reason}");
+    if let Some(purged) = purged {
+        let last = valid_snapshot(snapshots)?.and_then(|snapshot| snapshot.meta.last_log_id);
+        ensure!(last >= Some(purged), ChangeLogLostSnafu { shard, reason, purged });
+    }
+    quarantine(&file)?;
+    Ok(Err(file))
 }
 
 /// Restores the state from the snapshot if the state is missing or ends before `purged`. The

@@ -20,7 +20,7 @@ use crate::error::chain;
 use crate::files;
 use crate::limits::IDLE_CONNECTIONS_MAX;
 use crate::snapshot::{Confirmation, SnapshotDue, Snapshots};
-use crate::state::Owner;
+use crate::state::{Owner, StateBytes};
 use crate::sync::lock;
 use crate::throttle::IoThrottle;
 
@@ -101,9 +101,9 @@ impl Shared {
         [path, log].iter().filter_map(|path| Some(std::fs::metadata(path).ok()?.len())).sum()
     }
 
-    /// Returns the size of the used pages in the state file, in bytes.
-    pub fn used_bytes(&self) -> u64 {
-        lock(&self.live).page_bytes.0
+    /// Returns the disk usage as of the last flush.
+    pub fn state_bytes(&self) -> StateBytes {
+        lock(&self.live).bytes
     }
 
     /// Begins to read the live state, on an idle connection if there is one.

@@ -2,7 +2,7 @@
 //!
 //! A snapshot copies the whole state, and Raft requests one every n entries. For a large state,
 //! this causes heavy write amplification: a 1 GB state with 5,000 small writes per second would be
-//! copied every 20 seconds, along with its change log. Snapshots of a large state are therefore
+//! copied every 20 seconds. Snapshots of a large state (not counting its change log) are therefore
 //! deferred until the log has grown by the state's size (Ongaro, "Consensus: Bridging Theory and
 //! Practice", 2014, section 5.1.2). Guarantees that unforced snapshots of a large state write no
 //! more bytes than are appended to the log. Out of scope: counting entries (openraft) and log size

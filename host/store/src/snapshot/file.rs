@@ -1,7 +1,12 @@
 //! Snapshot files.
 //!
-//! Guarantees that a file remains readable during a transfer, even if a newer snapshot replaces it,
-//! and that copies match the checksum. Out of scope: the network layer, which requests chunks.
+//! A snapshot's content is a SQLite database followed by the blocks of its change log. A received
+//! snapshot has all of it in one file. The file of a locally built snapshot has only the database,
+//! and the blocks are read from the state's segments.
+//!
+//! Guarantees that the content remains readable during a transfer, even if a newer snapshot
+//! replaces it, and that copies match the checksum. Out of scope: the network layer, which requests
+//! chunks.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -11,60 +16,110 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::alias;
-use sha2::{Digest, Sha256};
 use snafu::{ResultExt, ensure};
 
-use crate::error::{FileSnafu, SnapshotCorruptSnafu, StoreError};
+use super::checksum::{Checksum, DATABASE_HEADER_BYTES, database_bytes};
+use crate::error::{FileSnafu, SnapshotCorruptSnafu, StateStorageSnafu, StoreError};
 use crate::files;
 use crate::limits::{SNAPSHOT_CHUNK_BYTES, UNSYNCED_BYTES_MAX};
+use crate::state::segments::{self, Extent, SegmentPin};
+use crate::state::{self, StateFileError};
 use crate::throttle::IoThrottle;
 use crate::types::TypeConfig;
 
 /// A snapshot's metadata and file.
 pub type Snapshot = alias::SnapshotOf<TypeConfig, SnapshotFile>;
 
-/// A snapshot file: a complete, immutable SQLite database.
+/// The immutable content of a snapshot.
 #[derive(Clone, Debug)]
 pub struct SnapshotFile {
     /// The file's path. A newer snapshot may have replaced the file.
     pub path: PathBuf,
-    /// Length of the file.
+    /// Length of the content.
     pub bytes: u64,
-    /// SHA-256 of the content.
+    /// Checksum of the content.
     pub checksum: [u8; 32],
     file: Arc<File>,
+    pub(crate) file_bytes: u64,
+    /// The content that follows the file.
+    pub(super) extents: Arc<[Extent]>,
+    pub(super) pin: SegmentPin,
 }
 
 impl SnapshotFile {
-    /// Opens the file at `path`, whose length and checksum are already known.
-    pub(crate) fn open(path: &Path, bytes: u64, checksum: [u8; 32]) -> Result<Self, StoreError> {
-        let what = "opening snapshot";
-        let file = File::open(path).context(FileSnafu { what, path })?;
-        let found = file.metadata().context(FileSnafu { what, path })?.len();
-        ensure!(found == bytes, SnapshotCorruptSnafu { path, what: "file size mismatch" });
-        Ok(Self { path: path.to_path_buf(), bytes, checksum, file: Arc::new(file) })
+    /// Opens the snapshot at `path`, whose length and checksum are already known.
+    pub(crate) fn open(
+        path: &Path,
+        bytes: u64,
+        checksum: [u8; 32],
+        extents: Vec<Extent>,
+    ) -> Result<Self, StoreError> {
+        let opened = Self::of(path, checksum, extents)?;
+        ensure!(opened.bytes == bytes, SnapshotCorruptSnafu { path, what: "file size mismatch" });
+        Ok(opened)
     }
 
-    /// Opens the newly synced file at `path` and computes its checksum.
+    fn of(path: &Path, checksum: [u8; 32], extents: Vec<Extent>) -> Result<Self, StoreError> {
+        let what = "opening snapshot";
+        let file = Arc::new(File::open(path).context(FileSnafu { what, path })?);
+        let file_bytes = file.metadata().context(FileSnafu { what, path })?.len();
+        extents.iter().try_for_each(|extent| extent.check_present(files::directory_of(path)))?;
+        let bytes = file_bytes + extents.iter().map(|extent| extent.bytes).sum::<u64>();
+        let pin = Arc::new(segments::span(extents.first().copied(), extents.last().copied()));
+        let (path, extents) = (path.to_path_buf(), extents.into());
+        Ok(Self { path, bytes, checksum, file, file_bytes, extents, pin })
+    }
+
+    /// Opens the newly synced database at `path` and computes the snapshot's checksum.
     pub(crate) fn seal(path: &Path, throttle: &IoThrottle) -> Result<Self, StoreError> {
-        let what = "reading snapshot";
-        let file = File::open(path).context(FileSnafu { what, path })?;
-        let bytes = file.metadata().context(FileSnafu { what, path })?.len();
-        let path = path.to_path_buf();
-        let mut sealed = Self { path, bytes, checksum: [0; 32], file: Arc::new(file) };
-        sealed.checksum = sealed.each_chunk(|chunk| {
+        let mut checksum = Self::of(path, [0; 32], vec![])?.each_chunk(|chunk| {
             throttle.acquire(chunk.len() as u64);
             Ok(())
         })?;
-        Ok(sealed)
+        let extents = state::open_read_only(path)
+            .and_then(|mut db| {
+                state::change_extents(&*db.transaction()?, |hash| checksum.add_block(hash))
+            })
+            .map_err(StateFileError::into_sqlite)
+            .context(StateStorageSnafu { what: "reading the change log index", path })?;
+        Self::of(path, checksum.finish(), extents)
     }
 
     /// Reads up to `bytes_max` bytes starting at `offset`. Returns an empty chunk at end of file.
     pub fn read_chunk(&self, offset: u64, bytes_max: usize) -> io::Result<Bytes> {
         let left = usize::try_from(self.bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut chunk = vec![0; bytes_max.min(left)];
-        self.file.read_exact_at(&mut chunk, offset)?;
+        self.read(offset, &mut chunk)?;
         Ok(chunk.into())
+    }
+
+    /// Fills `buffer` with the content at `offset`.
+    pub(crate) fn read(&self, mut offset: u64, mut buffer: &mut [u8]) -> Result<(), StoreError> {
+        let path = &self.path;
+        for extent in std::iter::once(None).chain(self.extents.iter().map(Some)) {
+            let bytes = extent.map_or(self.file_bytes, |extent| extent.bytes);
+            let length = bytes.saturating_sub(offset).min(buffer.len() as u64);
+            let part;
+            (part, buffer) = buffer.split_at_mut(length as usize);
+            match extent {
+                _ if part.is_empty() => {}
+                Some(extent) => extent.read(files::directory_of(path), offset, part)?,
+                None => self
+                    .file
+                    .read_exact_at(part, offset)
+                    .context(FileSnafu { what: "reading", path })?,
+            }
+            offset = offset.saturating_sub(bytes);
+        }
+        ensure!(buffer.is_empty(), SnapshotCorruptSnafu { path, what: "content is incomplete" });
+        Ok(())
+    }
+
+    /// Returns the length of the database, which is the offset of the change log.
+    pub(crate) fn database_bytes(&self) -> Result<u64, StoreError> {
+        let mut header = [0; DATABASE_HEADER_BYTES];
+        self.read(0, &mut header)?;
+        Ok(database_bytes(&header))
     }
 
     /// Reads the whole content and compares it with the checksum.
@@ -73,12 +128,14 @@ impl SnapshotFile {
         self.expect(found)
     }
 
-    /// Copies the content to the new file `to`, verifies the checksum and syncs the copy.
-    pub(crate) fn copy_to(&self, to: &Path) -> Result<(), StoreError> {
+    /// Durably copies the first `bytes` to the new file `to`, and verifies the whole content.
+    pub(crate) fn copy_to(&self, to: &Path, mut bytes: u64) -> Result<(), StoreError> {
         let context = || FileSnafu { what: "writing", path: to };
         let mut copy = File::create(to).context(context())?;
         let mut unsynced = 0;
         let found = self.each_chunk(|chunk| {
+            let chunk = &chunk[..bytes.min(chunk.len() as u64) as usize];
+            bytes -= chunk.len() as u64;
             copy.write_all(chunk)?;
             unsynced += chunk.len() as u64;
             if unsynced >= UNSYNCED_BYTES_MAX {
@@ -96,17 +153,17 @@ impl SnapshotFile {
         Self { path, ..self.clone() }
     }
 
-    fn expect(&self, found: [u8; 32]) -> Result<(), StoreError> {
+    fn expect(&self, found: Checksum) -> Result<(), StoreError> {
         let (path, what) = (&self.path, "checksum mismatch");
-        ensure!(found == self.checksum, SnapshotCorruptSnafu { path, what });
+        ensure!(found.finish() == self.checksum, SnapshotCorruptSnafu { path, what });
         Ok(())
     }
 
     fn each_chunk(
         &self,
         mut take: impl FnMut(&[u8]) -> io::Result<()>,
-    ) -> Result<[u8; 32], StoreError> {
-        let mut hash = Sha256::new();
+    ) -> Result<Checksum, StoreError> {
+        let mut hash = Checksum::default();
         let mut offset = 0;
         while offset < self.bytes {
             let chunk = self.read_chunk(offset, SNAPSHOT_CHUNK_BYTES);
@@ -115,6 +172,6 @@ impl SnapshotFile {
             take(&chunk).context(FileSnafu { what: "copying", path: &self.path })?;
             offset += chunk.len() as u64;
         }
-        Ok(hash.finalize().into())
+        Ok(hash)
     }
 }

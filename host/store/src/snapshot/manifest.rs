@@ -1,4 +1,4 @@
-//! The manifest of the current snapshot: its file, the checksum, the last entry and the members.
+//! The manifest of the current snapshot: its files, the checksum, the last entry and the members.
 //!
 //! Guarantees that the manifest is replaced atomically, by a rename.
 
@@ -10,6 +10,7 @@ use snafu::ResultExt;
 use super::file::{Snapshot, SnapshotFile};
 use crate::error::{FileSnafu, StoreError};
 use crate::files;
+use crate::state::segments::Extent;
 use crate::types::SnapshotMeta;
 
 /// Name of the manifest's file.
@@ -24,6 +25,7 @@ struct SnapshotManifest {
     bytes: u64,
     checksum: [u8; 32],
     meta: SnapshotMeta,
+    extents: Vec<Extent>,
 }
 
 /// Returns the snapshot in `dir` without modifying the directory. A corrupt manifest is treated as
@@ -37,10 +39,11 @@ pub fn current(dir: &Path) -> Option<Snapshot> {
 
 /// Durably points the manifest in `dir` at `snapshot`.
 pub fn write(dir: &Path, snapshot: &Snapshot) -> Result<(), StoreError> {
-    let SnapshotFile { path, bytes, checksum, .. } = &snapshot.snapshot;
+    let SnapshotFile { path, bytes, checksum, extents, .. } = &snapshot.snapshot;
     let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let (bytes, checksum, meta) = (*bytes, *checksum, snapshot.meta.clone());
-    let manifest = aspen_core::codec::encode(&SnapshotManifest { file, bytes, checksum, meta });
+    let manifest = SnapshotManifest { file, bytes, checksum, meta, extents: extents.to_vec() };
+    let manifest = aspen_core::codec::encode(&manifest);
     let new = dir.join(NEW_NAME);
     std::fs::write(&new, manifest).context(FileSnafu { what: "writing", path: &new })?;
     files::sync(&new)?;
@@ -56,8 +59,8 @@ pub fn read(dir: &Path) -> Result<Option<Snapshot>, String> {
     let manifest = std::fs::read(&path).map_err(|error| error.to_string())?;
     let manifest: SnapshotManifest =
         aspen_core::codec::decode(&manifest).map_err(|error| error.to_string())?;
-    let SnapshotManifest { file, bytes, checksum, meta } = manifest;
-    let file = SnapshotFile::open(&dir.join(file), bytes, checksum);
+    let SnapshotManifest { file, bytes, checksum, meta, extents } = manifest;
+    let file = SnapshotFile::open(&dir.join(file), bytes, checksum, extents);
     let file = file.map_err(|error| error.to_string())?;
     Ok(Some(Snapshot { meta, snapshot: file }))
 }

@@ -9,9 +9,9 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use openraft::async_runtime::AsyncRuntime;
-use sha2::{Digest, Sha256};
 use snafu::{ResultExt, ensure};
 
+use super::checksum::Checksum;
 use super::file::SnapshotFile;
 use crate::error::{FileSnafu, SnapshotCorruptSnafu, StoreError};
 use crate::files;
@@ -27,14 +27,14 @@ pub struct SnapshotReceiver {
     checksum: [u8; 32],
     received: u64,
     synced: u64,
-    hash: Sha256,
+    hash: Checksum,
 }
 
 impl SnapshotReceiver {
     /// Starts receiving a snapshot of this length and checksum into file `path`.
     pub(crate) fn new(path: PathBuf, bytes: u64, checksum: [u8; 32]) -> Result<Self, StoreError> {
         let file = File::create(&path).context(FileSnafu { what: "creating", path: &path })?;
-        let hash = Sha256::new();
+        let hash = Checksum::default();
         Ok(Self { path, file: Some(file), bytes, checksum, received: 0, synced: 0, hash })
     }
 
@@ -95,11 +95,11 @@ impl SnapshotReceiver {
         let path = self.path.clone();
         let what = "file is shorter than expected";
         ensure!(self.received == self.bytes, SnapshotCorruptSnafu { path, what });
-        let found: [u8; 32] = std::mem::take(&mut self.hash).finalize().into();
+        let found = std::mem::take(&mut self.hash).finish();
         let what = "checksum mismatch";
         ensure!(found == self.checksum, SnapshotCorruptSnafu { path, what });
         self.sync().await?;
-        let file = SnapshotFile::open(&path, self.bytes, self.checksum)?;
+        let file = SnapshotFile::open(&path, self.bytes, self.checksum, vec![])?;
         self.file = None;
         Ok(file)
     }

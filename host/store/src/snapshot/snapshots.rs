@@ -3,6 +3,7 @@
 //! ```text
 //! snapshot.meta      names the current file, its checksum, its last entry and its members
 //! snapshot-7.db      that file
+//! changes-3.log      a segment of the state, which a snapshot built here shares and pins
 //! snapshot-8.db      one being built: not in the manifest, deleted at the next start
 //! incoming-9.db      one being received: likewise
 //! ```
@@ -18,7 +19,7 @@
 //! network, and the log, which is left unchanged (see [`crate::ShardLog::fit`]).
 
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use snafu::ResultExt;
 
@@ -27,6 +28,7 @@ use super::manifest::{self, NAME, NEW_NAME};
 use super::receiver::SnapshotReceiver;
 use crate::error::{StateStorageSnafu, StoreError};
 use crate::files;
+use crate::state::segments::SegmentPins;
 use crate::state::{self, MEMBERSHIP, PROGRESS, Progress, StateFileError};
 use crate::sync::lock;
 use crate::throttle::IoThrottle;
@@ -35,6 +37,7 @@ use crate::types::{LogId, SnapshotMeta};
 /// The snapshots in a shard's directory.
 pub struct Snapshots {
     dir: PathBuf,
+    pins: SegmentPins,
     inner: Mutex<Inner>,
 }
 
@@ -59,7 +62,16 @@ impl Snapshots {
             files::remove(&dir.join(NAME))?;
         }
         let next_file = current.as_ref().map_or(0, |snapshot| number(&snapshot.snapshot.path)) + 1;
-        Ok(Self { dir: dir.to_path_buf(), inner: Mutex::new(Inner { current, next_file }) })
+        let pins = SegmentPins::default();
+        if let Some(current) = &current {
+            pins.add(&current.snapshot.pin);
+        }
+        Ok(Self { dir: dir.to_path_buf(), pins, inner: Mutex::new(Inner { current, next_file }) })
+    }
+
+    /// Returns the segments needed by snapshots that are current, being built or being sent.
+    pub fn pins(&self) -> SegmentPins {
+        self.pins.clone()
     }
 
     /// Returns the current snapshot.
@@ -82,6 +94,9 @@ impl Snapshots {
     /// Takes a consistent copy of the state file `from` without blocking flushes. The copy is
     /// complete and synced, but is not yet the current snapshot.
     pub fn build(&self, from: &Path, throttle: &IoThrottle) -> Result<Snapshot, StoreError> {
+        // The segments that the copy refers to are not known until it is complete.
+        let all = Arc::new(0..u64::MAX);
+        self.pins.add(&all);
         let path = self.fresh("snapshot");
         let context = StateStorageSnafu { what: "creating a snapshot", path: from };
         let mut db =
@@ -94,7 +109,9 @@ impl Snapshots {
             // Remove the partial copy so that a full disk does not stay full.
             files::remove(&path)?;
         }
-        Ok(Snapshot { meta: meta?, snapshot: SnapshotFile::seal(&path, throttle)? })
+        let built = Snapshot { meta: meta?, snapshot: SnapshotFile::seal(&path, throttle)? };
+        self.pins.add(&built.snapshot.pin);
+        Ok(built)
     }
 
     /// Durably makes `snapshot` current, unless the current one is newer, and returns the current
@@ -111,13 +128,14 @@ impl Snapshots {
             }
             return Ok(current.clone());
         }
-        if self.owns(&file.path) {
-            files::publish(&file.path, &target)?
+        let file = if self.owns(&file.path) {
+            files::publish(&file.path, &target)?;
+            file.moved_to(target)
         } else {
-            file.copy_to(&target)?;
+            file.copy_to(&target, file.bytes)?;
             files::sync_directory(&target)?;
-        }
-        let file = file.moved_to(target);
+            SnapshotFile::open(&target, file.bytes, file.checksum, vec![])?
+        };
         let fresh = Snapshot { meta, snapshot: file };
         manifest::write(&self.dir, &fresh)?;
         let replaced = inner.current.replace(fresh.clone());

@@ -7,23 +7,25 @@ use aspen_core::key::KeyRange;
 use aspen_core::view::{Components, HostError, View};
 use rusqlite::Connection;
 
-use super::change_rows;
+use super::change_index;
 use super::error::{CheckSnafu, StateFileError};
 use super::meta::{OWNER, Owner, PROGRESS, Progress, get};
 use super::schema;
 use super::view::SqliteView;
+use crate::files::directory_of;
 
-/// Checks the file at `path` for corruption without modifying it. Returns its owner and apply
-/// progress.
+/// Checks the file at `path` and its change log for corruption without modifying them. Returns its
+/// owner and apply progress.
 pub fn examine(path: &Path) -> Result<(Owner, Progress), StateFileError> {
     let db = schema::open_read_only(path)?;
     check(&db)?;
+    change_index::check(&db, directory_of(path), true)?;
     let found = (get(&db, OWNER)?, get(&db, PROGRESS)?);
     schema::close(db)?;
     Ok(found)
 }
 
-/// Scans the whole file for corrupt pages and rows.
+/// Scans the whole file for corrupt pages and rows. The change log is checked separately.
 pub fn check(db: &Connection) -> Result<(), StateFileError> {
     schema::check_format(db)?;
     // Also compares indexes with their tables, which a quick check does not.
@@ -33,8 +35,7 @@ pub fn check(db: &Connection) -> Result<(), StateFileError> {
     }
     let view = SqliteView(db);
     let rows = view.scan(&KeyRange::all(), false, &mut |_, _| true);
-    let changes = || change_rows::check(db);
-    let others = || view.aliases().and_then(|_| check_components(db)).and_then(|()| changes());
+    let others = || view.aliases().and_then(|_| check_components(db));
     rows.and_then(|()| others()).map_err(|fault| StateFileError::of_row(&fault))
 }
 

@@ -8,6 +8,8 @@ use aspen_core::view::HostError;
 use rusqlite::ErrorCode;
 use snafu::Snafu;
 
+use crate::error::{StoreError, chain};
+
 /// The reason why a database cannot be used.
 #[derive(Debug, Snafu)]
 #[snafu(visibility(pub(super)))]
@@ -15,6 +17,9 @@ pub enum StateFileError {
     /// SQLite returned an error.
     #[snafu(display("{source}"))]
     Sqlite { source: rusqlite::Error },
+    /// A change log segment could not be read or written.
+    #[snafu(display("{}", chain(error)))]
+    Segment { error: Box<StoreError> },
     /// SQLite returned bytes that Aspen did not write.
     #[snafu(display("{what} cannot be read"))]
     Content { what: &'static str },
@@ -37,6 +42,12 @@ impl From<rusqlite::Error> for StateFileError {
     }
 }
 
+impl From<StoreError> for StateFileError {
+    fn from(error: StoreError) -> Self {
+        Self::Segment { error: Box::new(error) }
+    }
+}
+
 impl StateFileError {
     /// Creates a corruption error for an unreadable row.
     pub fn of_row(fault: &HostError) -> Self {
@@ -49,6 +60,7 @@ impl StateFileError {
         match self {
             Self::Content { .. } | Self::Check { .. } => true,
             Self::Format { .. } | Self::RowFormat { .. } => false,
+            Self::Segment { error } => error.is_missing_data(),
             Self::Sqlite { source } => {
                 let code = source.sqlite_error_code();
                 let corruption = [ErrorCode::DatabaseCorrupt, ErrorCode::NotADatabase];

@@ -12,7 +12,8 @@ use bytes::Bytes;
 use rusqlite::Connection;
 
 use super::checksum::{alias_sum, record_sum};
-use crate::limits::INLINE_BYTES_MAX;
+use crate::limits::{FLUSH_CHARGE_BYTES, INLINE_BYTES_MAX};
+use crate::throttle::IoThrottle;
 
 const SET: &str =
     "INSERT INTO kv VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7) ON CONFLICT (key) DO UPDATE SET
@@ -22,37 +23,46 @@ const SET: &str =
 
 const SET_LARGE: &str = "INSERT INTO large VALUES (?1, ?2)
     ON CONFLICT (key) DO UPDATE SET value = excluded.value";
-const REMOVE_LARGE: &str = "DELETE FROM large WHERE key = ?1";
 
-/// Stores a record.
-pub fn set(db: &Connection, key: &Key, record: &Record) -> Result<(), rusqlite::Error> {
-    let Record { value, version, create_revision, mod_revision, lease } = record;
-    let (key_bytes, value_bytes) = (key.as_bytes(), value.as_bytes());
-    let is_large = key_bytes.len() + value_bytes.len() > INLINE_BYTES_MAX;
-    if is_large {
-        db.prepare_cached(SET_LARGE)?.execute([key_bytes, value_bytes])?;
-    } else {
-        // The previous value may have been large.
-        db.prepare_cached(REMOVE_LARGE)?.execute([key_bytes])?;
+/// Stores records, and removes the keys that have none. Each key may appear only once. A removed
+/// key is absent from the file if it was both created and deleted since the last flush.
+pub fn write<'a>(
+    db: &Connection,
+    records: impl Iterator<Item = (&'a Key, &'a Option<Record>)>,
+    throttle: &IoThrottle,
+) -> Result<(), rusqlite::Error> {
+    let (mut set, mut set_large) = (db.prepare_cached(SET)?, db.prepare_cached(SET_LARGE)?);
+    let mut remove = db.prepare_cached("DELETE FROM kv WHERE key = ?1")?;
+    let mut remove_large = db.prepare_cached("DELETE FROM large WHERE key = ?1")?;
+    let had_large = db.prepare_cached("SELECT 1 FROM large")?.exists([])?;
+    let mut uncharged = 0;
+    for (key, record) in records {
+        let key = key.as_bytes();
+        let value = record.as_ref().map_or(&[][..], |record| record.value.as_bytes());
+        uncharged += value.len() as u64;
+        if uncharged >= FLUSH_CHARGE_BYTES {
+            throttle.acquire(std::mem::take(&mut uncharged));
+        }
+        let is_large = record.is_some() && key.len() + value.len() > INLINE_BYTES_MAX;
+        if is_large {
+            set_large.execute([key, value])?;
+        } else if had_large {
+            remove_large.execute([key])?;
+        }
+        match record {
+            Some(record) => set.execute((
+                key,
+                (!is_large).then_some(value),
+                record.version.get().cast_signed(),
+                record.create_revision.get().cast_signed(),
+                record.mod_revision.get().cast_signed(),
+                record.lease.get().cast_signed(),
+                record_sum(key, record),
+            ))?,
+            None => remove.execute([key])?,
+        };
     }
-    let set = db.prepare_cached(SET)?.execute((
-        key_bytes,
-        (!is_large).then_some(value_bytes),
-        version.get().cast_signed(),
-        create_revision.get().cast_signed(),
-        mod_revision.get().cast_signed(),
-        lease.get().cast_signed(),
-        record_sum(key_bytes, record),
-    ));
-    set.map(|_| ())
-}
-
-/// Removes a record. The key may be absent from the file if it was both created and deleted since
-/// the last flush.
-pub fn remove(db: &Connection, key: &Key) -> Result<(), rusqlite::Error> {
-    for remove in ["DELETE FROM kv WHERE key = ?1", REMOVE_LARGE] {
-        db.prepare_cached(remove)?.execute([key.as_bytes()])?;
-    }
+    throttle.acquire(uncharged);
     Ok(())
 }
 

@@ -19,7 +19,6 @@ use bytes::Bytes;
 use rusqlite::{Connection, Row};
 use serde::de::DeserializeOwned;
 
-use super::change_rows;
 use super::checksum::{compare, corrupt, number, sum};
 use super::error::StateFileError;
 use super::meta::{self, CHANGE_LOG, HORIZON};
@@ -33,7 +32,7 @@ pub struct ResidentStore {
     /// The revision up to which tombstones have been purged.
     horizon: Revision,
     /// The horizon of the change log.
-    change_horizon: Revision,
+    pub(super) change_horizon: Revision,
 }
 
 impl ResidentStore {
@@ -110,7 +109,6 @@ impl ResidentStore {
             meta::put(db, CHANGE_LOG, change_log)?;
             self.change_horizon = change_log.horizon();
         }
-        change_rows::forget(db, self.change_horizon)?;
         if *horizon != self.horizon {
             meta::put(db, HORIZON, horizon)?;
             self.horizon = *horizon;

@@ -1,7 +1,7 @@
 //! A shard's SQLite state file, written in large batches.
 //!
 //! Guarantees that a flush is atomic: keys, sessions, leases, header, members and the last applied
-//! entry are written in one SQLite transaction. Flushes are not fsynced and checkpoints are rare,
+//! entry are written in one SQLite transaction. Commits are not fsynced and checkpoints are rare,
 //! so call [`sync`] when the state must be durable. Out of scope: unflushed writes (`buffer`).
 //!
 //! After an error, the partial flush is rolled back and memory is ahead of the file. The only valid
@@ -24,12 +24,15 @@ use super::check::check;
 use super::error::StateFileError;
 use super::meta::{self, MEMBERSHIP, OWNER, Owner, PROGRESS, Progress};
 use super::resident_store::ResidentStore;
-use super::{change_rows, records, schema};
+use super::segments::{self, SegmentPins, SegmentWriter};
+use super::{change_index, records, schema};
 use crate::error::{FileSnafu, StateStorageSnafu, StoreError};
-use crate::files::{remove_database, sync_directory, sync_if_present, with_suffix, write_back};
+use crate::files::{
+    directory_of, remove, remove_database, sync_directory, sync_if_present, with_suffix, write_back,
+};
 use crate::limits::{
-    CHECKPOINT_BYTES, CHECKPOINT_WAIT, PROGRESS_COST_BYTES, PROGRESS_INSTRUCTIONS,
-    UNSYNCED_BYTES_MAX,
+    CHECKPOINT_BYTES, CHECKPOINT_WAIT, EXPIRED_CHANGE_SEGMENTS_MAX, FLUSH_CHARGE_BYTES,
+    PROGRESS_COST_BYTES, PROGRESS_INSTRUCTIONS, UNSYNCED_BYTES_MAX,
 };
 use crate::memtable::{ChangeBatches, Memtables, MergeIterator};
 use crate::throttle::IoThrottle;
@@ -44,6 +47,17 @@ pub struct Flush {
     pub membership: StoredMembership,
 }
 
+/// The disk usage of a state.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct StateBytes {
+    /// The used pages of the database.
+    pub pages: u64,
+    /// The segments that hold the state's change log.
+    pub changes: u64,
+    /// The other segments, which a snapshot needs or which await deletion.
+    pub expired: u64,
+}
+
 /// The file of one shard's state, open for writing.
 pub struct SqliteState {
     pub(super) db: Connection,
@@ -56,6 +70,9 @@ pub struct SqliteState {
     membership: StoredMembership,
     resident: Resident,
     resident_store: ResidentStore,
+    segments: SegmentWriter,
+    pins: SegmentPins,
+    bytes: StateBytes,
     /// Length of the write-ahead log at which the next checkpoint is due.
     checkpoint_at: u64,
 }
@@ -73,9 +90,12 @@ impl SqliteState {
         let membership = meta::get(&db, MEMBERSHIP)?;
         let (resident_store, resident) = ResidentStore::load(&db)?;
         let (path, checkpoint_at) = (path.to_path_buf(), CHECKPOINT_BYTES);
-        let state = Self {
+        let mut state = Self {
             db,
             file: None,
+            segments: SegmentWriter::new(directory_of(&path)),
+            pins: SegmentPins::default(),
+            bytes: StateBytes::default(),
             path,
             progress,
             membership,
@@ -83,6 +103,7 @@ impl SqliteState {
             resident_store,
             checkpoint_at,
         };
+        state.measure()?;
         Ok((state, owner))
     }
 
@@ -97,16 +118,68 @@ impl SqliteState {
             // The apply worker already owns the resident state.
             resident: Resident::default(),
             resident_store: std::mem::take(&mut self.resident_store),
+            segments: SegmentWriter::new(directory_of(path)),
+            pins: self.pins.clone(),
+            bytes: self.bytes,
             checkpoint_at: CHECKPOINT_BYTES,
         })
     }
 
-    /// Sets the owner of a state that came from another replica's snapshot.
-    pub fn set_owner(&mut self, owner: &Owner) -> Result<(), StateFileError> {
+    /// Takes over a database copied from a snapshot: sets its owner and writes its change log to
+    /// new segments. `next` fills a buffer with the next block.
+    pub fn import(
+        &mut self,
+        owner: &Owner,
+        next: impl FnMut(&mut [u8]) -> Result<(), StoreError>,
+    ) -> Result<(), StateFileError> {
+        self.run("BEGIN IMMEDIATE")?;
         if is_injected(Bug::SnapshotGap) {
             self.run("DELETE FROM changes")?;
         }
-        meta::put(&self.db, OWNER, owner)
+        change_index::import(&self.db, &mut self.segments, next)?;
+        meta::put(&self.db, OWNER, owner)?;
+        Ok(self.run("COMMIT")?)
+    }
+
+    /// Checks that the change log is present and, if `is_full`, that it is not corrupt.
+    pub fn check_changes(&self, is_full: bool) -> Result<(), StateFileError> {
+        change_index::check(&self.db, directory_of(&self.path), is_full)
+    }
+
+    /// Protects the segments of the directory's snapshots. Call before the first write.
+    pub fn set_pins(&mut self, pins: SegmentPins) {
+        self.pins = pins;
+    }
+
+    /// Deletes segments that neither this state nor a snapshot needs.
+    pub fn reclaim_segments(&mut self, throttle: &IoThrottle) -> Result<(), StateFileError> {
+        let (dir, used) = (directory_of(&self.path), change_index::used_segments(&self.db)?);
+        let mut unused = segments::list(dir)?;
+        unused.retain(|segment| !used.contains(segment) && !self.pins.contains(*segment));
+        if !unused.is_empty() {
+            // A power failure must not bring back the rows that referred to these segments.
+            sync(&self.path, throttle)?;
+        }
+        for segment in unused.into_iter().take(EXPIRED_CHANGE_SEGMENTS_MAX) {
+            remove(&segments::path(dir, segment))?;
+        }
+        self.measure()
+    }
+
+    fn measure(&mut self) -> Result<(), StateFileError> {
+        let (dir, used) = (directory_of(&self.path), change_index::used_segments(&self.db)?);
+        let (mut changes, mut expired) = (0, 0);
+        for segment in segments::list(dir)? {
+            let total = if used.contains(&segment) { &mut changes } else { &mut expired };
+            *total += segments::path(dir, segment).metadata().map_or(0, |file| file.len());
+        }
+        self.bytes = StateBytes { changes, expired, ..self.bytes };
+        Ok(())
+    }
+
+    /// Returns the disk usage. It is only a metric, so errors are ignored.
+    pub fn bytes(&self) -> StateBytes {
+        StateBytes { pages: self.page_bytes().map_or(0, |(used, _)| used), ..self.bytes }
     }
 
     /// Returns the path of the file.
@@ -165,20 +238,14 @@ impl SqliteState {
         let Flush { memtables, changes, resident, progress, membership } = flush;
         let handler_throttle = throttle.clone();
         let handler = move || {
-            handler_throttle.acquire(PROGRESS_COST_BYTES);
+            handler_throttle.acquire(FLUSH_CHARGE_BYTES);
             false
         };
-        self.db.progress_handler(PROGRESS_INSTRUCTIONS, Some(handler))?;
+        let steps = (FLUSH_CHARGE_BYTES / PROGRESS_COST_BYTES) as i32;
+        self.db.progress_handler(steps * PROGRESS_INSTRUCTIONS, Some(handler))?;
         self.run("BEGIN IMMEDIATE")?;
-        for (key, record) in MergeIterator::new(memtables.newest_first(), &KeyRange::all(), false) {
-            match record {
-                Some(record) => {
-                    throttle.acquire(record.value.as_bytes().len() as u64);
-                    records::set(&self.db, key, record)?;
-                }
-                None => records::remove(&self.db, key)?,
-            }
-        }
+        let merged = MergeIterator::new(memtables.newest_first(), &KeyRange::all(), false);
+        records::write(&self.db, merged, throttle)?;
         for memtable in memtables.oldest_first() {
             for (hash, bytes) in &memtable.components {
                 records::write_component(&self.db, hash, bytes.as_ref())?;
@@ -188,10 +255,12 @@ impl SqliteState {
             }
         }
         self.resident_store.store(&self.db, resident)?;
-        change_rows::append(&self.db, changes, throttle)?;
+        let horizon = self.resident_store.change_horizon;
+        change_index::write(&self.db, &mut self.segments, changes, horizon, throttle)?;
         meta::put(&self.db, PROGRESS, progress)?;
         meta::put(&self.db, MEMBERSHIP, membership)?;
-        Ok(self.run("COMMIT")?)
+        self.run("COMMIT")?;
+        self.reclaim_segments(throttle)
     }
 
     fn checkpoint_if_due(&mut self, throttle: &IoThrottle) -> Result<(), StoreError> {

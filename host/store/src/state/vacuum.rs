@@ -1,4 +1,5 @@
-//! Reclaims disk space by truncating the WAL and rewriting the file without its free pages.
+//! Reclaims disk space by deleting unused change log segments, truncating the WAL and rewriting the
+//! file without its free pages.
 //!
 //! SQLite keeps the pages of deleted rows for reuse, and the WAL grows while a reader holds an old
 //! view. Guarantees that a new file is complete and durable before it is renamed into place. The
@@ -35,6 +36,8 @@ pub fn vacuum(
     throttle: &IoThrottle,
     is_interrupted: &Arc<AtomicBool>,
 ) -> Result<Option<MovedState>, StoreError> {
+    let reclaimed = state.reclaim_segments(throttle).map_err(StateFileError::into_sqlite);
+    unless_interrupted(reclaimed, "deleting expired changes", &current.path)?;
     // Copy first, because a checkpoint would fill a file that is about to be deleted.
     let moved = move_if_mostly_empty(state, current, throttle, is_interrupted)?;
     let should_stop = || is_interrupted.load(Ordering::Relaxed);

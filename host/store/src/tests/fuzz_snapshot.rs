@@ -120,7 +120,7 @@ fn storage_fuzz_snapshot_transfer_is_atomic() {
         apply(&mut leader, (1..=300).map(entry).collect()).await.unwrap();
         let built = leader.get_snapshot_builder().await.build_snapshot().await.unwrap();
         let whole = transfer(&built.snapshot);
-        let content = fs::read(&built.snapshot.path).unwrap();
+        let content = built.snapshot.read_chunk(0, usize::MAX).unwrap().to_vec();
         assert!(whole.2.len() > 4, "there are several pieces");
         let (mut follower, reader) = open_state(to.path());
         apply(&mut follower, vec![put(1, None, "old", "x")]).await.unwrap();

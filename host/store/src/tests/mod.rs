@@ -1,6 +1,7 @@
 //! Tests for the store as a whole, and shared test helpers.
 
 mod buffer;
+mod change_log;
 mod conformance;
 pub mod disk;
 mod divergence;
@@ -125,17 +126,21 @@ fn config(dir: &Path, purged: Option<LogId>) -> StateConfig {
 }
 
 /// Copies an open state's files as a crash would leave them. The WAL only grows during the copy, so
-/// a concurrent flush is included either entirely or not at all.
+/// a concurrent flush is included either entirely or not at all. Segments are copied last, and the
+/// copy is repeated if a flush creates or deletes one.
 pub fn crashed_copy(dir: &Path) -> tempfile::TempDir {
-    let copy = tempfile::tempdir().unwrap();
-    std::fs::create_dir(copy.path().join("s0")).unwrap();
-    for file in std::fs::read_dir(dir.join("s0")).unwrap() {
-        let file = file.unwrap();
-        if !file.file_name().to_string_lossy().ends_with("-shm") {
-            std::fs::copy(file.path(), copy.path().join("s0").join(file.file_name())).unwrap();
+    let from = dir.join("s0");
+    loop {
+        let (copy, names) = (tempfile::tempdir().unwrap(), crate::files::names(&from).unwrap());
+        let to = copy.path().join("s0");
+        std::fs::create_dir(&to).unwrap();
+        let mut files = names.iter().rev().filter(|name| !name.ends_with("-shm"));
+        let copied = files.try_for_each(|it| std::fs::copy(from.join(it), to.join(it)).map(drop));
+        if crate::files::names(&from).unwrap() == names {
+            copied.unwrap();
+            return copy;
         }
     }
-    copy
 }
 
 /// Closes a state so that its directory can be opened again.

@@ -1,0 +1,210 @@
+//! Change sets on disk: blocks in segment files, indexed by the `changes` table of the state file.
+//!
+//! ```text
+//! row     last revision, time, segment, start, length, hash of the block
+//! block   length of the rest (4 bytes, little-endian), encoded list of change sets
+//! ```
+//!
+//! Each row stores the highest timestamp so far, so row timestamps are monotonic even if change set
+//! timestamps are not. Guarantees that a block is durable before its row is committed, and that a
+//! corrupt row or block is detected on read. Out of scope: retention
+//! (`aspen_core::state::ChangeLog`) and unflushed change sets (`memtable/change_tail.rs`). See
+//! `docs/design/change-log-files.md`.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::change::ChangeSet;
+use aspen_core::codec::decode;
+use aspen_core::ids::{Revision, Timestamp};
+use rusqlite::{Connection, OptionalExtension, Params, Row, params_from_iter};
+use snafu::{ResultExt, ensure};
+
+use super::checksum::{compare, number, sum};
+use super::error::{CheckSnafu, RowFormatSnafu, StateFileError};
+use super::segments::{self, Extent, SegmentWriter};
+use crate::error::StoreError;
+use crate::limits::CHANGE_ROW_BYTES;
+use crate::memtable::ChangeBatch;
+use crate::throttle::IoThrottle;
+
+/// Size of the length that begins a block.
+pub const BLOCK_HEADER_BYTES: usize = size_of::<u32>();
+
+const OLDEST: &str = "SELECT * FROM changes ORDER BY last LIMIT 1";
+const NEWEST: &str = "SELECT * FROM changes ORDER BY last DESC LIMIT 1";
+const AFTER: &str = "SELECT * FROM changes WHERE last > ?1 ORDER BY last LIMIT 1";
+
+/// A row of the index.
+#[derive(Clone, Copy)]
+struct Block {
+    last: u64,
+    time: u64,
+    extent: Extent,
+    hash: u64,
+}
+
+/// Removes the rows that contain only revisions up to `horizon`, and appends `batches`, which must
+/// directly follow the change sets on disk.
+pub fn write(
+    db: &Connection,
+    writer: &mut SegmentWriter,
+    batches: &[Arc<ChangeBatch>],
+    horizon: Revision,
+    throttle: &IoThrottle,
+) -> Result<(), StateFileError> {
+    let expired = horizon.get() + if is_injected(Bug::PruneEarly) { 100 } else { 0 };
+    db.prepare_cached("DELETE FROM changes WHERE last <= ?1")?.execute([expired.cast_signed()])?;
+    writer.close_if_expiring(find(db, OLDEST, [])?.map(|block| block.extent));
+    let mut time = find(db, NEWEST, [])?.map_or(0, |block| block.time);
+    let mut batches = batches.iter().filter(|batch| batch.last > horizon).peekable();
+    let (mut group, mut bytes) = (vec![], 0);
+    while let Some(batch) = batches.next() {
+        bytes += batch.bytes();
+        time = time.max(batch.latest.get());
+        group.push(&**batch);
+        if bytes >= CHANGE_ROW_BYTES || batches.peek().is_none() {
+            let sets = ChangeBatch::join(&group);
+            let content = [&(sets.len() as u32).to_le_bytes()[..], &sets].concat();
+            let (extent, hash) = (writer.append(&content, throttle)?, seahash::hash(&content));
+            Block { last: batch.last.get(), time, extent, hash }.store(db)?;
+            (group, bytes) = (vec![], 0);
+        }
+    }
+    Ok(writer.sync(throttle)?)
+}
+
+/// Copies all blocks to new segments and updates their rows. `next` supplies each block in order.
+pub fn import(
+    db: &Connection,
+    writer: &mut SegmentWriter,
+    mut next: impl FnMut(&mut [u8]) -> Result<(), StoreError>,
+) -> Result<(), StateFileError> {
+    let throttle = IoThrottle::unlimited();
+    scan(db, 0, |block| {
+        let mut content = vec![0; block.extent.bytes as usize];
+        next(&mut content)?;
+        Block { extent: writer.append(&content, &throttle)?, ..block }.store(db)?;
+        Ok(true)
+    })?;
+    Ok(writer.sync(&throttle)?)
+}
+
+/// Returns the first stored revision with a timestamp after `time`, if any.
+pub fn first_after(
+    db: &Connection,
+    dir: &Path,
+    time: Timestamp,
+) -> Result<Option<Revision>, StateFileError> {
+    let sql = "SELECT * FROM changes WHERE time <= ?1 ORDER BY last DESC LIMIT 1";
+    let through = find(db, sql, [time.get().cast_signed()])?.map_or(0, |block| block.last);
+    let mut first = None;
+    read(db, dir, Revision::new(through), &mut |set| {
+        first = (set.time > time).then_some(set.revision);
+        first.is_none()
+    })?;
+    Ok(first)
+}
+
+/// Calls `visit` with the change sets after `revision`, oldest first, until it returns false. The
+/// first few may belong to earlier revisions.
+pub fn read(
+    db: &Connection,
+    dir: &Path,
+    revision: Revision,
+    visit: &mut dyn FnMut(ChangeSet) -> bool,
+) -> Result<(), StateFileError> {
+    scan(db, revision.get(), |block| {
+        let sets: Vec<ChangeSet> =
+            decode(&block.read(dir)?[BLOCK_HEADER_BYTES..]).context(RowFormatSnafu)?;
+        Ok(sets.into_iter().all(&mut *visit))
+    })
+}
+
+/// Checks that every block is present and, if `is_full`, that it matches its hash.
+pub fn check(db: &Connection, dir: &Path, is_full: bool) -> Result<(), StateFileError> {
+    if is_full {
+        return scan(db, 0, |block| block.read(dir).map(|_| true));
+    }
+    Ok(extents(db, |_| ())?.iter().try_for_each(|extent| extent.check_present(dir))?)
+}
+
+/// Returns the used part of each segment, and calls `visit` with the hash of each block.
+pub fn extents(db: &Connection, mut visit: impl FnMut(u64)) -> Result<Vec<Extent>, StateFileError> {
+    let mut extents: Vec<Extent> = vec![];
+    scan(db, 0, |Block { extent, hash, .. }| {
+        visit(hash);
+        match extents.last_mut() {
+            Some(last)
+                if (last.segment, last.start + last.bytes) == (extent.segment, extent.start) =>
+            {
+                last.bytes += extent.bytes;
+            }
+            _ => extents.push(extent),
+        }
+        Ok(true)
+    })?;
+    Ok(extents)
+}
+
+/// Returns the numbers of the segments in use.
+pub fn used_segments(db: &Connection) -> Result<Range<u64>, StateFileError> {
+    let extent = |sql| find(db, sql, []).map(|block| block.map(|block| block.extent));
+    Ok(segments::span(extent(OLDEST)?, extent(NEWEST)?))
+}
+
+/// Visits the rows after revision `after` until `visit` returns false. Each row is a separate
+/// query, so `visit` may modify the table.
+fn scan(
+    db: &Connection,
+    mut after: u64,
+    mut visit: impl FnMut(Block) -> Result<bool, StateFileError>,
+) -> Result<(), StateFileError> {
+    while let Some(block) = find(db, AFTER, [after.cast_signed()])?
+        && visit(block)?
+    {
+        ensure!(block.last > after, CheckSnafu { report: "the change log index is out of order" });
+        after = block.last;
+    }
+    Ok(())
+}
+
+fn find(db: &Connection, sql: &str, params: impl Params) -> rusqlite::Result<Option<Block>> {
+    db.prepare_cached(sql)?.query_row(params, Block::load).optional()
+}
+
+impl Block {
+    fn columns(&self) -> [u64; 6] {
+        let Extent { segment, start, bytes } = self.extent;
+        [self.last, self.time, segment, start, bytes, self.hash]
+    }
+
+    fn load(row: &Row<'_>) -> rusqlite::Result<Self> {
+        let column = |at| number(row, at);
+        let extent = Extent { segment: column(2)?, start: column(3)?, bytes: column(4)? };
+        let block = Self { last: column(0)?, time: column(1)?, extent, hash: column(5)? };
+        compare(row, 6, &sum(&[], &block.columns()))?;
+        Ok(block)
+    }
+
+    fn store(&self, db: &Connection) -> rusqlite::Result<()> {
+        let sql = "INSERT OR REPLACE INTO changes VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
+        let columns = self.columns();
+        let row = columns.into_iter().map(u64::cast_signed).chain([sum(&[], &columns)]);
+        db.prepare_cached(sql)?.execute(params_from_iter(row)).map(|_| ())
+    }
+
+    fn read(&self, dir: &Path) -> Result<Vec<u8>, StateFileError> {
+        let Extent { segment, start, bytes } = self.extent;
+        let mut content = vec![0; bytes as usize];
+        self.extent.read(dir, 0, &mut content)?;
+        if content.len() >= BLOCK_HEADER_BYTES && seahash::hash(&content) == self.hash {
+            return Ok(content);
+        }
+        let path = segments::path(dir, segment);
+        let report = format!("checksum mismatch in {} at offset {start}", path.display());
+        CheckSnafu { report }.fail()
+    }
+}

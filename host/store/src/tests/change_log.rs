@@ -1,0 +1,294 @@
+//! Tests for the change log's segment files: crashes, corruption, retention and snapshots.
+
+use std::fs;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+
+use aspen_core::entry::Command;
+use aspen_core::ids::Revision;
+use aspen_core::state::Retention;
+use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
+
+use super::snapshot::send;
+use super::{
+    ME, SHARD, apply, close_state, config, crashed_copy, log_id, open_state, proposal, put, run,
+    try_open_state,
+};
+use crate::error::chain;
+use crate::limits::CHANGE_SEGMENT_BYTES;
+use crate::state::segments;
+use crate::{Replay, Snapshot, SnapshotInbox, StateMachine, StateReader, StoreError, examine};
+
+/// Applies and flushes one put per index. The entry time is ten times the index.
+async fn write(machine: &mut StateMachine, indexes: RangeInclusive<u64>) {
+    apply(machine, indexes.map(|index| put(index, None, "k", "value")).collect()).await.unwrap();
+    machine.flush().await.unwrap();
+}
+
+async fn retain(machine: &mut StateMachine, index: u64, ms: u64) {
+    let command = Command::Retain(Retention { ms, bytes: u64::MAX });
+    apply(machine, vec![proposal(index, None, command)]).await.unwrap();
+    machine.flush().await.unwrap();
+}
+
+async fn snapshot(machine: &mut StateMachine) -> Snapshot {
+    machine.get_snapshot_builder().await.build_snapshot().await.unwrap()
+}
+
+#[track_caller]
+fn assert_retains(reader: &StateReader, revisions: RangeInclusive<u64>) {
+    let mut found = vec![];
+    let read = reader.changes(reader.status().change_log.horizon, &mut |set| {
+        found.push(set.revision.get());
+        true
+    });
+    read.unwrap().unwrap();
+    assert_eq!(found, revisions.collect::<Vec<_>>());
+}
+
+fn list(dir: &Path) -> Vec<u64> {
+    segments::list(&dir.join("s0")).unwrap()
+}
+
+fn segment(dir: &Path, number: u64) -> PathBuf {
+    segments::path(&dir.join("s0"), number)
+}
+
+/// Opens a state with revisions 1 to 10 in segment 1 and in a snapshot, and 11 to 20 in segment 2.
+async fn two_segments(dir: &Path) -> (StateMachine, StateReader) {
+    let (mut machine, reader) = open_state(dir);
+    write(&mut machine, 1..=10).await;
+    snapshot(&mut machine).await;
+    close_state(machine, reader).await;
+    let (mut machine, reader) = open_state(dir);
+    write(&mut machine, 11..=20).await;
+    assert_eq!(list(dir), [1, 2]);
+    (machine, reader)
+}
+
+fn flip(path: &Path) {
+    let mut bytes = fs::read(path).unwrap();
+    bytes[40] ^= 1;
+    fs::write(path, bytes).unwrap();
+}
+
+const CORRUPTIONS: [fn(&Path); 3] = [
+    |path| fs::remove_file(path).unwrap(),
+    |path| fs::write(path, &fs::read(path).unwrap()[..40]).unwrap(),
+    flip,
+];
+
+#[test]
+fn storage_changes_written_before_an_uncommitted_flush_are_ignored() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (mut machine, _reader) = open_state(dir.path());
+        write(&mut machine, 1..=10).await;
+        let before = crashed_copy(dir.path());
+        let committed = fs::read(segment(dir.path(), 1)).unwrap().len();
+        write(&mut machine, 11..=20).await;
+        let all = fs::read(segment(dir.path(), 1)).unwrap();
+        for end in [committed, committed + 1, all.len() - 1, all.len()] {
+            let crashed = crashed_copy(before.path());
+            fs::write(segment(crashed.path(), 1), &all[..end]).unwrap();
+            // A segment that a flush or the installation of a snapshot had just created.
+            fs::write(segment(crashed.path(), 2), &all[committed..end]).unwrap();
+            let (mut machine, reader) = open_state(crashed.path());
+            assert_eq!(list(crashed.path()), [1]);
+            assert_retains(&reader, 1..=10);
+            write(&mut machine, 11..=25).await;
+            assert_retains(&reader, 1..=25);
+            snapshot(&mut machine).await.snapshot.verify().unwrap();
+        }
+        let crashed = crashed_copy(dir.path());
+        assert_retains(&open_state(crashed.path()).1, 1..=20);
+    });
+}
+
+#[test]
+fn storage_failure_to_write_a_segment_keeps_the_last_complete_flush() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (machine, reader) = two_segments(dir.path()).await;
+        close_state(machine, reader).await;
+        let (mut machine, reader) = open_state(dir.path());
+        apply(&mut machine, vec![put(21, None, "k", "value")]).await.unwrap();
+        // SQLite can still use its open files, but no segment can be created.
+        fs::rename(dir.path().join("s0"), dir.path().join("away")).unwrap();
+        let error = machine.flush().await.unwrap_err().to_string();
+        assert!(error.contains("flush failed") && error.contains("os error 2"), "{error}");
+        fs::rename(dir.path().join("away"), dir.path().join("s0")).unwrap();
+        close_state(machine, reader).await;
+        assert_retains(&open_state(dir.path()).1, 1..=20);
+    });
+}
+
+#[test]
+fn storage_retention_deletes_segments_even_after_a_crash() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (mut machine, reader) = open_state(dir.path());
+        retain(&mut machine, 0, 150).await;
+        for first in [1, 11, 21] {
+            write(&mut machine, first..=first + 9).await;
+        }
+        assert_eq!(list(dir.path()), [1, 2], "a segment is closed when it begins to expire");
+        let expired = fs::read(segment(dir.path(), 1)).unwrap();
+        write(&mut machine, 31..=40).await;
+        assert_eq!(list(dir.path()), [2]);
+        let crashed = crashed_copy(dir.path());
+        fs::write(segment(crashed.path(), 1), expired).unwrap();
+        assert_retains(&open_state(crashed.path()).1, 25..=40);
+        assert_eq!(list(crashed.path()), [2]);
+        retain(&mut machine, 41, 0).await;
+        assert!(list(dir.path()).is_empty());
+        retain(&mut machine, 42, 150).await;
+        write(&mut machine, 43..=45).await;
+        assert_retains(&reader, 41..=43);
+    });
+}
+
+#[test]
+fn storage_read_overtaken_by_retention_reports_the_horizon() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (mut machine, reader) = two_segments(dir.path()).await;
+        let read = reader.changes(Revision::new(0), &mut |set| {
+            if set.revision.get() == 1 {
+                futures::executor::block_on(retain(&mut machine, 21, 1));
+                assert_eq!(list(dir.path()), [1]);
+            }
+            true
+        });
+        assert_eq!(read.unwrap().unwrap_err().horizon.get(), 20);
+    });
+}
+
+#[test]
+fn storage_large_change_log_stays_out_of_the_database_and_the_snapshot_file() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (mut machine, reader) = open_state(dir.path());
+        let value = "v".repeat(100_000);
+        let puts = (1..=100).map(|index| put(index, None, "k", &value));
+        apply(&mut machine, puts.collect()).await.unwrap();
+        let built = snapshot(&mut machine).await.snapshot;
+        built.verify().unwrap();
+        assert_eq!(list(dir.path()), [1, 2]);
+        assert_retains(&reader, 1..=100);
+        assert!(reader.shared.file_bytes() + reader.snapshot_bytes() < 1 << 20);
+        assert!(built.bytes.min(reader.bytes()).min(reader.used_bytes()) > CHANGE_SEGMENT_BYTES);
+        retain(&mut machine, 101, 0).await;
+        assert!(reader.has_outgrown_snapshot() && reader.bytes() > CHANGE_SEGMENT_BYTES);
+    });
+}
+
+#[test]
+fn storage_snapshot_keeps_expired_segments_until_it_has_been_sent() {
+    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    run(async {
+        let (mut leader, leader_reader) = two_segments(from.path()).await;
+        let sent = snapshot(&mut leader).await;
+        write(&mut leader, 21..=30).await;
+        retain(&mut leader, 31, 0).await;
+        snapshot(&mut leader).await;
+        leader_reader.vacuum().await;
+        let (mut follower, reader) = open_state(to.path());
+        write(&mut follower, 1..=3).await;
+        let mut receiver =
+            reader.receive_snapshot(sent.snapshot.bytes, sent.snapshot.checksum).unwrap();
+        // Chunks this small split every header.
+        for chunk in sent.snapshot.read_chunk(0, usize::MAX).unwrap().chunks(3) {
+            receiver.write(receiver.received(), chunk).unwrap();
+        }
+        follower.install_snapshot(&sent.meta, receiver.finish().await.unwrap()).await.unwrap();
+        write(&mut follower, 21..=25).await;
+        assert_retains(&reader, 1..=25);
+        assert_eq!(list(to.path()), [2, 3], "the segment of the replaced state is deleted");
+        drop(sent);
+        leader_reader.vacuum().await;
+        assert!(list(from.path()).is_empty());
+    });
+}
+
+#[test]
+fn storage_lost_state_is_rebuilt_with_changes_that_it_had_expired() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (mut machine, reader) = two_segments(dir.path()).await;
+        retain(&mut machine, 21, 0).await;
+        close_state(machine, reader).await;
+        fs::remove_file(dir.path().join("s0/state-1.db")).unwrap();
+        assert_retains(&open_state(dir.path()).1, 1..=10);
+    });
+}
+
+#[test]
+fn storage_corrupt_segment_is_neither_served_nor_accepted_by_a_replica() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (mut machine, reader) = two_segments(dir.path()).await;
+        flip(&segment(dir.path(), 2));
+        let error = chain(&reader.changes(Revision::new(0), &mut |_| true).unwrap_err());
+        assert!(error.contains("checksum mismatch") && error.contains("changes-2.log"), "{error}");
+        let file = snapshot(&mut machine).await.snapshot;
+        let error = send(&file, &reader, |_, _| {}).unwrap().finish().await.unwrap_err();
+        assert!(matches!(error, StoreError::SnapshotCorrupt { .. }), "{error}");
+    });
+}
+
+#[test]
+fn storage_corrupt_segment_is_rebuilt_from_the_snapshot_or_the_log() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let _open = two_segments(dir.path()).await;
+        for corrupt in CORRUPTIONS {
+            for (number, purged) in [(1, None), (2, Some(log_id(1, 10)))] {
+                let crashed = crashed_copy(dir.path());
+                corrupt(&segment(crashed.path(), number));
+                let files = examine(&crashed.path().join("s0"), ME, SHARD).unwrap();
+                assert!(files.corruption[0].contains("changes-"), "{files:?}");
+                assert_eq!((files.state, files.snapshot), (None, purged.map(|it| it.index)));
+                let (mut machine, reader) = try_open_state(crashed.path(), purged).unwrap();
+                assert_eq!(reader.status().applied, purged);
+                write(&mut machine, reader.applied() + 1..=20).await;
+                assert_retains(&reader, 1..=20);
+            }
+        }
+    });
+}
+
+#[test]
+fn storage_missing_segment_is_detected_after_a_clean_shutdown() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (machine, reader) = two_segments(dir.path()).await;
+        close_state(machine, reader).await;
+        fs::remove_file(segment(dir.path(), 2)).unwrap();
+        assert_retains(&open_state(dir.path()).1, 1..=10);
+    });
+}
+
+#[test]
+fn storage_corrupt_shared_segment_loses_no_records_and_is_repaired_by_a_peer() {
+    let (dir, purged) = (tempfile::tempdir().unwrap(), Some(log_id(1, 10)));
+    run(async {
+        let (mut peer, _reader) = two_segments(dir.path()).await;
+        let Snapshot { meta, snapshot: file } = snapshot(&mut peer).await;
+        for corrupt in CORRUPTIONS {
+            let crashed = crashed_copy(dir.path());
+            corrupt(&segment(crashed.path(), 1));
+            for _ in 0..2 {
+                let error = try_open_state(crashed.path(), purged).err().unwrap();
+                assert!(matches!(error, StoreError::ChangeLogLost { .. }), "{error}");
+            }
+            let copy = crashed_copy(crashed.path());
+            let mut rescued = Replay::resume(config(copy.path(), purged)).unwrap();
+            rescued.flush().unwrap();
+            assert_eq!(rescued.applied(), Some(log_id(1, 20)));
+            let inbox = SnapshotInbox::open(&crashed.path().join("s0")).unwrap();
+            inbox.adopt(meta.clone(), file.clone()).unwrap();
+            assert_retains(&try_open_state(crashed.path(), purged).unwrap().1, 1..=20);
+        }
+    });
+}
