@@ -72,7 +72,7 @@ impl Store {
         let directory = Directory::open_existing(path).unwrap();
         let mut identity = directory.identity().unwrap();
         identity.clients.push(friend());
-        let log = Log::open(directory.log_file().unwrap(), identity.store()).unwrap();
+        let log = Log::open(directory.log_path().unwrap(), identity.store()).unwrap();
         let functions = Arc::new(WasmFunctions::new(Options::default()).unwrap());
         let timing = Timing {
             heartbeat: Duration::from_millis(100),

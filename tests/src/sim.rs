@@ -6,7 +6,7 @@
 //!
 //! - `store/runtime`: the async runtime, and workers as tasks instead of threads;
 //! - the `Transport` ([`SimTransport`]);
-//! - the log's `StorageBackend` ([`SimDisk`]), and how long commits of the log take;
+//! - the log's `LogDirectory` ([`SimDisk`]), and how long commits of the log take;
 //! - `store/files/sim_files`: copies of the state's files as they were synced, for power failures;
 //! - `aspen_node::Clock`, which can be wrong; compilation on the calling thread;
 //! - `core/bug`: injectable bugs.

@@ -286,6 +286,7 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::OpenGate => "--workload branches --shards 5",
         Bug::GuessedRevision | Bug::EarlyCallTime => STAMPS,
         Bug::ForgetLostReply => "--workload counters",
+        Bug::UnsyncedRoll => "--fault powerfailure --fault blackout",
         Bug::MixedBatch => "--workload batches",
         Bug::RunAgain => "--workload schedules",
         Bug::OldComponent => "--workload versions",

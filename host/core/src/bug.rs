@@ -23,6 +23,8 @@ pub enum Bug {
     /// The log is purged up to the commit index instead of the last entry flushed to the state on
     /// disk.
     PurgeEarly,
+    /// The log writes to a new segment without syncing its directory entry.
+    UnsyncedRoll,
     /// A leader serves reads without confirming its leadership.
     StaleRead,
     /// Transactions and reads ignore cross-shard locks.
@@ -125,7 +127,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 55] = [
+    pub const ALL: [Bug; 56] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -133,6 +135,7 @@ impl Bug {
         Bug::ReuseInstance,
         Bug::LocalClockExpiry,
         Bug::PurgeEarly,
+        Bug::UnsyncedRoll,
         Bug::StaleRead,
         Bug::IgnoreLocks,
         Bug::DeleteReplicaEarly,
@@ -193,6 +196,7 @@ impl Bug {
             Bug::ReuseInstance => "reuse-instance",
             Bug::LocalClockExpiry => "local-clock-expiry",
             Bug::PurgeEarly => "purge-early",
+            Bug::UnsyncedRoll => "unsynced-roll",
             Bug::StaleRead => "stale-read",
             Bug::IgnoreLocks => "ignore-locks",
             Bug::DeleteReplicaEarly => "delete-replica-early",

@@ -66,7 +66,7 @@ fn address(key: &str) -> PeerAddr {
 /// Starts node 2 of a cluster, partitioned from all other nodes.
 async fn cut_off_node(directory: &Path) -> Arc<ShardedRaftNode> {
     let identity = Identity::new(1, NodeId::new(2), 1, address("07"));
-    let log = aspen_store::Log::open(directory.join("log.redb"), identity.store()).unwrap();
+    let log = aspen_store::Log::open(directory.join("log"), identity.store()).unwrap();
     let (states, timing, clock) = (directory.into(), Timing::default(), Clock::system());
     let config = NodeConfig { identity, states, timing, clock };
     let functions = Arc::new(WasmFunctions::new(Default::default()).unwrap());

@@ -152,7 +152,7 @@ pub struct DiskUse {
     pub log: u64,
     /// The bound on `log`.
     pub log_max: u64,
-    /// The log's file.
+    /// The log's files.
     pub log_file: u64,
     /// Stored rows, including partially filled pages, and change logs.
     pub states: u64,

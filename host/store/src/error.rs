@@ -41,7 +41,7 @@ pub enum StoreError {
         path.display()
     ))]
     ForeignLog {
-        /// Path to the log file.
+        /// Path to the log or to one of its files.
         path: PathBuf,
         /// The node that opens it.
         expected: Identity,
@@ -74,7 +74,7 @@ pub enum StoreError {
         path.display()
     ))]
     LogCorrupt {
-        /// Path to the log file.
+        /// Path to the log or to one of its files.
         path: PathBuf,
         source: Box<dyn Error + Send + Sync>,
     },
@@ -84,7 +84,7 @@ pub enum StoreError {
         path.display()
     ))]
     LogFormat {
-        /// Path to the log file.
+        /// Path to the log or to one of its files.
         path: PathBuf,
         /// The format found and the format that this binary supports.
         source: Box<dyn Error + Send + Sync>,
@@ -94,7 +94,7 @@ pub enum StoreError {
     LogStorage {
         /// The operation.
         what: &'static str,
-        /// Path to the log file.
+        /// Path to the log or to one of its files.
         path: PathBuf,
         source: Box<redb::Error>,
     },

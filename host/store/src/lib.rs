@@ -5,7 +5,7 @@
 //! rebuilt or rejected with a remedy, and that the same code runs in production and in the
 //! simulator (`--cfg madsim`: no threads, simulated time).
 //!
-//! One redb file holds the log for all shards, keyed by (shard, index) and written by one thread
+//! All shards share the log, which has one redb file per segment and is written by one thread
 //! with group commit. Appends are first synced to a small journal. Each shard's state is a SQLite
 //! database (WAL, `synchronous=NORMAL`) that Raft can rebuild. Its change log is in append-only
 //! segment files. A snapshot is a copy of the database that shares those segments; it is
@@ -82,7 +82,7 @@ pub use error::{Identity, StoreError, is_disk_full};
 pub use files::sim_files;
 pub use files::{directory_of, remove_directory};
 pub use limits::{APPLY_STACK_BYTES, UNDO_BYTES_MAX};
-pub use log::{EntryError, Log, ShardLog, decode_entry, encode_entry};
+pub use log::{EntryError, Log, LogDirectory, ShardLog, decode_entry, encode_entry};
 pub use read::{ChangesRead, Gate, HistoryRefusal, PinnedView, StateReader};
 pub use recovery::{Divergence, ReplicaFiles, examine, recorded_divergence};
 pub use replay::Replay;

@@ -50,7 +50,7 @@ pub const PROGRESS_INSTRUCTIONS: i32 = 32;
 pub const THROTTLE_BYTES_PER_SECOND: u64 = 32 << 20;
 
 /// Additional bytes of background I/O allowed for each byte appended to the Raft log. This covers
-/// the flushes, snapshots, purges and compactions that the write later causes.
+/// the flushes, snapshots, vacuums and log rewrites that the write later causes.
 pub const THROTTLE_WRITE_CREDIT: u64 = 16;
 
 /// Interval at which a throttled task checks whether it may continue. This is also the longest that
@@ -95,9 +95,9 @@ pub const JOURNAL_BLOCK_BYTES: usize = 4 << 10;
 /// them twice would cost more than a redb commit.
 pub const JOURNAL_RECORD_BYTES_MAX: usize = JOURNAL_BYTES / 2;
 
-/// Size of redb's page cache. It is used mainly by the log writer, because each shard has its own
-/// cache for reading recent entries.
-pub const LOG_PAGE_CACHE_BYTES: usize = 8 << 20;
+/// Size of redb's page cache for each open log segment. It is used mainly by the log writer,
+/// because each shard has its own cache for reading recent entries.
+pub const LOG_PAGE_CACHE_BYTES: usize = 4 << 20;
 
 /// Maximum size of each shard's cache of recent log entries. The cache holds a few seconds of
 /// writes, so recent entries can be applied and sent to healthy followers without reading from
@@ -119,43 +119,13 @@ pub const LOG_CHUNK_BYTES_MAX: usize = 4 << 20;
 /// size limits are enforced. A 1 GiB log needs 16,384 samples of 16 bytes each.
 pub const LOG_SAMPLE_BYTES: u64 = 64 << 10;
 
-/// Number of bytes deleted in one log purge step, across all shards. An entry larger than this is
-/// still deleted in a single step. Steps are kept small because they block appends, and redb must
-/// read the data that it deletes.
-pub const LOG_PURGE_BYTES: usize = 256 << 10;
+/// Size at which the log starts a new segment. Smaller segments release disk space sooner, but
+/// creating one delays appends by several fsyncs.
+pub const LOG_SEGMENT_BYTES: u64 = 32 << 20;
 
-/// Purge steps between fsyncs. redb can reuse freed pages only after an fsync.
-pub const LOG_PURGE_STEPS_UNSYNCED: u32 = 63;
-
-/// Fixed cost charged against [`LOG_PURGE_BYTES`] for each deleted entry. It limits a purge step to
-/// 128 small entries.
-pub const LOG_PURGE_ENTRY_BYTES: usize = 2 << 10;
-
-/// Number of bytes purged from each shard's log per transaction at startup. Large transactions are
-/// acceptable then, because no appends are waiting.
-pub const LOG_START_PURGE_BYTES: usize = 16 << 20;
-
-/// Compaction threshold for the log file. The file is compacted when its unused space exceeds the
-/// size of its live entries by more than this amount. Reclaiming less is not worth the cost.
-pub const LOG_WASTE_BYTES_MAX: u64 = 64 << 20;
-
-/// Number of bytes copied per transaction during log compaction. Each transaction requires an
-/// fsync, so it must be large enough for compaction to outpace new appends.
-pub const LOG_COPY_BYTES: usize = 1 << 20;
-
-/// Maximum number of bytes copied in the final pass of a log compaction. Log commits are blocked
-/// during this pass.
-pub const LOG_FINAL_PASS_BYTES_MAX: u64 = 1 << 20;
-
-/// Maximum number of catch-up passes before a log compaction is abandoned. Each pass has less to
-/// copy than the previous one, unless the log grows as fast as it is copied.
-pub const LOG_COPY_PASSES_MAX: u32 = 16;
-
-/// Minimum number of log writes before the shards' commit indexes are saved again. At startup, a
-/// replica immediately applies entries up to the saved index, and applies later entries once a
-/// leader reports them committed. The system group's index is saved more often (`log/writer.rs`).
-/// An index is saved only after its entry has been written, so it never refers to a missing entry.
-pub const LOG_COMMITTED_INTERVAL: u32 = 16;
+/// Number of bytes moved out of a mostly unused log segment in one step, unless the preceding write
+/// was larger. Steps are kept small because they block appends.
+pub const LOG_REWRITE_BYTES: u64 = 256 << 10;
 
 // Apply.
 
@@ -243,7 +213,7 @@ pub const IDLE_WAL_BYTES_MAX: u64 = 1 << 20;
 /// twice the live data plus this amount.
 pub const STATE_WASTE_BYTES_MAX: u64 = 4 << 20;
 
-/// Minimum free disk space that must remain after a log or state file is copied. This leaves enough
+/// Minimum free disk space that must remain after a state file is copied. This leaves enough
 /// space for recent changes that have not yet been checkpointed into a state file.
 pub const COPY_FREE_BYTES_MIN: u64 = 64 << 20;
 

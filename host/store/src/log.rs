@@ -1,46 +1,42 @@
-//! A node's Raft log, with all shards in one redb database.
+//! A node's Raft log: a journal and a series of segments, each of which is a redb database.
 //!
 //! ```text
 //! ShardLog -- LogRequest --> LogWriter -- appends: one record, one fsync --> journal
-//!    |                           `-- other requests, or journal full: one transaction --> redb
-//!    +-- reads: the shard's in-memory Tail, then the file
+//!    |                           `-- other requests, or journal full: one commit --> last segment
+//!    +-- reads: the shard's in-memory Tail, then the segments
 //! ```
 //!
 //! Guarantees that appends and votes are durable when acknowledged, that entries are readable as
 //! soon as they are appended, and that a corrupt, failing or foreign log is rejected with a remedy.
 //! All shards share the files, so one fsync covers them all (group commit).
 //!
-//! Out of scope: interpreting entries. Start with `shard_log.rs`, then `writer.rs`.
+//! Out of scope: interpreting entries. Start with `shard_log.rs`, then `writer.rs` and
+//! `segment_set.rs`.
 
-mod copier;
-mod entry_codec;
-mod compaction;
 mod directory;
-mod frame;
+mod entry_codec;
+mod failure;
 mod journal;
 mod load;
+mod manifest;
 mod node_log;
-mod purge;
 mod read;
 mod request;
-mod rows;
+mod segment;
+mod segment_set;
 mod shard_log;
 mod sizes;
-mod tables;
 mod tail;
 mod writer;
 
+pub use directory::LogDirectory;
 #[cfg(test)]
-pub use compaction::CopyBounds;
-#[cfg(test)]
-pub use directory::{LogDirectory, LogFile};
+pub use directory::LogFiles;
 pub use entry_codec::{EntryError, decode_entry, encode_entry};
-#[cfg(test)]
-pub use journal::JournalFile;
 pub use node_log::Log;
-pub use shard_log::ShardLog;
 #[cfg(test)]
-pub use tables::{ENTRIES, META};
+pub use segment::{BLOCKS, ENTRIES, HEADER};
+pub use shard_log::ShardLog;
 #[cfg(test)]
 pub use tail::Tail;
 pub use tail::cost;

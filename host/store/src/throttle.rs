@@ -1,5 +1,5 @@
-//! The rate limiter for a node's background I/O: flushes, snapshots, vacuums, log purges and log
-//! compaction. It leaves disk and CPU capacity for requests.
+//! The rate limiter for a node's background I/O: flushes, snapshots, vacuums and log segment
+//! rewrites. It leaves disk and CPU capacity for requests.
 //!
 //! The throttle is a token bucket that counts bytes. It refills at [`THROTTLE_BYTES_PER_SECOND`],
 //! plus [`THROTTLE_WRITE_CREDIT`] bytes for every byte appended to the Raft log, so background work

@@ -10,7 +10,6 @@ use aspen_core::ids::NodeId;
 use aspen_functions::WasmFunctions;
 use aspen_net::{PeerAddr, PeerId, Transport};
 use aspen_node::{Clock, Identity, NodeConfig, NodeHandler, ShardedRaftNode, Timing};
-use aspen_store::Log;
 
 use super::addresses::node_address;
 use super::disk::SimDisk;
@@ -64,8 +63,7 @@ impl Boot {
         let functions = Arc::new(WasmFunctions::new(options).expect("the engine starts"));
         functions.injected().leak_clock(self.leaks_clock.load(Ordering::Relaxed));
         functions.injected().set_upgraded(self.is_newer.load(Ordering::Relaxed));
-        let [file, journal] = self.disk.attach();
-        let log = Log::with_backend(file, journal, identity.store()).map_err(text)?;
+        let log = self.disk.open_log(identity.store()).map_err(text)?;
         let (states, clock) = (self.states.clone(), self.clock.clone());
         let config = NodeConfig { identity, states, timing: self.timing, clock };
         let sockets: Arc<dyn Transport> = transport.clone();

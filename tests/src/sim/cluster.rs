@@ -113,7 +113,7 @@ impl SimCluster {
                 seat: Arc::new(Mutex::new(is_bootstrap_node.then_some(identity))),
                 initial_members: initial_members.clone(),
                 states: states.join(format!("n{number}")),
-                disk: SimDisk::new(plan.disk_bytes()),
+                disk: SimDisk::new(plan.disk_bytes(), plan.segment_bytes()),
                 clock: Clock::system(),
                 timing: plan.node_timing(),
                 leaks_clock: Arc::default(),
@@ -394,8 +394,7 @@ impl SimCluster {
     pub fn recovery_source(&self, number: u8) -> aspen_node::RecoverySource {
         let Machine { disk, seat, states, .. } = &self.machines[&number];
         let identity = lock(seat).clone().expect("the machine has a node");
-        let [file, journal] = disk.duplicate().attach();
-        let log = aspen_store::Log::with_backend(file, journal, identity.store());
+        let log = disk.duplicate().open_log(identity.store());
         aspen_node::RecoverySource::new(identity, log.expect("the log opens"), states.clone())
     }
 

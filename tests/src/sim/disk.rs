@@ -6,19 +6,31 @@
 //! after a given number of operations, and the node can no longer communicate from that point. A
 //! disk has a fixed capacity; it can fill up, fail writes, and suffer bit rot while detached. The
 //! log simulates latency (`Log::slow_down`).
+//!
+//! Each creation, rename and deletion since the last directory sync is also randomly kept or lost.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use aspen_store::{Identity, Log, LogDirectory, StoreError};
 use madsim::net::NetSim;
 use madsim::task::NodeId;
 use madsim::time::timeout;
 use rand::RngExt;
+use redb::{Builder, Database, DatabaseError, ReadOnlyDatabase};
 use tokio::sync::Notify;
 
 /// The unit of atomic disk writes.
 const SECTOR_BYTES: usize = 512;
+
+/// An upper bound on the operations needed to create a segment and seal the previous one.
+const ROLL_OPERATIONS: u32 = 60;
+
+/// How long a power failure waits for a segment to be created or deleted.
+const ROLL_WAIT: Duration = Duration::from_secs(1);
 
 /// A simulated disk. Clones share the same state.
 #[derive(Clone, Debug)]
@@ -27,6 +39,7 @@ pub struct SimDisk {
     power_lost: Arc<Notify>,
     /// The capacity in bytes.
     capacity: usize,
+    segment_bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -39,8 +52,13 @@ struct File {
 
 #[derive(Debug, Default)]
 struct Image {
-    /// The log and its journal. Syncing one does not affect the other.
-    files: [File; 2],
+    /// Every file ever created, by inode number. Syncing one does not affect the others.
+    files: Vec<File>,
+    /// The visible directory entries.
+    names: BTreeMap<String, usize>,
+    durable_names: BTreeMap<String, usize>,
+    /// Atomic directory changes, each of which removes one name and may add another.
+    unsynced_names: Vec<(String, Option<(String, usize)>)>,
     /// The number of power failures. A node started before the latest one loses access to the disk.
     failures: u64,
     cut: Option<Cut>,
@@ -75,32 +93,46 @@ enum Change {
 struct Cut {
     operations_left: u32,
     machine: NodeId,
+    /// True while the countdown is waiting for a change to the directory.
+    is_deferred: bool,
 }
 
-/// A file handle that is valid for one run of a node.
-#[derive(Debug)]
-pub struct Attachment {
+/// A directory handle that is valid for one run of a node.
+#[derive(Clone, Debug)]
+struct Attachment {
     disk: SimDisk,
-    file: usize,
     failures: u64,
 }
 
+#[derive(Debug)]
+struct OpenFile {
+    directory: Attachment,
+    inode: usize,
+}
+
 impl SimDisk {
-    /// Creates an empty disk of `capacity` bytes.
-    pub fn new(capacity: usize) -> SimDisk {
-        SimDisk { image: Arc::default(), power_lost: Arc::default(), capacity }
+    /// Creates an empty disk of `capacity` bytes, for a log with segments of the given size.
+    pub fn new(capacity: usize, segment_bytes: u64) -> SimDisk {
+        SimDisk { image: Arc::default(), power_lost: Arc::default(), capacity, segment_bytes }
     }
 
-    /// Returns the log and journal files for a starting node.
-    pub fn attach(&self) -> [Attachment; 2] {
-        let failures = self.image().failures;
-        [0, 1].map(|file| Attachment { disk: self.clone(), file, failures })
+    /// Opens the log for a starting node.
+    pub fn open_log(&self, identity: Identity) -> Result<Log, StoreError> {
+        let directory = Attachment { disk: self.clone(), failures: self.image().failures };
+        Log::open_in(Arc::new(directory), identity, self.segment_bytes)
     }
 
     /// Cuts power to `machine` after `operations` more operations or after `patience`, whichever
-    /// comes first, and waits for the failure.
+    /// comes first, and waits for the failure. Unless `operations` is zero, half of the failures
+    /// instead interrupt the next roll or purge, which a random time would rarely hit.
     pub async fn fail_power(&self, machine: NodeId, operations: u32, patience: Duration) {
-        self.image().cut = Some(Cut { operations_left: operations, machine });
+        let is_deferred = operations > 0 && rand::random_bool(0.5);
+        let (operations_left, patience) = if is_deferred {
+            (rand::random_range(0..ROLL_OPERATIONS), ROLL_WAIT)
+        } else {
+            (operations, patience)
+        };
+        self.image().cut = Some(Cut { operations_left, machine, is_deferred });
         if timeout(patience, self.power_lost.notified()).await.is_err() {
             self.detach();
         }
@@ -138,14 +170,17 @@ impl SimDisk {
 
     /// Copies the visible contents of another disk. This disk must not be in use.
     pub fn copy_from(&self, other: &SimDisk) {
-        for (file, of_other) in self.image().files.iter_mut().zip(&other.image().files) {
-            (file.durable, file.view) = (of_other.view.clone(), of_other.view.clone());
-        }
+        let (mut image, other) = (self.image(), other.image());
+        let copy =
+            |it: &File| File { durable: it.view.clone(), view: it.view.clone(), unsynced: vec![] };
+        image.files = other.files.iter().map(copy).collect();
+        image.names = other.names.clone();
+        image.sync_names();
     }
 
     /// Returns a new disk with the same visible contents.
     pub fn duplicate(&self) -> SimDisk {
-        let copy = SimDisk::new(self.capacity);
+        let copy = SimDisk::new(self.capacity, self.segment_bytes);
         copy.copy_from(self);
         copy
     }
@@ -153,8 +188,16 @@ impl SimDisk {
     /// Updates the durable contents to whatever survives the power failure. Returns the counts of
     /// sectors kept and lost.
     pub fn settle(&self) -> (u32, u32) {
-        let [log, journal] = self.image().files.each_mut().map(File::settle);
-        (log.0 + journal.0, log.1 + journal.1)
+        let mut image = self.image();
+        image.names = image.durable_names.clone();
+        for (old, new) in std::mem::take(&mut image.unsynced_names) {
+            if rand::random_bool(0.5) {
+                image.change_name(&old, new);
+            }
+        }
+        image.sync_names();
+        let counts = image.files.iter_mut().map(File::settle);
+        counts.fold((0, 0), |sum, (kept, lost)| (sum.0 + kept, sum.1 + lost))
     }
 
     fn image(&self) -> MutexGuard<'_, Image> {
@@ -171,9 +214,29 @@ fn write(image: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
 }
 
 impl Image {
+    fn change_name(&mut self, old: &str, new: Option<(String, usize)>) {
+        self.names.remove(old);
+        self.names.extend(new.clone());
+        self.unsynced_names.push((old.into(), new));
+        if let Some(cut) = &mut self.cut {
+            cut.is_deferred = false;
+        }
+    }
+
+    /// Makes the directory durable, and frees the contents of deleted files.
+    fn sync_names(&mut self) {
+        self.durable_names = self.names.clone();
+        self.unsynced_names.clear();
+        for (inode, file) in self.files.iter_mut().enumerate() {
+            if !file.view.is_empty() && !self.names.values().any(|named| *named == inode) {
+                *file = File::default();
+            }
+        }
+    }
+
     /// Consumes one operation from the budget. Returns the machine if its power now fails.
     fn take_operation(&mut self) -> Option<NodeId> {
-        let cut = self.cut.as_mut()?;
+        let cut = self.cut.as_mut().filter(|cut| !cut.is_deferred)?;
         if cut.operations_left > 0 {
             cut.operations_left -= 1;
             return None;
@@ -231,15 +294,30 @@ impl File {
 }
 
 impl Attachment {
+    fn existing(&self, name: &str) -> io::Result<OpenFile> {
+        let inode = self.read(|image| image.names.get(name).copied())?;
+        Ok(OpenFile { directory: self.clone(), inode: inode.ok_or(io::ErrorKind::NotFound)? })
+    }
+
+    fn create(&self, name: &str) -> io::Result<OpenFile> {
+        if self.existing(name).is_err() {
+            self.mutate(|image| {
+                image.change_name(name, Some((name.into(), image.files.len())));
+                image.files.push(File::default());
+            })?;
+        }
+        self.existing(name)
+    }
+
     /// Performs an operation during which the power may fail.
-    fn mutate(&self, operation: impl FnOnce(&mut File)) -> io::Result<()> {
+    fn mutate(&self, operation: impl FnOnce(&mut Image)) -> io::Result<()> {
         let lost = self.read(|image| {
             let lost = image.take_operation();
             match (lost, image.trouble) {
                 (Some(machine), _) => Ok(Some(machine)),
                 (None, Some(trouble)) => Err(io::Error::from(trouble)),
                 (None, None) => {
-                    operation(&mut image.files[self.file]);
+                    operation(image);
                     Ok(None)
                 }
             }
@@ -263,9 +341,44 @@ fn no_power() -> io::Error {
     io::Error::other("the simulated power failed")
 }
 
-impl redb::StorageBackend for Attachment {
+impl LogDirectory for Attachment {
+    fn path(&self) -> &Path {
+        Path::new("(simulated)")
+    }
+
+    fn names(&self) -> io::Result<Vec<String>> {
+        self.read(|image| image.names.keys().cloned().collect())
+    }
+
+    fn open_file(&self, name: &str) -> io::Result<Box<dyn redb::StorageBackend>> {
+        Ok(Box::new(self.create(name)?))
+    }
+
+    fn open(&self, name: &str, with: &Builder) -> Result<Database, DatabaseError> {
+        with.create_with_backend(self.create(name)?)
+    }
+
+    fn view(&self, name: &str, with: &Builder) -> Result<ReadOnlyDatabase, DatabaseError> {
+        with.open_read_only_with_backend(self.existing(name)?)
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let inode = self.existing(from)?.inode;
+        self.mutate(|image| image.change_name(from, Some((to.into(), inode))))
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.mutate(|image| image.change_name(name, None))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.mutate(Image::sync_names)
+    }
+}
+
+impl redb::StorageBackend for OpenFile {
     fn len(&self) -> Result<u64, redb::BackendError> {
-        Ok(self.read(|image| image.files[self.file].view.len() as u64)?)
+        Ok(self.directory.read(|image| image.files[self.inode].view.len() as u64)?)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
@@ -273,22 +386,28 @@ impl redb::StorageBackend for Attachment {
         let range = offset..offset + out.len();
         let copy = |bytes: &[u8]| out.copy_from_slice(bytes);
         let found =
-            Attachment::read(self, |image| image.files[self.file].view.get(range).map(copy))?;
+            self.directory.read(|image| image.files[self.inode].view.get(range).map(copy))?;
         found.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof).into())
     }
 
     fn set_len(&self, bytes: u64) -> Result<(), redb::BackendError> {
-        if bytes > self.disk.capacity as u64 {
+        let others: usize = self.directory.read(|image| {
+            let others = image.names.values().filter(|inode| **inode != self.inode);
+            others.map(|inode| image.files[*inode].view.len()).sum()
+        })?;
+        if others.saturating_add(bytes as usize) > self.directory.disk.capacity {
             return Err(io::Error::from(Trouble::Full).into());
         }
-        Ok(self.mutate(|file| file.change(Change::Length(bytes as usize)))?)
+        let change = Change::Length(bytes as usize);
+        Ok(self.directory.mutate(|image| image.files[self.inode].change(change))?)
     }
 
     fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), redb::BackendError> {
-        Ok(self.mutate(|file| file.change(Change::Bytes(offset as usize, bytes.to_vec())))?)
+        let change = Change::Bytes(offset as usize, bytes.to_vec());
+        Ok(self.directory.mutate(|image| image.files[self.inode].change(change))?)
     }
 
     fn sync_data(&self) -> Result<(), redb::BackendError> {
-        Ok(self.mutate(File::sync)?)
+        Ok(self.directory.mutate(|image| image.files[self.inode].sync())?)
     }
 }

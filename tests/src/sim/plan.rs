@@ -211,6 +211,11 @@ impl Plan {
         if is_bounded { LOG_DISK_BYTES } else { usize::MAX }
     }
 
+    /// Returns the size of a log segment, which is small so that rolls and deletions are frequent.
+    pub fn segment_bytes(&self) -> u64 {
+        self.timing.log_bytes / if self.has_large_values() { 2 } else { 256 }
+    }
+
     /// True if clients read the change logs, which must then retain all changes.
     pub fn keeps_changes(&self) -> bool {
         let read =

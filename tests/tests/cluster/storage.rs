@@ -115,9 +115,9 @@ async fn storage_corrupt_log_stops_one_node_and_the_others_continue() {
     let mut cluster = filled(3).await;
     let victim = cluster.leader().await;
     cluster.stop_node(victim).await;
-    corrupt(&cluster.directory(victim).join("log.redb"));
+    corrupt(&cluster.directory(victim).join("log/00000001.redb"));
     let refused = chain(&cluster.try_start_node(victim).await.err().unwrap());
-    assert!(refused.contains("log.redb"), "{refused}");
+    assert!(refused.contains("log/00000001.redb"), "{refused}");
     let client = cluster.client().await;
     client.put("k0", "still here").await.unwrap();
     client.close().await;
@@ -128,9 +128,9 @@ async fn storage_corrupt_log_stops_one_node_and_the_others_continue() {
 async fn storage_missing_log_is_not_recreated() {
     let mut cluster = filled(1).await;
     cluster.stop_node(0).await;
-    std::fs::remove_file(cluster.directory(0).join("log.redb")).unwrap();
+    std::fs::remove_file(cluster.directory(0).join("log/00000001.redb")).unwrap();
     let refused = cluster.try_start_node(0).await.err().unwrap().to_string();
-    assert!(refused.contains("log.redb is missing; remove the node"), "{refused}");
+    assert!(refused.contains("log is missing; remove the node"), "{refused}");
     cluster.stop().await;
 }
 
@@ -139,7 +139,8 @@ async fn storage_files_of_another_cluster_are_refused() {
     let (mut one, mut other) = (filled(1).await, filled(1).await);
     one.stop_node(0).await;
     other.stop_node(0).await;
-    let (from, to) = (other.directory(0).join("log.redb"), one.directory(0).join("log.redb"));
+    let (from, to) =
+        (other.directory(0).join("log/00000001.redb"), one.directory(0).join("log/00000001.redb"));
     let own = std::fs::read(&to).unwrap();
     std::fs::copy(&from, &to).unwrap();
     let refused = one.try_start_node(0).await.err().unwrap().to_string();

@@ -98,7 +98,7 @@ pub async fn make(set: &Path) {
     store.close().await;
     assert!(killed.contains_key("shard-0/state.open"), "it was not stopped");
     assert!(
-        killed["log.journal"].windows(8).any(|bytes| bytes == b"together"),
+        killed["log/journal"].windows(8).any(|bytes| bytes == b"together"),
         "it contains the batch"
     );
     let tail = format!("SELECT count(*) FROM kv WHERE key = CAST('{}tail/0' AS BLOB)", tags()[0]);

@@ -133,7 +133,7 @@ fn difference(verified: &ShardVerification) -> Option<String> {
     Some(match verified.majority() {
         Some(_) => format!(
             "{shard} on {who} differs from the majority as of entry {at}\nstop {who}, remove \
-             the directory shard-{} from its data directory (keep log.redb), restart it and \
+             the directory shard-{} from its data directory (keep log/), restart it and \
              verify again; the state will be rebuilt from the log or from another replica",
             shard.get()
         ),

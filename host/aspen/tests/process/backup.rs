@@ -428,5 +428,5 @@ fn process_backup_resumes_at_the_same_timestamp_after_a_kill() {
     assert!(data.join("letter").exists());
     server.kill();
     let (code, _, errors) = run(&data, &restore);
-    assert!(code == 1 && data.join("log.redb").exists(), "a complete node is kept: {errors}");
+    assert!(code == 1 && data.join("log").exists(), "a complete node is kept: {errors}");
 }

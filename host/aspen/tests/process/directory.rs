@@ -67,8 +67,8 @@ fn process_directory_with_missing_files_is_refused() {
         );
         std::fs::remove_dir_all(&half).unwrap();
     };
-    check(&["log.redb"], "log.redb", &[]);
-    check(&["log.redb", "system", "shard-0"], "log.redb", &[]);
+    check(&["log"], "log", &[]);
+    check(&["log", "system", "shard-0"], "log", &[]);
     check(&["node.key"], "node.key", &[]);
     check(&["node.json"], "node.json", &["--init"]);
 }

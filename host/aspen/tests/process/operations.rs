@@ -40,8 +40,8 @@ fn process_doctor_inspects_a_stopped_node_and_suggests_a_remedy() {
     node.interrupt();
     assert_eq!(doctor(&dir).0, 0);
 
-    let log = std::fs::read(dir.join("log.redb")).unwrap();
-    std::fs::write(dir.join("log.redb"), &log[..log.len() / 2]).unwrap();
+    let log = std::fs::read(dir.join("log/00000001.redb")).unwrap();
+    std::fs::write(dir.join("log/00000001.redb"), &log[..log.len() / 2]).unwrap();
     let (code, _, errors) = doctor(&dir);
     assert!(code == 1 && errors.contains("remove this node from the cluster"), "{errors}");
     assert_eq!(doctor(directory.path()).0, 4);

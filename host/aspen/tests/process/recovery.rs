@@ -72,7 +72,7 @@ fn process_cluster_recovers_from_quorum_loss_with_one_node() {
     assert!(ends.starts_with("s0 on n3: term ") && ends.contains("\ns1 on n3: term "), "{ends}");
     let files = || {
         let read = |file: &str| std::fs::read(third.join(file)).unwrap();
-        ["log.redb", "shard-0/state-1.db", "node.json"].map(read)
+        ["log/00000001.redb", "shard-0/state-1.db", "node.json"].map(read)
     };
     let untouched = files();
     let inside = run(third, &["backup", "from-node", path(third), path(&third.join("backup"))]);
@@ -113,11 +113,11 @@ fn process_backup_from_a_node_with_missing_shards_is_opt_in() {
     assert!(saved.0 == 0 && saved.2.contains("all keys and schedules on s"), "{saved:?}");
     refused(&directory.path().join("none"), "does not contain an Aspen node");
     // An empty log file counts as lost: with a new log, the node could vote twice.
-    std::fs::write(dirs[0].join("log.redb"), "").unwrap();
+    std::fs::write(dirs[0].join("log/00000001.redb"), "").unwrap();
     refused(&dirs[0], "keep the directory, and continue without it");
     let started = Server::try_start(&["node", "--data", path(&dirs[0])]);
     assert!(
-        started.is_err_and(|error| error.contains("log.redb")),
+        started.is_err_and(|error| error.contains("log/00000001.redb")),
         "the node starts without its log"
     );
 }

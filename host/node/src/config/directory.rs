@@ -4,8 +4,7 @@
 //! DIR/node.json       identity: cluster, node, shards, address, authorized clients
 //! DIR/node.key        secret key, 64 hex digits, mode 0600
 //! DIR/lock            held while a process uses the directory
-//! DIR/log.redb        Raft log of all shards
-//! DIR/log.journal     latest log entries; removed on clean shutdown
+//! DIR/log/            Raft log of all shards: segments and journal
 //! DIR/system/         state and snapshots of the system group, which holds the placement map
 //! DIR/shard-N/        state and snapshots of one shard
 //! DIR/modules/        compiled functions; safe to delete
@@ -65,7 +64,7 @@ pub struct Identity {
     /// The listen address, if it differs from the advertised address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listen: Option<SocketAddr>,
-    /// True once the node has a log. From then on, a missing log file indicates data loss.
+    /// True once the node has a log. From then on, a missing log indicates data loss.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_log: bool,
     /// True until a restore from backup completes.
@@ -200,7 +199,7 @@ impl Directory {
         let is_half_restored = self.identity().is_ok_and(|identity| identity.is_restoring);
         ensure!(!is_half_restored, HalfRestoredSnafu { path: &self.path });
         ensure!(!self.is_occupied(), OccupiedSnafu { path: &self.path });
-        let has_data = ["log.redb", "system"].iter().any(|part| self.path.join(part).exists());
+        let has_data = ["log", "system"].iter().any(|part| self.path.join(part).exists());
         ensure!(!has_data, LostSnafu { path: self.path.join("node.json") });
         Ok(())
     }
@@ -213,7 +212,7 @@ impl Directory {
         let states =
             (0..shards).map(ShardId::new).chain([ShardId::SYSTEM]).map(|shard| self.shard(shard));
         // Remove the identity last, because it marks the directory as partially restored.
-        let files = ["log.redb", "log.journal", "node.json"].map(|name| self.path.join(name));
+        let files = ["log", "node.json"].map(|name| self.path.join(name));
         states.chain(files).filter(|path| path.exists()).try_for_each(|path| {
             let removed = if path.is_dir() {
                 std::fs::remove_dir_all(&path)
@@ -252,11 +251,11 @@ impl Directory {
     }
 
     /// Returns the path of the Raft log, which must exist if the node has run before.
-    pub fn log_file(&self) -> Result<PathBuf, DirectoryError> {
-        let path = self.path.join("log.redb");
+    pub fn log_path(&self) -> Result<PathBuf, DirectoryError> {
+        let path = self.path.join("log");
         let had_log = self.identity()?.has_log;
-        // An empty file would become a new log.
-        let is_there = std::fs::metadata(&path).is_ok_and(|file| file.len() > 0);
+        // An empty directory would become a new log.
+        let is_there = Log::exists(&path).context(IoSnafu { what: "read", path: &path })?;
         ensure!(is_there || !had_log, LostSnafu { path });
         Ok(path)
     }
@@ -271,7 +270,7 @@ impl Directory {
     /// Like [`Self::open_log`], but for use during a restore.
     pub fn open_log_to_restore(&self) -> Result<Log, NodeError> {
         let mut identity = self.identity()?;
-        let log = Log::open(self.log_file()?, identity.store())?;
+        let log = Log::open(self.log_path()?, identity.store())?;
         if !identity.has_log {
             identity.has_log = true;
             self.save(&identity)?;

@@ -34,7 +34,7 @@ pub async fn examine_directory(
     let directory = Directory::open_existing(data)?;
     let identity = directory.identity()?;
     directory.secret()?;
-    if !identity.has_log && !directory.log_file()?.exists() {
+    if !identity.has_log && !directory.log_path()?.exists() {
         // The node has never run, so there is nothing to read or create.
         return Ok(identity);
     }

@@ -97,8 +97,8 @@ fn replay_here(data: &Path, shard: ShardId, index: u64) -> Result<Vec<ReplayRepo
     ensure!(from.exists(), NoReplicaSnafu { path: data, shard });
     let scratch =
         tempfile::tempdir().context(ReplayIoSnafu { what: "create a temporary directory" })?;
-    let log_file = directory.log_file().context(ReplayDirectorySnafu)?;
-    let log = Log::open(log_file, identity.store()).context(ReplayStoreSnafu)?;
+    let log_path = directory.log_path().context(ReplayDirectorySnafu)?;
+    let log = Log::open(log_path, identity.store()).context(ReplayStoreSnafu)?;
     let router = ShardRouter::new(identity.shards).ok();
     let config = StateConfig {
         dir: scratch.path().to_path_buf(),

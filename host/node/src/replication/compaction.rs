@@ -13,7 +13,7 @@
 //! can temporarily exceed this bound between checks, during a snapshot, or while a request to a
 //! dead follower is pending (`APPEND_WAIT`), since Raft does not purge in-flight entries. Once a
 //! log exceeds a quarter of its state's size, building and sending a snapshot is cheaper than
-//! sending the log. Out of scope: the log file (`aspen-store`).
+//! sending the log. Out of scope: the log's files (`aspen-store`).
 
 use std::cmp::Reverse;
 use std::sync::{Arc, Weak};

@@ -1,117 +1,97 @@
-//! A log's files: the database, the journal, and a compaction copy.
+//! The directory that holds a log's files.
 //!
-//! Guarantees that directory entries are durable when these functions return. Out of scope: file
-//! contents (`writer.rs`, `copier.rs`). This is a trait so that tests can simulate a power failure
-//! at each step.
+//! ```text
+//! 00000007.redb   a sealed segment
+//! 00000009.redb   the active segment, which has the highest number
+//! next.tmp        a segment that is being created
+//! journal         the latest entries; removed on clean shutdown
+//! ```
+//!
+//! Guarantees that directory entries are durable after [`LogDirectory::sync`]. Out of scope: file
+//! contents. This is a trait so that tests can simulate a power failure at each step.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use redb::backends::FileBackend;
-use redb::{Builder, Database, DatabaseError};
+use redb::{Builder, Database, DatabaseError, ReadOnlyDatabase, StorageBackend};
 
-use super::journal::JournalFile;
-use crate::error::{StoreError, chain};
-use crate::files;
+pub const JOURNAL: &str = "journal";
+pub const NEXT_SEGMENT: &str = "next.tmp";
 
-/// The files of one log.
+/// The files of one Raft log.
 pub trait LogDirectory: Send + Sync + 'static {
-    /// Opens the log, creating it if necessary.
-    fn open(&self, builder: &Builder) -> Result<Database, DatabaseError>;
+    /// Returns the directory's path, for error messages and metrics.
+    fn path(&self) -> &Path;
 
-    /// Opens the journal, creating an empty file if necessary.
-    fn open_journal(&self) -> Result<JournalFile, DatabaseError>;
+    /// Returns the names of all files.
+    fn names(&self) -> io::Result<Vec<String>>;
 
-    /// Deletes the journal of a log that is closed.
-    fn remove_journal(&self) -> Result<(), StoreError>;
+    /// Opens a plain file, creating it if necessary.
+    fn open_file(&self, name: &str) -> io::Result<Box<dyn StorageBackend>>;
 
-    /// Creates an empty copy, replacing any previous one.
-    fn create_copy(&self, builder: &Builder) -> Result<Database, DatabaseError>;
+    /// Opens a database for writing, creating it if necessary.
+    fn open(&self, name: &str, with: &Builder) -> Result<Database, DatabaseError>;
 
-    /// Renames the copy over the log. After an error, the next startup may find either file.
-    fn publish_copy(&self) -> Result<(), StoreError>;
+    /// Opens an existing database for reading.
+    fn view(&self, name: &str, with: &Builder) -> Result<ReadOnlyDatabase, DatabaseError>;
 
-    /// Deletes the copy, if one exists.
-    fn remove_copy(&self) -> Result<(), StoreError>;
+    /// Renames a file, which may be open.
+    fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
-    /// Returns the log's disk usage in bytes.
-    fn disk_bytes(&self) -> u64;
+    /// Deletes a file.
+    fn remove(&self, name: &str) -> io::Result<()>;
+
+    /// Makes all earlier creations, renames and deletions durable.
+    fn sync(&self) -> io::Result<()>;
 }
 
-/// A log file at this path, with the journal and copy in the same directory.
-pub struct LogFile(pub PathBuf);
+/// A directory in the file system.
+pub struct LogFiles(pub PathBuf);
 
-/// Returns a file's disk usage in bytes, excluding the holes in redb's sparse files.
-pub fn disk_bytes(path: &Path) -> u64 {
-    // This is only a metric, so ignore errors.
-    std::fs::metadata(path).map_or(0, |file| file.blocks() * 512)
-}
-
-impl LogFile {
-    fn journal(&self) -> PathBuf {
-        self.0.with_extension("journal")
+impl LogDirectory for LogFiles {
+    fn path(&self) -> &Path {
+        &self.0
     }
 
-    fn copy(&self) -> PathBuf {
-        files::with_suffix(&self.0, ".new")
-    }
-}
-
-impl LogDirectory for LogFile {
-    fn open(&self, builder: &Builder) -> Result<Database, DatabaseError> {
-        let is_new = !self.0.exists();
-        let log = builder.create(&self.0)?;
-        if is_new {
-            files::sync_directory(&self.0).map_err(as_io)?;
-        }
-        Ok(log)
+    fn names(&self) -> io::Result<Vec<String>> {
+        fs::read_dir(&self.0)?.map(|file| Ok(file?.file_name().to_string_lossy().into())).collect()
     }
 
-    fn open_journal(&self) -> Result<JournalFile, DatabaseError> {
-        let path = self.journal();
-        let file = File::options()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(0o600)
-            .open(&path)?;
-        files::sync_directory(&path).map_err(as_io)?;
-        Ok(Box::new(FileBackend::new(file)))
+    fn open_file(&self, name: &str) -> io::Result<Box<dyn StorageBackend>> {
+        let mut options = File::options();
+        options.read(true).write(true).create(true).truncate(false).mode(0o600);
+        Ok(Box::new(FileBackend::new(options.open(self.0.join(name))?)))
     }
 
-    fn remove_journal(&self) -> Result<(), StoreError> {
-        files::remove(&self.journal())
+    fn open(&self, name: &str, with: &Builder) -> Result<Database, DatabaseError> {
+        with.create(self.0.join(name))
     }
 
-    fn create_copy(&self, builder: &Builder) -> Result<Database, DatabaseError> {
-        self.remove_copy().map_err(as_io)?;
-        // A copy is made when less than half of the file is in use.
-        if !files::has_capacity(&self.0, self.disk_bytes() / 2) {
-            return Err(DatabaseError::Storage(io::Error::from(io::ErrorKind::StorageFull).into()));
-        }
-        let copy = builder.create(self.copy())?;
-        // The copy holds the same data as the log, so it gets the same permissions.
-        std::fs::set_permissions(self.copy(), std::fs::metadata(&self.0)?.permissions())?;
-        files::sync(&self.copy()).map_err(as_io)?;
-        Ok(copy)
+    fn view(&self, name: &str, with: &Builder) -> Result<ReadOnlyDatabase, DatabaseError> {
+        with.open_read_only(self.0.join(name))
     }
 
-    fn publish_copy(&self) -> Result<(), StoreError> {
-        files::publish(&self.copy(), &self.0)
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        fs::rename(self.0.join(from), self.0.join(to))
     }
 
-    fn remove_copy(&self) -> Result<(), StoreError> {
-        files::remove(&self.copy())
+    fn remove(&self, name: &str) -> io::Result<()> {
+        fs::remove_file(self.0.join(name))
     }
 
-    fn disk_bytes(&self) -> u64 {
-        disk_bytes(&self.0)
+    fn sync(&self) -> io::Result<()> {
+        File::open(&self.0)?.sync_all()
     }
 }
 
-fn as_io(error: StoreError) -> io::Error {
-    io::Error::other(chain(&error))
+pub fn segment_name(number: u64) -> String {
+    format!("{number:08}.redb")
+}
+
+/// The inverse of [`segment_name`]. Returns `None` for any other file.
+pub fn segment_number(name: &str) -> Option<u64> {
+    name.strip_suffix(".redb")?.parse().ok().filter(|number| segment_name(*number) == name)
 }

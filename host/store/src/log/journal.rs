@@ -23,8 +23,10 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::ShardId;
 use bytes::{Buf, Bytes};
 use redb::StorageBackend;
+use serde::{Deserialize, Serialize};
 
 use super::entry_codec::{decode_entry, encode_entry};
+use super::failure::corrupt;
 use crate::limits::{JOURNAL_BLOCK_BYTES, JOURNAL_BYTES};
 use crate::types::RaftEntry;
 
@@ -34,13 +36,8 @@ pub type JournalFile = Box<dyn StorageBackend>;
 const CHECKSUM_BYTES: usize = 8;
 const HEAD_BYTES: usize = CHECKSUM_BYTES + 8 + 4;
 
-/// Format byte of the `identity` row while a journal is in use. No message uses this value, so a
-/// binary without journal support rejects the log.
-const MARKED_FORMAT: u8 = 0x81;
-
-/// Identifies the journal records not yet in redb. Prefixes the `identity` row in redb until the
-/// log is closed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Identifies the journal records not yet in redb. It is stored in the active segment's header.
+#[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct JournalMarker {
     salt: u64,
     generation: u64,
@@ -57,26 +54,6 @@ pub struct Journal {
 }
 
 impl JournalMarker {
-    /// Returns the `identity` row with this marker: `0x81 | salt 8 | generation 8 | identity`.
-    pub fn row(self, identity: &[u8]) -> Vec<u8> {
-        let [salt, generation] = [self.salt, self.generation].map(u64::to_le_bytes);
-        [&[MARKED_FORMAT], &salt[..], &generation, identity].concat()
-    }
-
-    /// Splits the `identity` row into its optional marker and the identity.
-    pub fn of_row(row: &[u8]) -> (Option<JournalMarker>, &[u8]) {
-        let Some(mut rest) = row.strip_prefix(&[MARKED_FORMAT]) else { return (None, row) };
-        match (rest.try_get_u64_le(), rest.try_get_u64_le()) {
-            (Ok(salt), Ok(generation)) => (Some(JournalMarker { salt, generation }), rest),
-            _ => (None, row),
-        }
-    }
-
-    /// Returns the marker to use once this generation's records are in redb.
-    pub fn next(self) -> JournalMarker {
-        JournalMarker { generation: self.generation + 1, ..self }
-    }
-
     fn checksum(self, bytes: &[u8]) -> u64 {
         // The other seeds are those of `seahash::hash`.
         let (b, c, d) = (0xb480_a793_d8e6_c86c, 0x6fe2_e5aa_f078_ebc9, 0x14f9_94a4_c525_9381);
@@ -152,10 +129,10 @@ impl Journal {
         Ok(true)
     }
 
-    /// Starts the next generation. Call only after redb has stored the current generation's entries
-    /// and [`JournalMarker::next`].
+    /// Starts the next generation. redb must store the current generation's entries and the new
+    /// [`Self::mark`] before the next append.
     pub fn restart(&mut self) {
-        (self.mark, self.end) = (self.mark.next(), 0);
+        (self.mark.generation, self.end) = (self.mark.generation + 1, 0);
     }
 }
 
@@ -163,7 +140,7 @@ impl Journal {
 /// [`io::ErrorKind::InvalidData`].
 pub fn read(file: &JournalFile, mark: JournalMarker) -> io::Result<Vec<(ShardId, RaftEntry)>> {
     if file.len()? != JOURNAL_BYTES as u64 {
-        return Err(corrupt("the .journal file is missing or has the wrong size"));
+        return Err(corrupt("the journal file is missing or has the wrong size"));
     }
     let mut bytes = vec![0; JOURNAL_BYTES];
     file.read(0, &mut bytes)?;
@@ -192,13 +169,8 @@ fn read_entries(mut record: Bytes, entries: &mut Vec<(ShardId, RaftEntry)>) -> i
         if length > record.len() {
             return Err(malformed());
         }
-        let entry = decode_entry(&record.split_to(length));
-        let entry = entry.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        let entry = decode_entry(&record.split_to(length)).map_err(corrupt)?;
         entries.push((ShardId::new(shard), entry));
     }
     Ok(())
-}
-
-fn corrupt(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
 }

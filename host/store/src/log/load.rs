@@ -1,207 +1,156 @@
-//! Loads and verifies the log file at startup.
+//! Loads and verifies the log's files at startup.
 //!
-//! Guarantees that a successfully opened log is intact: redb has verified every page checksum, no
-//! shard has gaps, the journal has been replayed, and interrupted purges are finished. Each entry
-//! also has its own checksum, verified on every read (`frame.rs`).
+//! Guarantees that a successfully opened log is intact: every segment is present and belongs to
+//! this node, redb has verified every page checksum, no shard has gaps, the journal has been
+//! replayed, and interrupted rolls and purges are finished. No segment is deleted until all those
+//! in use have been verified.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::error::Error;
-use std::io;
-use std::path::Path;
+use std::sync::Arc;
 
-use aspen_core::codec::CodecError;
+use aspen_core::codec::decode;
 use aspen_core::ids::ShardId;
-use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable};
+use redb::{DatabaseError, ReadTransaction, ReadableTable};
+use tokio::sync::mpsc;
 
-use super::entry_codec::EntryError;
-use super::frame::entry_bytes;
-use super::journal::{self, Journal, JournalFile, JournalMarker};
-use super::rows::{self, EntryRows};
+use super::directory::{JOURNAL, LogDirectory, NEXT_SEGMENT, segment_name, segment_number};
+use super::failure::{corrupt, log_error};
+use super::journal::{self, Journal};
+use super::manifest::{Manifests, ShardManifest};
+use super::segment::{Cleanup, ENTRIES, MANIFESTS, Segment, SegmentHeader, builder};
+use super::segment_set::{SegmentSet, create_segment};
 use super::sizes::LogSizes;
-use super::tables::{
-    BOUNDS, COMMITTED, ENTRIES, EntryKey, IDENTITY, META, PIECES, PROMISED, PURGED, PieceKey, VOTE,
-};
-use super::tail::{ShardTail, Tail};
+use super::tail::{ShardTail, Tail, tail_of};
 use crate::error::{ForeignLogSnafu, Identity, StoreError};
 use crate::limits::LOG_ENTRY_OVERHEAD_BYTES;
-use crate::limits::LOG_START_PURGE_BYTES;
-use crate::types::{LogId, RaftEntry};
+use crate::sync::lock;
 
-type ReadError = Box<dyn Error + Send + Sync>;
-
-/// Distinguishes corruption from an I/O failure to open the file.
-pub fn open_error(path: &Path, error: DatabaseError) -> StoreError {
-    let corrupt = match &error {
-        DatabaseError::Storage(redb::StorageError::Io(error)) => {
-            matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
-        }
-        DatabaseError::Storage(redb::StorageError::Corrupted(_)) => true,
-        DatabaseError::RepairAborted => true,
-        _ => false,
-    };
-    let path = path.to_path_buf();
-    if matches!(error, DatabaseError::UpgradeRequired(_)) {
-        return StoreError::LogFormat { path, source: error.into() };
-    }
-    if corrupt {
-        StoreError::LogCorrupt { path, source: error.into() }
-    } else {
-        StoreError::LogStorage { what: "opening", path, source: Box::new(error.into()) }
-    }
-}
-
-/// Returns each shard's log bounds and an empty journal. Writes the identity if the file is new.
+/// Returns the segments and an empty journal. Creates a log if the directory is empty.
 pub fn load(
-    db: &Database,
-    path: &Path,
+    directory: &Arc<dyn LogDirectory>,
     identity: Identity,
-    open_journal: impl FnOnce() -> Result<JournalFile, DatabaseError>,
-) -> Result<(BTreeMap<ShardId, ShardTail>, Journal), StoreError> {
-    let failed =
-        |what, source| StoreError::LogStorage { what, path: path.into(), source: Box::new(source) };
-    let storage = |source| failed("reading", source);
-    let row = prepare(db, identity).map_err(storage)?;
-    let (mark, encoded) = JournalMarker::of_row(&row);
-    let found: Identity =
-        aspen_core::codec::decode(encoded).map_err(|error| unreadable(path, error.into()))?;
-    snafu::ensure!(found == identity, ForeignLogSnafu { path, expected: identity, found });
-    let file = open_journal().map_err(|error| failed("opening the journal", error.into()))?;
-    let entries = match mark.map(|mark| journal::read(&file, mark)).transpose() {
-        Ok(entries) => entries.unwrap_or_default(),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            return Err(unreadable(path, error.into()));
+    segment_bytes: u64,
+    cleaner: mpsc::UnboundedSender<Cleanup>,
+) -> Result<(SegmentSet, Journal), StoreError> {
+    let failed = |error| log_error("opening", directory.path(), error);
+    let missing = |what: &str| failed(corrupt(format!("{what} is missing")));
+    // The previous run may have crashed between renaming a segment and syncing the directory.
+    let names = directory.sync().and_then(|()| directory.names()).map_err(failed)?;
+    let mut numbers: BTreeSet<u64> = names.iter().filter_map(|name| segment_number(name)).collect();
+    // This also locks the log against other processes.
+    let last = numbers.pop_last().map(|last| open(directory, identity, last, true)).transpose()?;
+    if names.iter().any(|name| name == NEXT_SEGMENT) {
+        directory.remove(NEXT_SEGMENT).map_err(failed)?;
+    }
+    let (active, header) = match last {
+        Some((active, header)) if !header.is_sealed => (active, header),
+        None if !names.iter().any(|name| name == JOURNAL) => {
+            let (number, journal) = (1, None);
+            let new =
+                SegmentHeader { identity, number, end: 0, bytes: 0, journal, is_sealed: false };
+            (create_segment(directory, new, &Manifests::new())?, new)
         }
-        Err(error) => return Err(failed("reading the journal", error.into())),
+        _ => return Err(missing("the latest segment")),
     };
-    let journal =
-        Journal::new(file).map_err(|error| failed("creating the journal", error.into()))?;
-    take_journal(db, &entries, &journal.mark().row(encoded)).map_err(storage)?;
-    while !finish_purges(db).map_err(storage)? {}
-    Ok((read_shards(db).map_err(|error| unreadable(path, error))?, journal))
-}
-
-/// Stores the old journal's entries and updates the `identity` row with the new journal's marker.
-fn take_journal(
-    db: &Database,
-    entries: &[(ShardId, RaftEntry)],
-    row: &[u8],
-) -> Result<(), redb::Error> {
-    let transaction = db.begin_write()?;
-    {
-        let mut rows = EntryRows::open(&transaction)?;
-        entries.iter().try_for_each(|(shard, entry)| rows.insert(*shard, entry))?;
-        transaction.open_table(META)?.insert(IDENTITY, row)?;
-    }
-    Ok(transaction.commit()?)
-}
-
-/// Distinguishes an unsupported format from corruption.
-fn unreadable(path: &Path, source: ReadError) -> StoreError {
-    let entry = source.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-    let entry = entry.and_then(|error| error.downcast_ref());
-    let is_format = matches!(source.downcast_ref(), Some(CodecError::Format { .. }))
-        || matches!(entry, Some(EntryError::Format { .. }));
-    let path = path.to_path_buf();
-    if is_format {
-        StoreError::LogFormat { path, source }
-    } else {
-        StoreError::LogCorrupt { path, source }
-    }
-}
-
-/// Reads each shard's bounds and entry sizes, and checks for gaps.
-fn read_shards(db: &Database) -> Result<BTreeMap<ShardId, ShardTail>, ReadError> {
-    let transaction = db.begin_read()?;
-    let entries = transaction.open_table(ENTRIES)?;
-    let pieces = transaction.open_table(PIECES)?;
-    let bounds = transaction.open_table(BOUNDS)?;
-    let mut shards = BTreeSet::new();
-    for row in bounds.iter()? {
-        shards.insert(row?.0.value().0);
-    }
-    let mut at = 0;
-    while let Some(row) = entries.range((at, 0)..)?.next() {
-        let shard = row?.0.value().0;
-        shards.insert(shard);
-        let Some(next) = shard.checked_add(1) else { break };
-        at = next;
-    }
-    let mut tails = BTreeMap::new();
-    for shard in shards {
-        let tail = load_shard(&entries, &pieces, &bounds, shard)?;
-        let shard = ShardId::new(shard);
-        tails.insert(shard, ShardTail::new(shard, tail));
-    }
-    Ok(tails)
-}
-
-/// Creates the tables and identity for a new log. Returns the `identity` row.
-fn prepare(db: &Database, identity: Identity) -> Result<Vec<u8>, redb::Error> {
-    let transaction = db.begin_write()?;
-    let found = {
-        EntryRows::open(&transaction)?;
-        transaction.open_table(BOUNDS)?;
-        let mut meta = transaction.open_table(META)?;
-        let found = meta.get(IDENTITY)?.map(|found| found.value().to_vec());
-        match found {
-            Some(found) => found,
-            None => {
-                let identity = aspen_core::codec::encode(&identity);
-                meta.insert(IDENTITY, &identity[..])?;
-                identity.to_vec()
-            }
+    let (manifests, mut sealed) = (active.view(read_manifests)?, BTreeMap::new());
+    let used = manifests.values().flat_map(|it| &it.extents).map(|extent| extent.segment);
+    for number in used.filter(|it| *it != header.number).collect::<BTreeSet<u64>>() {
+        if !numbers.remove(&number) {
+            return Err(missing(&segment_name(number)));
         }
+        let (segment, header) = open(directory, identity, number, false)?;
+        sealed.insert(number, (segment, header.bytes));
+    }
+    // Do this before replaying the journal, which may need the space.
+    numbers.into_iter().try_for_each(|it| directory.remove(&segment_name(it))).map_err(failed)?;
+    let mut segments = SegmentSet {
+        directory: directory.clone(),
+        segment_bytes,
+        active,
+        header,
+        sealed,
+        changed: manifests.keys().copied().collect(),
+        manifests,
+        staged: vec![],
+        sparse: None,
+        shards: Arc::default(),
+        cleaner,
     };
-    transaction.commit()?;
-    Ok(found)
-}
-
-/// Deletes one chunk of entries left by interrupted purges. Returns true if none remain.
-fn finish_purges(db: &Database) -> Result<bool, redb::Error> {
-    let transaction = db.begin_write()?;
-    let mut finished = true;
-    {
-        let bounds = transaction.open_table(BOUNDS)?;
-        let mut entries = EntryRows::open(&transaction)?;
-        for row in bounds.iter()? {
-            let (key, value) = row?;
-            if let (shard, PURGED) = key.value()
-                && let Ok(upto) = aspen_core::codec::decode::<LogId>(value.value())
-            {
-                let mut budget = LOG_START_PURGE_BYTES;
-                finished &= entries.purge(ShardId::new(shard), upto.index, &mut budget)?;
-            }
-        }
+    let file = directory.open_file(JOURNAL).map_err(failed)?;
+    if let Some(marker) = header.journal {
+        let entries = journal::read(&file, marker).map_err(failed)?;
+        entries.into_iter().for_each(|(shard, entry)| segments.append(shard, entry));
     }
-    transaction.commit()?;
-    Ok(finished)
+    let journal = directory.sync().and_then(|()| Journal::new(file)).map_err(failed)?;
+    segments.header.journal = Some(journal.mark());
+    segments.commit()?;
+    for (shard, manifest) in &segments.manifests {
+        load_tail(&tail_of(&segments.shards, *shard), manifest)?;
+    }
+    Ok((segments, journal))
 }
 
-/// Returns the bounds of a shard.
-fn load_shard(
-    entries: &impl ReadableTable<EntryKey, &'static [u8]>,
-    pieces: &impl ReadableTable<PieceKey, &'static [u8]>,
-    bounds: &impl ReadableTable<(u16, u8), &'static [u8]>,
-    shard: u16,
-) -> Result<Tail, ReadError> {
-    let row = |row: u8| bounds.get((shard, row));
-    let vote = row(VOTE)?.map(|vote| aspen_core::codec::decode(vote.value())).transpose()?;
-    let committed = row(COMMITTED)?.map(|id| aspen_core::codec::decode(id.value())).transpose()?;
-    let purged = row(PURGED)?.map(|id| aspen_core::codec::decode(id.value())).transpose()?;
-    let promised = row(PROMISED)?.map(|id| aspen_core::codec::decode(id.value())).transpose()?;
+/// Opens and verifies a segment. Unless it is the last one, seals it if a crash prevented that.
+fn open(
+    directory: &Arc<dyn LogDirectory>,
+    expected: Identity,
+    number: u64,
+    is_last: bool,
+) -> Result<(Arc<Segment>, SegmentHeader), StoreError> {
+    let (name, mut builder) = (segment_name(number), builder());
+    let (path, mut segment) = (directory.path().join(&name), Segment::new(directory, number, None));
+    builder.set_check_integrity_on_open(true);
+    let is_sealed = match (!is_last).then(|| directory.view(&name, &builder).map(drop)) {
+        Some(Ok(())) => segment.header()?.is_sealed,
+        None | Some(Err(DatabaseError::RepairAborted)) => false,
+        Some(Err(error)) => return Err(log_error("opening", path, error)),
+    };
+    if !is_sealed {
+        let db = directory.open(&name, &builder).map_err(|it| log_error("opening", &path, it))?;
+        segment = Segment::new(directory, number, Some(db));
+    }
+    let header = segment.header()?;
+    let found = header.identity;
+    snafu::ensure!(found == expected, ForeignLogSnafu { path, expected, found });
+    if header.number != number {
+        return Err(log_error("opening", path, corrupt("the file has been renamed")));
+    }
+    if !is_sealed && !is_last {
+        segment.seal()?;
+    }
+    Ok((segment, header))
+}
+
+fn read_manifests(view: &ReadTransaction) -> Result<Manifests, redb::Error> {
+    let mut manifests = Manifests::new();
+    for row in view.open_table(MANIFESTS)?.iter()? {
+        let (shard, manifest) = row?;
+        manifests.insert(ShardId::new(shard.value()), decode(manifest.value()).map_err(corrupt)?);
+    }
+    Ok(manifests)
+}
+
+/// Initializes a shard's bounds and entry sizes, and checks for gaps.
+fn load_tail(tail: &ShardTail, manifest: &ShardManifest) -> Result<(), StoreError> {
+    let (shard, mut memory) = (tail.shard.get(), lock(&tail.memory));
+    let extents = std::mem::take(&mut memory.extents);
     let (mut sizes, mut last) = (LogSizes::default(), None);
-    for row in entries.range((shard, 0)..=(shard, u64::MAX))? {
-        let (key, value) = row?;
-        let index = key.value().1;
-        if last.as_ref().is_some_and(|(last, _)| last + 1 != index) {
-            return Err("entries are not contiguous".into());
-        }
-        sizes.push(index, entry_bytes(value.value()) + LOG_ENTRY_OVERHEAD_BYTES);
-        last = Some((index, value));
+    let mut next = extents.first().map_or(0, |(indexes, _)| indexes.start);
+    for (indexes, segment) in &extents {
+        segment.view(|view| {
+            let entries = view.open_table(ENTRIES)?;
+            for row in entries.range((shard, indexes.start)..(shard, indexes.end))? {
+                sizes.push(next, row?.1.value().1 as usize + LOG_ENTRY_OVERHEAD_BYTES);
+                next += 1;
+            }
+            if next == indexes.end { Ok(()) } else { Err(corrupt("entries are missing").into()) }
+        })?;
     }
-    let last = last.map(|(index, row)| rows::read(pieces, (shard, index), row.value()));
-    let last = last.transpose()?.map(|entry| entry.log_id);
-    let mut tail = Tail::stored(vote, promised, committed.flatten(), purged, last);
-    tail.sizes = sizes;
-    Ok(tail)
+    if let Some((_, segment)) = extents.last() {
+        segment.read(tail.shard, next - 1..next, |entry| last.replace(entry.log_id).is_none())?;
+    }
+    let ShardManifest { vote, promised, committed, purged, .. } = *manifest;
+    *memory = Tail::stored(vote, promised, committed, purged, last);
+    (memory.sizes, memory.extents) = (sizes, extents);
+    Ok(())
 }

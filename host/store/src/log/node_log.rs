@@ -1,32 +1,33 @@
 //! The node-wide log, which is opened once and provides a [`ShardLog`] per shard.
 //!
 //! Guarantees that an invalid file is rejected on open, and that dropping the last handle stops the
-//! writer and releases the file.
+//! writer and releases the files.
 
+use std::fs::{self, DirBuilder};
 use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use aspen_core::function::Histogram;
 use aspen_core::ids::ShardId;
-use redb::{Database, DatabaseError};
 use snafu::ResultExt;
 use tokio::sync::mpsc;
 
-use super::compaction::{Compaction, CopyBounds};
-use super::directory::{LogDirectory, LogFile, disk_bytes};
-use super::journal::JournalFile;
-use super::load::{load, open_error};
+use super::directory::{LogDirectory, LogFiles, segment_number};
+use super::failure::Failure;
+use super::load::load;
 use super::request::LogRequest;
 use super::shard_log::{LogHandle, ShardLog};
-use super::tail::{ShardTail, Tail};
-use super::writer::LogWriter;
+use super::tail::tail_of;
+use super::writer::{LogWriter, clean};
 use crate::error::{FileSnafu, Identity, LogCorruptSnafu, StoreError};
-use crate::limits::{LOG_PAGE_CACHE_BYTES, LOG_REQUESTS_MAX, LOG_WRITER_STACK_BYTES};
+use crate::files;
+use crate::limits::{LOG_REQUESTS_MAX, LOG_SEGMENT_BYTES, LOG_WRITER_STACK_BYTES};
 use crate::runtime::spawn_worker;
 use crate::sync::lock;
-use crate::throttle::IoThrottle;
+use crate::throttle::{IoThrottle, Reservation};
 
 /// The log of a node. A clone is another handle to the same log.
 #[derive(Clone)]
@@ -36,40 +37,64 @@ pub struct Log {
 }
 
 impl Log {
-    /// Opens the log of node `identity` in file `path`, creating the file if none exists. Reads and
-    /// verifies the whole file.
+    /// Opens the log of node `identity` in directory `path`, creating it if none exists. Reads and
+    /// verifies every segment.
     pub fn open(path: impl AsRef<Path>, identity: Identity) -> Result<Log, StoreError> {
-        let path = path.as_ref().to_path_buf();
-        let directory = Arc::new(LogFile(path.clone()));
-        Self::open_in(directory, path, identity, CopyBounds::default())
+        let path = path.as_ref();
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+        created.context(FileSnafu { what: "creating", path })?;
+        files::sync_directory(path)?;
+        Self::open_in(Arc::new(LogFiles(path.into())), identity, LOG_SEGMENT_BYTES)
     }
 
-    /// Like [`Self::open`], but uses the files in `directory`. `path` is used in error messages.
-    pub(crate) fn open_in(
+    /// Like [`Self::open`], but with the given files and segment size, for simulations.
+    pub fn open_in(
         directory: Arc<dyn LogDirectory>,
-        path: PathBuf,
         identity: Identity,
-        bounds: CopyBounds,
+        segment_bytes: u64,
     ) -> Result<Log, StoreError> {
-        let compaction = Some((directory.clone(), bounds));
-        Self::start(
-            path,
-            identity,
-            compaction,
-            |builder| directory.open(builder),
-            || directory.open_journal(),
-        )
+        let (path, (cleaner, tasks)) = (directory.path().to_path_buf(), mpsc::unbounded_channel());
+        // redb may panic on a corrupt file instead of returning an error.
+        let load = AssertUnwindSafe(|| load(&directory, identity, segment_bytes, cleaner));
+        let (segments, journal) = catch_unwind(load).unwrap_or_else(|_| {
+            Err("redb panicked while reading it".into()).context(LogCorruptSnafu { path: &path })
+        })?;
+        let (failure, throttle) = (Failure::default(), IoThrottle::new());
+        let (sender, requests) = mpsc::channel(LOG_REQUESTS_MAX);
+        let starting = FileSnafu { what: "starting the writer for", path: &path };
+        let clean = clean(directory, tasks, failure.clone());
+        let writer = LogWriter {
+            segments,
+            cleaner: spawn_worker("aspen-log-clean", LOG_WRITER_STACK_BYTES, clean)
+                .context(starting)?,
+            journal,
+            journaled: vec![],
+            requests,
+            commits: Arc::default(),
+            throttle: throttle.clone(),
+            reservation: Reservation::default(),
+            #[cfg(madsim)]
+            delay: crate::runtime::Delay::default(),
+        };
+        let handle = LogHandle {
+            requests: sender,
+            worker: Mutex::default(),
+            path: path.clone(),
+            shards: writer.segments.shards.clone(),
+            failure: failure.clone(),
+            commits: writer.commits.clone(),
+            #[cfg(madsim)]
+            delay: writer.delay.clone(),
+        };
+        let worker = spawn_worker("aspen-log", LOG_WRITER_STACK_BYTES, writer.run(failure));
+        *lock(&handle.worker) = Some(worker.context(starting)?);
+        Ok(Log { handle: Arc::new(handle), throttle })
     }
 
-    /// Like [`Self::open`], but uses two caller-provided files, for the simulator.
-    pub fn with_backend(
-        backend: impl redb::StorageBackend,
-        journal: impl redb::StorageBackend,
-        identity: Identity,
-    ) -> Result<Log, StoreError> {
-        let path = PathBuf::from("(simulated)");
-        let create = |builder: &redb::Builder| builder.create_with_backend(backend);
-        Self::start(path, identity, None, create, || Ok(Box::new(journal)))
+    /// Returns true if directory `path` contains a log, which is not necessarily intact.
+    pub fn exists(path: &Path) -> io::Result<bool> {
+        let has_segment = |names: Vec<String>| names.iter().any(|it| segment_number(it).is_some());
+        Ok(path.try_exists()? && has_segment(LogFiles(path.into()).names()?))
     }
 
     /// Adds simulated time to every commit from now on.
@@ -80,10 +105,7 @@ impl Log {
 
     /// Returns the log of `shard`, empty if it has none yet.
     pub fn shard(&self, shard: ShardId) -> ShardLog {
-        let mut shards = lock(&self.handle.shards);
-        let fresh = || ShardTail::new(shard, Tail::default());
-        let tail = shards.entry(shard).or_insert_with(fresh).clone();
-        ShardLog::new(self.handle.clone(), tail)
+        ShardLog::new(self.handle.clone(), tail_of(&self.handle.shards, shard))
     }
 
     /// Returns the node's I/O throttle, which the log shares with every state machine.
@@ -96,9 +118,11 @@ impl Log {
         lock(&self.handle.shards).keys().copied().collect()
     }
 
-    /// Returns the log file's disk usage in bytes, or 0 if there is no file.
+    /// Returns the log's disk usage in bytes, excluding the holes in redb's sparse files.
     pub fn disk_bytes(&self) -> u64 {
-        disk_bytes(&self.handle.path)
+        // This is only a metric, so ignore errors.
+        let files = fs::read_dir(&self.handle.path).into_iter().flatten().flatten();
+        files.flat_map(|file| file.metadata()).map(|file| file.blocks() * 512).sum()
     }
 
     /// Returns write latencies in microseconds, including fsync, since the log was opened.
@@ -111,7 +135,7 @@ impl Log {
         self.handle.failure.get().cloned()
     }
 
-    /// Saves the commit indexes, stops the writer and closes the file. Later operations on other
+    /// Saves the commit indexes, stops the writer and closes the files. Later operations on other
     /// handles fail.
     pub async fn close(self) -> io::Result<()> {
         let closed = self.handle.request(|done| LogRequest::Close { done }).await;
@@ -120,82 +144,6 @@ impl Log {
             Some(worker) => !worker.join().await,
             None => false,
         };
-        let db = lock(&self.handle.db).take();
-        // Wait for brief in-flight reads on other threads.
-        while db.as_ref().is_some_and(|db| Arc::strong_count(db) > 1) {
-            tokio::task::yield_now().await;
-        }
         if has_panicked { Err(io::Error::other("the raft log writer panicked")) } else { closed }
-    }
-
-    fn start(
-        path: PathBuf,
-        identity: Identity,
-        compaction: Option<(Arc<dyn LogDirectory>, CopyBounds)>,
-        create: impl FnOnce(&redb::Builder) -> Result<Database, DatabaseError>,
-        open_journal: impl FnOnce() -> Result<JournalFile, DatabaseError>,
-    ) -> Result<Log, StoreError> {
-        // redb may panic on a corrupt file instead of returning an error.
-        let opened = catch_unwind(AssertUnwindSafe(|| {
-            let mut builder = Database::builder();
-            builder.set_cache_size(LOG_PAGE_CACHE_BYTES).set_check_integrity_on_open(true);
-            let db = create(&builder).map_err(|error| open_error(&path, error))?;
-            if let Some((directory, _)) = &compaction {
-                // Remove any partial copy first, since loading may need the space.
-                directory.remove_copy()?;
-            }
-            Ok((load(&db, &path, identity, open_journal)?, db))
-        }));
-        let ((shards, journal), db) = opened.unwrap_or_else(|_| {
-            Err("redb panicked while reading it".into()).context(LogCorruptSnafu { path: &path })
-        })?;
-        let (db, shards) = (Arc::new(db), Arc::new(Mutex::new(shards)));
-        let open = Arc::new(Mutex::new(Some(db.clone())));
-        let (failure, commits) = <(_, Arc<Mutex<Histogram>>)>::default();
-        let (sender, requests) = mpsc::channel(LOG_REQUESTS_MAX);
-        #[cfg(madsim)]
-        let delay = crate::runtime::Delay::default();
-        let throttle = IoThrottle::new();
-        let compaction = compaction.map(|(directory, bounds)| Compaction {
-            directory,
-            bounds,
-            writer: sender.downgrade(),
-            copier: None,
-            copying: None,
-            throttle: throttle.clone(),
-        });
-        let writer = LogWriter {
-            db,
-            open: open.clone(),
-            identity,
-            journal,
-            journaled: vec![],
-            path: path.clone(),
-            shards: shards.clone(),
-            requests,
-            failure: Arc::clone(&failure),
-            commits: commits.clone(),
-            purging: Default::default(),
-            throttle: throttle.clone(),
-            since_committed: 0,
-            has_deleted: true,
-            compaction,
-            #[cfg(madsim)]
-            delay: delay.clone(),
-        };
-        let worker = spawn_worker("aspen-log", LOG_WRITER_STACK_BYTES, writer.run())
-            .context(FileSnafu { what: "starting the writer for", path: &path })?;
-        let handle = LogHandle {
-            requests: sender,
-            worker: Mutex::new(Some(worker)),
-            db: open,
-            path,
-            shards,
-            failure,
-            commits,
-            #[cfg(madsim)]
-            delay,
-        };
-        Ok(Log { handle: Arc::new(handle), throttle })
     }
 }

@@ -1,4 +1,4 @@
-//! Reading a shard's log: recent entries from memory, older ones from the file.
+//! Reading a shard's log: recent entries from memory, older ones from the segments.
 //!
 //! Guarantees that entries are returned in order with no gaps, in bounded chunks where openraft
 //! allows.
@@ -11,11 +11,8 @@ use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use openraft::errors::LeaderChanged;
 use openraft::storage::{LeaderBoundedStreamError, RaftLogReader};
 use openraft::{OptionalSend, alias};
-use redb::{ReadableDatabase, ReadableTable};
 
-use super::rows;
 use super::shard_log::ShardLog;
-use super::tables::{ENTRIES, PIECES};
 use super::tail::cost;
 use crate::limits::{LOG_CHUNK_BYTES_MAX, LOG_CHUNK_ENTRIES_MAX};
 use crate::sync::lock;
@@ -85,42 +82,40 @@ impl ShardLog {
         entries_max: usize,
         bytes_max: usize,
     ) -> io::Result<Vec<RaftEntry>> {
-        // Capture the cache and the disk view together. Otherwise the writer could evict an entry
-        // that the view does not include.
-        let (stored, view, cached, _open) = {
+        while !self.log.requests.is_closed() {
+            // Capture the cache and the extents together. Otherwise the writer could evict an entry
+            // that the extents do not include.
             let memory = lock(&self.tail.memory);
-            let range = memory.clip(range);
+            let (range, truncations) = (memory.clip(range.clone()), memory.truncations);
             let split = memory.cached_from().clamp(range.start, range.end.max(range.start));
-            let stored = range.start..split;
-            let db = lock(&self.log.db).clone();
-            let db = db.ok_or_else(|| io::Error::other("the log is closed"))?;
-            let view = (!stored.is_empty()).then(|| db.begin_read());
-            let cached = memory.cached(split..range.end).take(entries_max).cloned();
-            (stored, view.transpose().map_err(io::Error::other)?, cached.collect::<Vec<_>>(), db)
-        };
-        let mut budget = ReadBudget { entries: entries_max, bytes: bytes_max, next: None };
-        let mut entries = vec![];
-        if let Some(view) = view {
-            let shard = self.tail.shard.get();
-            let table = view.open_table(ENTRIES).map_err(io::Error::other)?;
-            let pieces = view.open_table(PIECES).map_err(io::Error::other)?;
-            let range = table.range((shard, stored.start)..(shard, stored.end));
-            for row in range.map_err(io::Error::other)? {
-                let (key, row) = row.map_err(io::Error::other)?;
-                let entry = rows::read(&pieces, key.value(), row.value())?;
-                if !budget.take(&entry)? {
-                    return Ok(entries);
-                }
-                entries.push(entry);
+            let stored = memory.extents.iter().filter_map(|(indexes, segment)| {
+                let indexes = indexes.start.max(range.start)..indexes.end.min(split);
+                (!indexes.is_empty()).then(|| (indexes, segment.clone()))
+            });
+            let stored: Vec<_> = if range.start < split { stored.collect() } else { vec![] };
+            let cached: Vec<_> =
+                memory.cached(split..range.end).take(entries_max).cloned().collect();
+            drop(memory);
+            let (mut entries, mut bytes, mut fits) = (Vec::<RaftEntry>::new(), 0, true);
+            let mut take = |entry| {
+                bytes += cost(&entry);
+                let fits =
+                    entries.is_empty() || (entries.len() < entries_max && bytes <= bytes_max);
+                entries.extend(fits.then_some(entry));
+                fits
+            };
+            for (indexes, segment) in &stored {
+                fits = fits && segment.read(self.tail.shard, indexes.clone(), &mut take)?;
+            }
+            if fits {
+                cached.into_iter().all(take);
+            }
+            // After a concurrent truncation, the result could mix old and new entries.
+            if stored.is_empty() || lock(&self.tail.memory).truncations == truncations {
+                return check_contiguous(entries);
             }
         }
-        for entry in cached {
-            if !budget.take(&entry)? {
-                break;
-            }
-            entries.push(entry);
-        }
-        Ok(entries)
+        Err(io::Error::other("the log is closed"))
     }
 
     /// Returns a chunk of `range` and the remaining range, provided that `leader` is the leader
@@ -164,31 +159,10 @@ impl ShardLog {
     }
 }
 
-/// A chunk's remaining capacity and the next expected index.
-struct ReadBudget {
-    entries: usize,
-    bytes: usize,
-    next: Option<u64>,
-}
-
-impl ReadBudget {
-    /// Reserves capacity for `entry`. Returns false if it does not fit; the first entry always
-    /// fits.
-    fn take(&mut self, entry: &RaftEntry) -> io::Result<bool> {
-        let index = entry.log_id.index;
-        if self.next.is_some_and(|next| next != index) {
-            return Err(io::Error::other(format!("the raft log has a gap before entry i{index}")));
-        }
-        let bytes = cost(entry);
-        let first = self.next.is_none();
-        if !first && (self.entries == 0 || self.bytes < bytes) {
-            return Ok(false);
-        }
-        self.entries = self.entries.saturating_sub(1);
-        self.bytes = self.bytes.saturating_sub(bytes);
-        self.next = Some(index + 1);
-        Ok(true)
-    }
+fn check_contiguous(entries: Vec<RaftEntry>) -> io::Result<Vec<RaftEntry>> {
+    let gap = entries.windows(2).find(|pair| pair[0].log_id.index + 1 != pair[1].log_id.index);
+    let Some(index) = gap.map(|pair| pair[1].log_id.index) else { return Ok(entries) };
+    Err(io::Error::other(format!("the raft log has a gap before entry i{index}")))
 }
 
 fn half_open(range: &impl RangeBounds<u64>) -> Range<u64> {

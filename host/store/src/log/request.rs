@@ -22,11 +22,9 @@ pub enum LogRequest {
     /// Stores a vote.
     Vote { tail: ShardTail, vote: Vote, done: CompletionSender },
     /// Deletes everything from index `from` on.
-    Truncate { shard: ShardId, from: u64, done: CompletionSender },
-    /// Deletes everything up to `upto` asynchronously, in chunks.
+    Truncate { tail: ShardTail, from: u64, done: CompletionSender },
+    /// Deletes everything up to `upto`.
     Purge { tail: ShardTail, upto: LogId },
-    /// Waits for the shard's earlier purges to finish. Their last step may not be durable yet.
-    AwaitPurge { shard: ShardId, done: CompletionSender },
     /// Deletes everything except the vote and the last log position.
     Forget { tail: ShardTail, done: CompletionSender },
     /// Records that the replica previously acknowledged an entry. Does nothing if the log already
@@ -34,8 +32,6 @@ pub enum LogRequest {
     Promise { tail: ShardTail, acknowledged: LogId, done: CompletionSender },
     /// Saves the in-memory commit indexes. This is always the last request.
     Close { done: CompletionSender },
-    /// Delivers a copy of the log from the copier.
-    Copied { copied: Result<redb::Database, redb::Error> },
 }
 
 impl LogRequest {
@@ -53,11 +49,7 @@ impl LogRequest {
                 let mut memory = lock(&tail.memory);
                 *memory = Tail::stored(memory.vote, memory.promise(), None, None, None);
             }
-            Self::Truncate { .. }
-            | Self::Promise { .. }
-            | Self::AwaitPurge { .. }
-            | Self::Close { .. }
-            | Self::Copied { .. } => {}
+            Self::Truncate { .. } | Self::Promise { .. } | Self::Close { .. } => {}
         }
     }
 
@@ -81,31 +73,15 @@ impl LogRequest {
         let result = result.clone().map_err(io::Error::other);
         let done = match self {
             Self::Append { done: Some(done), .. } => return done.io_completed(result),
-            Self::Append { done: None, .. } | Self::Purge { .. } | Self::Copied { .. } => return,
-            Self::Vote { done, .. } | Self::Truncate { done, .. } | Self::Promise { done, .. } => {
-                done
-            }
-            Self::AwaitPurge { done, .. } | Self::Forget { done, .. } | Self::Close { done } => {
-                done
-            }
+            Self::Append { done: None, .. } | Self::Purge { .. } => return,
+            Self::Vote { done, .. }
+            | Self::Truncate { done, .. }
+            | Self::Promise { done, .. }
+            | Self::Forget { done, .. }
+            | Self::Close { done } => done,
         };
         // The sender may have given up waiting.
         let _: Result<(), io::Result<()>> = done.send(result);
-    }
-
-    /// Returns the shard and first index affected by the request.
-    pub fn changes(&self) -> Option<(ShardId, u64)> {
-        match self {
-            Self::Append { tail, entries, .. } => Some((tail.shard, entries.first()?.log_id.index)),
-            Self::Truncate { shard, from, .. } => Some((*shard, *from)),
-            Self::Forget { tail, .. } => Some((tail.shard, 0)),
-            Self::Vote { .. }
-            | Self::Promise { .. }
-            | Self::Purge { .. }
-            | Self::AwaitPurge { .. }
-            | Self::Close { .. }
-            | Self::Copied { .. } => None,
-        }
     }
 
     /// Returns the number of entries that the request writes.

@@ -14,21 +14,18 @@ use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{LogIdOptionExt, OptionalSend};
 use tokio::sync::{mpsc, oneshot};
 
-use super::compaction::OpenDatabase;
+use super::failure::Failure;
 use super::request::LogRequest;
 use super::tail::{ShardTail, ShardTails};
-use super::writer::Failure;
 use crate::runtime::Worker;
 use crate::sync::{CompletionSender, lock};
 use crate::types::{LogId, RaftEntry, TypeConfig, Vote};
 
-/// A handle to a node's log writer and file.
+/// A handle to a node's log writer.
 pub struct LogHandle {
     // Drop order matters: dropping the senders stops the writer, which is then joined.
     pub requests: mpsc::Sender<LogRequest>,
     pub worker: Mutex<Option<Worker>>,
-    /// `None` once the log is closed and its file can be reopened.
-    pub db: OpenDatabase,
     pub path: PathBuf,
     pub shards: ShardTails,
     pub failure: Failure,
@@ -131,14 +128,7 @@ impl ShardLog {
     /// Deletes everything except the vote and last log position, which must outlive the replica.
     /// The caller must have stopped the replica's Raft instance.
     pub async fn forget(&mut self) -> io::Result<()> {
-        // If this is interrupted, the next startup finds a purged log and deletes the rest.
-        if let Some(last) = self.last() {
-            self.purge(last).await?;
-        }
-        // Purge in small steps to avoid blocking other shards. The next request reports any
-        // failure.
-        let (tail, shard) = (self.tail.clone(), self.tail.shard);
-        let _ = self.log.request(|done| LogRequest::AwaitPurge { shard, done }).await;
+        let tail = self.tail.clone();
         self.log.request(|done| LogRequest::Forget { tail, done }).await
     }
 }
@@ -186,8 +176,8 @@ impl RaftLogStorage<TypeConfig> for ShardLog {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         lock(&self.tail.memory).truncate(last);
-        let (shard, from) = (self.tail.shard, last.next_index());
-        self.log.request(|done| LogRequest::Truncate { shard, from, done }).await
+        let (tail, from) = (self.tail.clone(), last.next_index());
+        self.log.request(|done| LogRequest::Truncate { tail, from, done }).await
     }
 
     /// Returns before the entries are deleted. A crash in between only leaves extra entries.

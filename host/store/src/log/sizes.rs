@@ -7,7 +7,7 @@
 //!
 //! Guarantees that sizes are accurate to within [`LOG_SAMPLE_BYTES`] or one entry, whichever is
 //! larger, because the size is sampled at that interval instead of per entry. Out of scope: page
-//! rounding in the file (`rows.rs`).
+//! rounding in the file (`segment.rs`).
 
 use std::collections::VecDeque;
 

@@ -16,8 +16,10 @@ use std::sync::{Arc, Mutex};
 use aspen_core::ids::ShardId;
 use openraft::EntryPayload;
 
+use super::segment::Segment;
 use super::sizes::LogSizes;
 use crate::limits::{LOG_CACHE_BYTES_MAX, LOG_ENTRY_OVERHEAD_BYTES};
+use crate::sync::lock;
 use crate::types::{LogId, RaftEntry, Vote};
 
 /// The tails of all shards, shared by the log's handles and writer.
@@ -30,15 +32,13 @@ pub struct ShardTail {
     pub memory: Arc<Mutex<Tail>>,
 }
 
-impl ShardTail {
-    /// Creates a tail that handles can share.
-    pub fn new(shard: ShardId, tail: Tail) -> Self {
-        Self { shard, memory: Arc::new(Mutex::new(tail)) }
-    }
+/// Returns the tail of `shard`, creating an empty one if necessary.
+pub fn tail_of(shards: &ShardTails, shard: ShardId) -> ShardTail {
+    lock(shards).entry(shard).or_insert_with(|| ShardTail { shard, memory: Arc::default() }).clone()
 }
 
 /// The bounds of a shard's log and its latest entries.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Tail {
     /// The last vote that is on disk.
     pub vote: Option<Vote>,
@@ -52,6 +52,10 @@ pub struct Tail {
     pub purged: Option<LogId>,
     /// The log's size, including pending writes.
     pub sizes: LogSizes,
+    /// The segment that holds each range of indexes, as of the last commit.
+    pub extents: Vec<(Range<u64>, Arc<Segment>)>,
+    /// The number of truncations, after which stored entries may be overwritten.
+    pub truncations: u64,
     last: Option<LogId>,
     cached: BTreeMap<u64, CachedEntry>,
     bytes: usize,
@@ -59,7 +63,6 @@ pub struct Tail {
     flushed: u64,
 }
 
-#[derive(Debug)]
 struct CachedEntry {
     entry: RaftEntry,
     append: u64,
@@ -86,11 +89,6 @@ impl Tail {
     /// one, whichever is later.
     pub fn promise(&self) -> Option<LogId> {
         self.last().max(self.promised)
-    }
-
-    /// Returns true if `promised` is set and a log ending at `last` includes that entry.
-    pub fn restores(&self, last: Option<LogId>) -> bool {
-        self.promised.is_some() && last >= self.promised
     }
 
     /// Records that the log is durable up to `last`.
@@ -138,6 +136,7 @@ impl Tail {
     /// Deletes everything after `last`.
     pub fn truncate(&mut self, last: Option<LogId>) {
         let end = last.map_or(0, |last| last.index + 1);
+        self.truncations += 1;
         self.drop_from(end);
         self.sizes.truncate(end);
         if self.last.is_some_and(|last| last.index >= end) {

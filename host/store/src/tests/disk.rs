@@ -3,7 +3,9 @@
 //! Each run writes until the power fails mid-operation, keeps a random subset of the unsynced
 //! sectors, reopens the log and checks all acknowledged writes. The seed determines the run.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use aspen_core::ids::ShardId;
@@ -12,9 +14,11 @@ use openraft::impls::Vote;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
+use redb::{Builder, Database, DatabaseError, ReadOnlyDatabase};
 
 use super::{ME, SHARD, append, entry, log_id, run};
-use crate::Log;
+use crate::limits::LOG_SEGMENT_BYTES;
+use crate::{Log, LogDirectory};
 
 const SECTOR: usize = 512;
 
@@ -27,7 +31,6 @@ pub struct Disk {
     pub budget: Option<u32>,
     powered: u32,
     pub syncs: u32,
-    pub read_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -36,34 +39,137 @@ enum Change {
     Bytes(usize, Vec<u8>),
 }
 
-/// The log's two files. Syncing one does not affect the other.
-#[derive(Default)]
+type File = Arc<Mutex<Disk>>;
+
+/// A directory of log files. Syncing one file affects neither the others nor the directory.
+#[derive(Clone, Debug, Default)]
 pub struct Disks {
-    pub log: Arc<Mutex<Disk>>,
-    pub journal: Arc<Mutex<Disk>>,
+    /// The first segment.
+    pub log: File,
+    pub journal: File,
+    pub outage: Arc<Mutex<Option<Outage>>>,
+    /// Deletions wait while this is locked.
+    pub deletion: Arc<futures::lock::Mutex<()>>,
+    names: Arc<Mutex<Names>>,
+}
+
+/// Makes all writes fail once the cleaner, or the other threads, have performed `steps` more.
+#[derive(Debug)]
+pub struct Outage {
+    pub steps: i32,
+    pub in_cleaner: bool,
+}
+
+#[derive(Debug, Default)]
+struct Names {
+    durable: BTreeMap<String, File>,
+    view: BTreeMap<String, File>,
+    /// Atomic changes, each of which removes one name and may add another.
+    unsynced: Vec<(String, Option<(String, File)>)>,
+    has_created: bool,
 }
 
 impl Disks {
     pub fn open(&self) -> Log {
-        Log::with_backend(Power::on(&self.log), Power::on(&self.journal), ME).unwrap()
+        Log::open_in(Arc::new(self.clone()), ME, LOG_SEGMENT_BYTES).unwrap()
     }
 
+    /// Cuts the power. Each unsynced change to the directory is randomly kept or lost.
     pub fn crash(&self, rng: &mut SmallRng) {
-        crash(&self.log, rng);
-        crash(&self.journal, rng);
+        let names = &mut *self.names.lock().unwrap();
+        for (old, new) in names.unsynced.drain(..).filter(|_| rng.random()) {
+            names.durable.remove(&old);
+            names.durable.extend(new);
+        }
+        names.view = names.durable.clone();
+        names.view.values().for_each(|file| crash(file, rng));
+    }
+
+    fn step(&self) -> io::Result<()> {
+        let mut outage = self.outage.lock().unwrap();
+        let Some(Outage { steps, in_cleaner }) = &mut *outage else { return Ok(()) };
+        let is_cleaner = std::thread::current().name() == Some("aspen-log-clean");
+        *steps -= i32::from(is_cleaner == *in_cleaner);
+        if *steps < 0 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+
+    fn change(&self, old: &str, new: Option<(String, File)>) -> io::Result<()> {
+        self.step()?;
+        let mut names = self.names.lock().unwrap();
+        names.view.remove(old);
+        names.view.extend(new.clone());
+        names.unsynced.push((old.into(), new));
+        Ok(())
+    }
+
+    fn existing(&self, name: &str) -> io::Result<Power> {
+        let file = self.names.lock().unwrap().view.get(name).cloned();
+        let file = file.ok_or(io::ErrorKind::NotFound)?;
+        let powered = file.lock().unwrap().powered;
+        Ok(Power(file, powered, self.clone()))
+    }
+
+    fn create(&self, name: &str, file: File) -> io::Result<Power> {
+        if self.existing(name).is_err() {
+            *file.lock().unwrap() = Disk::default();
+            self.change(name, Some((name.into(), file)))?;
+        }
+        self.existing(name)
     }
 }
 
-/// A disk handle for one run of the node. It stops working after a power failure.
-#[derive(Clone, Debug)]
-pub struct Power(Arc<Mutex<Disk>>, u32);
-
-impl Power {
-    pub fn on(disk: &Arc<Mutex<Disk>>) -> Power {
-        Power(disk.clone(), disk.lock().unwrap().powered)
+impl LogDirectory for Disks {
+    fn path(&self) -> &Path {
+        Path::new("log")
     }
 
+    fn names(&self) -> io::Result<Vec<String>> {
+        Ok(self.names.lock().unwrap().view.keys().cloned().collect())
+    }
+
+    fn open_file(&self, name: &str) -> io::Result<Box<dyn redb::StorageBackend>> {
+        Ok(Box::new(self.create(name, self.journal.clone())?))
+    }
+
+    fn open(&self, name: &str, with: &Builder) -> Result<Database, DatabaseError> {
+        let is_later = std::mem::replace(&mut self.names.lock().unwrap().has_created, true);
+        let file = if is_later { File::default() } else { self.log.clone() };
+        with.create_with_backend(self.create(name, file)?)
+    }
+
+    fn view(&self, name: &str, with: &Builder) -> Result<ReadOnlyDatabase, DatabaseError> {
+        with.open_read_only_with_backend(self.existing(name)?)
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.change(from, Some((to.into(), self.existing(from)?.0)))
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        while self.deletion.try_lock().is_none() {
+            std::thread::yield_now();
+        }
+        self.change(name, None)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.step()?;
+        let mut names = self.names.lock().unwrap();
+        names.durable = names.view.clone();
+        names.unsynced.clear();
+        Ok(())
+    }
+}
+
+/// A file handle for one run of the node. It stops working after a power failure.
+#[derive(Debug)]
+struct Power(File, u32, Disks);
+
+impl Power {
     fn with<T>(&self, cost: u32, operate: impl FnOnce(&mut Disk) -> T) -> io::Result<T> {
+        if cost > 0 {
+            self.2.step()?;
+        }
         let mut disk = self.0.lock().unwrap();
         if let Some(budget) = &mut disk.budget {
             let left = budget.checked_sub(cost);
@@ -91,10 +197,9 @@ impl redb::StorageBackend for Power {
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
         let at = offset as usize;
-        Ok(self.with(0, |disk| {
-            disk.read_bytes += out.len();
-            out.copy_from_slice(&disk.view[at..at + out.len()]);
-        })?)
+        let range = at..at + out.len();
+        let found = self.with(0, |disk| disk.view.get(range).map(|it| out.copy_from_slice(it)))?;
+        found.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof).into())
     }
 
     fn set_len(&self, len: u64) -> Result<(), redb::BackendError> {
@@ -121,7 +226,7 @@ impl redb::StorageBackend for Power {
 }
 
 /// Cuts the power. Each unsynced sector is randomly kept or lost.
-pub fn crash(disk: &Arc<Mutex<Disk>>, rng: &mut SmallRng) {
+fn crash(disk: &File, rng: &mut SmallRng) {
     let mut disk = disk.lock().unwrap();
     let mut image = std::mem::take(&mut disk.durable);
     for change in std::mem::take(&mut disk.unsynced) {

@@ -2,21 +2,18 @@
 
 use std::path::Path;
 
-use aspen_core::codec::{CodecError, decode};
 use aspen_core::ids::ShardId;
 use openraft::impls::Vote;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use redb::{ReadableDatabase, ReadableTable};
 
 use super::disk::Disks;
-use super::{ME, SHARD, append, entry, log_id, open_log, run};
+use super::{SHARD, append, entry, log_id, open_log, run};
 use crate::error::chain;
 use crate::limits::{JOURNAL_BLOCK_BYTES, JOURNAL_BYTES};
-use crate::log::META;
 use crate::types::RaftEntry;
-use crate::{Identity, Log, StoreError};
+use crate::{Log, StoreError};
 
 const RECORDS: usize = JOURNAL_BYTES / JOURNAL_BLOCK_BYTES;
 
@@ -31,7 +28,7 @@ async fn write(log: &Log, entry: RaftEntry) {
 /// Copies the files of an open log, as a crash at this moment would leave them.
 fn crashed(dir: &Path) -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
-    for name in ["log.redb", "log.journal"] {
+    for name in ["00000001.redb", "journal"] {
         std::fs::copy(dir.join(name), copy.path().join(name)).unwrap();
     }
     copy
@@ -130,20 +127,20 @@ fn storage_journal_that_is_corrupt_missing_or_newer_than_its_log_is_refused() {
         for at in [0, 8, 16, 19, 20, 140].into_iter().flat_map(|at| [at, JOURNAL_BLOCK_BYTES + at])
         {
             let copy = crashed(dir.path());
-            let mut bytes = std::fs::read(copy.path().join("log.journal")).unwrap();
+            let mut bytes = std::fs::read(copy.path().join("journal")).unwrap();
             bytes[at] ^= 1;
-            std::fs::write(copy.path().join("log.journal"), bytes).unwrap();
+            std::fs::write(copy.path().join("journal"), bytes).unwrap();
             must_be_refused(copy.path(), "checksum mismatch in a journal record");
         }
         let copy = crashed(dir.path());
-        std::fs::remove_file(copy.path().join("log.journal")).unwrap();
-        must_be_refused(copy.path(), "the .journal file is missing");
-        must_be_refused(copy.path(), "the .journal file is missing");
+        std::fs::remove_file(copy.path().join("journal")).unwrap();
+        must_be_refused(copy.path(), "the journal file is missing");
+        must_be_refused(copy.path(), "the journal file is missing");
 
         let old = crashed(dir.path());
         log.shard(SHARD).save_vote(&Vote::new(2, 1)).await.unwrap();
         write(&log, entry(2, 4, 100)).await;
-        std::fs::copy(dir.path().join("log.journal"), old.path().join("log.journal")).unwrap();
+        std::fs::copy(dir.path().join("journal"), old.path().join("journal")).unwrap();
         must_be_refused(old.path(), "older than its journal");
     });
 }
@@ -151,20 +148,17 @@ fn storage_journal_that_is_corrupt_missing_or_newer_than_its_log_is_refused() {
 /// Without the journal, entries would be missing after a crash, but not after a clean shutdown.
 #[test]
 fn storage_journal_is_needed_only_until_the_log_is_closed() {
-    let as_earlier_program = |dir: &Path| {
-        let db = redb::Database::open(dir.join("log.redb")).unwrap();
-        let meta = db.begin_read().unwrap().open_table(META).unwrap();
-        decode::<Identity>(meta.get("identity").unwrap().unwrap().value())
-    };
     run(async {
         let dir = tempfile::tempdir().unwrap();
         let log = open_log(dir.path()).unwrap();
         write(&log, entry(1, 1, 100)).await;
-        let refused = as_earlier_program(crashed(dir.path()).path());
-        assert!(matches!(refused, Err(CodecError::Format { .. })), "{refused:?}");
+        for (name, why) in [("journal", "journal file is"), ("00000001.redb", "segment is")] {
+            let copy = crashed(dir.path());
+            std::fs::remove_file(copy.path().join(name)).unwrap();
+            must_be_refused(copy.path(), &format!("{why} missing"));
+        }
         log.close().await.unwrap();
-        assert_eq!(as_earlier_program(dir.path()).unwrap(), ME);
-        assert!(!dir.path().join("log.journal").exists());
+        assert!(!dir.path().join("journal").exists());
         assert_eq!(entries(&open_log(dir.path()).unwrap(), SHARD).await, [entry(1, 1, 100)]);
     });
 }

@@ -10,7 +10,7 @@ use openraft::storage::{RaftLogReader, RaftLogStorage};
 use redb::ReadableTable;
 
 use super::{ME, SHARD, append, entry, log_id, open_log, run};
-use crate::log::{ENTRIES, META, Tail};
+use crate::log::{BLOCKS, ENTRIES, HEADER, Tail};
 use crate::types::RaftEntry;
 use crate::{Identity, Log, ShardLog, StoreError};
 
@@ -99,7 +99,7 @@ fn storage_log_never_reports_a_missing_entry_as_committed() {
 }
 
 #[test]
-fn storage_long_log_is_purged_in_chunks() {
+fn storage_long_log_stays_purged_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let log = open_log(dir.path()).unwrap();
@@ -140,7 +140,7 @@ fn storage_log_streams_entries_evicted_from_the_cache() {
 #[test]
 fn storage_log_of_another_node_is_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("log.redb");
+    let path = dir.path().join("log");
     run(async { Log::open(&path, ME).unwrap().close().await.unwrap() });
     let other = Identity { cluster: 7, node: NodeId::new(2) };
     let error = run(async { Log::open(&path, other).err().unwrap() });
@@ -162,7 +162,7 @@ fn storage_log_cannot_be_opened_twice() {
 #[test]
 fn storage_log_never_returns_corrupt_entries() {
     let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("log.redb");
+    let path = dir.path().join("00000001.redb");
     let want: Vec<RaftEntry> = (0..50).map(|index| entry(1, index, 2_000)).collect();
     run(async {
         let log = open_log(dir.path()).unwrap();
@@ -188,7 +188,7 @@ fn storage_log_never_returns_corrupt_entries() {
             reported += 1;
             let text = error.to_string();
             assert!(matches!(error, StoreError::LogCorrupt { .. }), "{at}: {text}");
-            assert!(text.contains("log.redb") && text.contains("and rejoin"), "{text}");
+            assert!(text.contains("00000001.redb") && text.contains("and rejoin"), "{text}");
         }
     }
     assert!(reported > 10, "{reported}");
@@ -209,7 +209,7 @@ fn storage_log_of_another_format_is_refused_with_the_remedy() {
             append(&mut log.shard(SHARD), vec![entry(1, 1, 10)]).await.await.unwrap().unwrap();
             log.close().await.unwrap();
         });
-        let db = redb::Database::open(dir.path().join("log.redb")).unwrap();
+        let db = redb::Database::open(dir.path().join("00000001.redb")).unwrap();
         let transaction = db.begin_write().unwrap();
         change(&transaction);
         transaction.commit().unwrap();
@@ -219,20 +219,19 @@ fn storage_log_of_another_format_is_refused_with_the_remedy() {
         error.to_string()
     };
     let identity = refused(&|transaction| {
-        let mut meta = transaction.open_table(META).unwrap();
-        let stored = meta.get("identity").unwrap().unwrap().value().to_vec();
-        meta.insert("identity", &[&[77], &stored[1..]].concat()[..]).unwrap();
+        let mut meta = transaction.open_table(HEADER).unwrap();
+        let stored = meta.get(()).unwrap().unwrap().value().to_vec();
+        meta.insert((), &[&[77], &stored[1..]].concat()[..]).unwrap();
     });
     let entry = refused(&|transaction| {
-        let mut entries = transaction.open_table(ENTRIES).unwrap();
-        let place = (SHARD.get(), 1);
-        let stored = entries.get(place).unwrap().unwrap().value()[8..].to_vec();
-        let bytes = [&[77], &stored[1..]].concat();
-        let checksum = seahash::hash(&bytes).to_le_bytes();
-        entries.insert(place, &[&checksum, &bytes[..]].concat()[..]).unwrap();
+        let mut blocks = transaction.open_table(BLOCKS).unwrap();
+        let bytes = [&[77], &blocks.get(0).unwrap().unwrap().value()[1..]].concat();
+        blocks.insert(0, &bytes[..]).unwrap();
+        let row = (0, bytes.len() as u32, seahash::hash(&bytes));
+        transaction.open_table(ENTRIES).unwrap().insert((SHARD.get(), 1), row).unwrap();
     });
     for text in [identity, entry] {
-        assert!(text.contains("log.redb cannot be read by this binary"), "{text}");
+        assert!(text.contains("00000001.redb cannot be read by this binary"), "{text}");
         assert!(text.contains("has format 77") && text.contains("this binary supports"), "{text}");
         assert!(text.ends_with(aspen_core::codec::FORMAT_REMEDY), "{text}");
     }

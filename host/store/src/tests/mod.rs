@@ -3,10 +3,9 @@
 mod buffer;
 mod change_log;
 mod conformance;
-pub mod disk;
+mod disk;
 mod divergence;
 mod equality;
-mod compaction;
 mod flush;
 mod fuzz_snapshot;
 mod journal;
@@ -14,6 +13,7 @@ mod log;
 mod pinned;
 mod raft;
 mod recovery;
+mod segments;
 mod space;
 mod snapshot;
 mod verification;
@@ -98,7 +98,7 @@ pub fn proposal(index: u64, request: Option<RequestId>, command: Command) -> Raf
 }
 
 pub fn open_log(dir: &Path) -> Result<Log, StoreError> {
-    Log::open(dir.join("log.redb"), ME)
+    Log::open(dir, ME)
 }
 
 pub fn open_state(dir: &Path) -> (StateMachine, StateReader) {

@@ -14,7 +14,7 @@ use super::{
     ME, SHARD, append, apply, close_state, crashed_copy, entry, log_id, open_log, open_state,
     proposal, put, read, run, value, without_changes,
 };
-use crate::log::{CopyBounds, LogFile};
+use crate::log::LogFiles;
 use crate::types::RaftEntry;
 use crate::{Log, ShardLog};
 
@@ -42,26 +42,21 @@ fn storage_log_size_is_proportional_to_its_entries() {
             flushed.await.unwrap().unwrap();
             log.close().await.unwrap();
         });
-        let db = redb::Database::open(dir.path().join("log.redb")).unwrap();
+        let db = redb::Database::open(dir.path().join("00000001.redb")).unwrap();
         let stats = db.begin_write().unwrap().stats().unwrap();
         let (taken, sent) = (stats.allocated_pages() as usize * stats.page_size(), bytes * count);
         assert!(taken < sent + sent / 4, "{count} entries of {bytes} bytes take {taken}");
     }
 }
 
-/// Entries are appended, replaced and deleted during compaction.
+/// Entries are appended, replaced and deleted while a segment is rewritten.
 #[test]
 fn storage_log_reclaims_the_space_of_deleted_entries() {
-    const WASTE: u64 = 1 << 20;
     let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("log.redb");
-    // Simulate a partial copy left by a shutdown.
-    fs::write(dir.path().join("log.redb.new"), "half a copy").unwrap();
+    fs::write(dir.path().join("next.tmp"), "half a segment").unwrap();
     let (last, vote) = run(async {
-        let directory = Arc::new(LogFile(path.clone()));
-        let bounds = CopyBounds { waste_bytes_max: WASTE, ..CopyBounds::default() };
-        let log = Log::open_in(directory, path.clone(), ME, bounds).unwrap();
-        assert!(!dir.path().join("log.redb.new").exists());
+        let log = Log::open_in(Arc::new(LogFiles(dir.path().into())), ME, 4 << 20).unwrap();
+        assert!(!dir.path().join("next.tmp").exists());
         let (mut shard, mut other) =
             (log.shard(SHARD), log.shard(aspen_core::ids::ShardId::new(7)));
         append(&mut other, entries(&SIZES)).await.await.unwrap().unwrap();

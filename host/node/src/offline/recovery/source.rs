@@ -58,6 +58,9 @@ impl RecoverySource {
     pub fn open(data: &Path, scratch: &Path) -> Result<RecoverySource, NodeError> {
         let lock = lock(data)?;
         copy_files(data, scratch)?;
+        if data.join("log").exists() {
+            copy_files(&data.join("log"), &scratch.join("log"))?;
+        }
         let copy = Directory::open_existing(scratch)?;
         let source = RecoverySource::new(copy.identity()?, copy.open_log()?, data.into());
         Ok(RecoverySource { _lock: lock, ..source })

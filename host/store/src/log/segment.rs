@@ -1,0 +1,256 @@
+//! One segment of the log: a redb database from which nothing is ever deleted.
+//!
+//! ```text
+//! header      ()              -> owner, number, size, journal marker, whether it is sealed
+//! manifests   shard           -> vote, bounds and extents; used only in the active segment
+//! entries     (shard, index)  -> offset, length and checksum of the entry in the byte stream
+//! blocks      offset          -> the next part of the byte stream of encoded entries
+//! ```
+//!
+//! redb rounds the space for a row up to a power of two, so entries are concatenated and the result
+//! is cut into blocks that fill their pages exactly.
+//!
+//! Guarantees that an entry is read back intact or rejected with a remedy, and that a sealed
+//! segment uses a file descriptor and a page cache only during a read. Out of scope: which entries
+//! are still part of the log (`manifest.rs`).
+
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::codec::{decode, encode};
+use aspen_core::ids::ShardId;
+use redb::{
+    AccessGuard, Builder, Database, ReadTransaction, ReadableDatabase, ReadableTable, Table,
+    TableDefinition, WriteTransaction,
+};
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+
+use super::directory::{LogDirectory, segment_name};
+use super::entry_codec::{decode_entry, encode_entry};
+use super::failure::{corrupt, log_error};
+use super::journal::JournalMarker;
+use super::manifest::ShardManifest;
+use crate::error::{Identity, StoreError};
+use crate::limits::{LOG_CHUNK_BYTES_MAX, LOG_PAGE_CACHE_BYTES};
+use crate::types::RaftEntry;
+
+pub const HEADER: TableDefinition<(), &[u8]> = TableDefinition::new("header");
+pub const MANIFESTS: TableDefinition<u16, &[u8]> = TableDefinition::new("manifests");
+pub const ENTRIES: TableDefinition<(u16, u64), (u64, u32, u64)> = TableDefinition::new("entries");
+pub const BLOCKS: TableDefinition<u64, &[u8]> = TableDefinition::new("blocks");
+
+/// redb's page size, which is not configurable.
+const PAGE_BYTES: usize = 4 << 10;
+/// Maximum size of a block's pages. Reading an entry loads its blocks in full.
+const BLOCK_BYTES_MAX: usize = 64 << 10;
+/// redb's overhead for a block with its own pages: 8 bytes for the page and 8 for the key.
+const BLOCK_OVERHEAD_BYTES: usize = 16;
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct SegmentHeader {
+    pub identity: Identity,
+    pub number: u64,
+    /// Length of the byte stream.
+    pub end: u64,
+    /// The size of all entries ever written here, measured in the same way as extents.
+    pub bytes: u64,
+    /// `None` if the log was closed cleanly.
+    pub journal: Option<JournalMarker>,
+    /// True once a later segment exists.
+    pub is_sealed: bool,
+}
+
+/// A segment, shared by the writer and readers.
+pub struct Segment {
+    directory: Arc<dyn LogDirectory>,
+    name: String,
+    /// `None` unless the file is open for writing.
+    db: RwLock<Option<Database>>,
+    /// Once this is set, the file is deleted after its last reader has finished.
+    pub obsolete: OnceLock<mpsc::UnboundedSender<Cleanup>>,
+}
+
+/// Slow file operations, which run in the background. Each occurs once per segment.
+pub enum Cleanup {
+    Seal(Arc<Segment>),
+    Remove(String),
+}
+
+impl Segment {
+    pub fn new(directory: &Arc<dyn LogDirectory>, number: u64, db: Option<Database>) -> Arc<Self> {
+        let (directory, name) = (directory.clone(), segment_name(number));
+        Arc::new(Self { directory, name, db: RwLock::new(db), obsolete: OnceLock::new() })
+    }
+
+    pub fn path(&self) -> PathBuf {
+        self.directory.path().join(&self.name)
+    }
+
+    /// Runs `read` in a read transaction.
+    pub fn view<T>(
+        &self,
+        read: impl FnOnce(&ReadTransaction) -> Result<T, redb::Error>,
+    ) -> Result<T, StoreError> {
+        let run = || match &*self.db.read().unwrap_or_else(PoisonError::into_inner) {
+            Some(db) => read(&db.begin_read()?),
+            None => read(&self.directory.view(&self.name, &builder())?.begin_read()?),
+        };
+        run().map_err(|error| log_error("reading", self.path(), error))
+    }
+
+    pub fn header(&self) -> Result<SegmentHeader, StoreError> {
+        self.view(|view| {
+            let table = view.open_table(HEADER)?;
+            let row = table.get(())?.ok_or_else(|| corrupt("the header is missing"))?;
+            Ok(decode(row.value()).map_err(corrupt)?)
+        })
+    }
+
+    /// Passes entries to `visit` for as long as it returns true. Returns its last result.
+    pub fn read(
+        &self,
+        shard: ShardId,
+        indexes: Range<u64>,
+        mut visit: impl FnMut(RaftEntry) -> bool,
+    ) -> Result<bool, StoreError> {
+        self.view(|view| {
+            let (entries, blocks) = (view.open_table(ENTRIES)?, view.open_table(BLOCKS)?);
+            let mut block = None;
+            for index in indexes {
+                let invalid = |what| corrupt(format!("entry i{index} of {shard} {what}"));
+                let row = entries.get((shard.get(), index))?;
+                let (offset, length, checksum) = row.ok_or_else(|| invalid("is missing"))?.value();
+                let bytes = read_blocks(&blocks, &mut block, offset, length as usize)?;
+                // redb verifies its own checksums only at startup.
+                if seahash::hash(&bytes) != checksum {
+                    return Err(invalid("does not match its checksum").into());
+                }
+                let entry = decode_entry(&bytes.into()).map_err(corrupt)?;
+                if entry.log_id.index != index {
+                    return Err(invalid("is stored at the wrong index").into());
+                }
+                if !visit(entry) {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        })
+    }
+
+    /// Stores entries, manifests and the updated header in one durable transaction.
+    pub fn write<'a>(
+        &self,
+        header: &mut SegmentHeader,
+        entries: &[(ShardId, RaftEntry)],
+        manifests: impl IntoIterator<Item = (&'a ShardId, &'a ShardManifest)>,
+    ) -> Result<(), StoreError> {
+        let run = || -> Result<(), redb::Error> {
+            let db = self.db.read().unwrap_or_else(PoisonError::into_inner);
+            let mut transaction = db.as_ref().ok_or(redb::Error::DatabaseClosed)?.begin_write()?;
+            if is_injected(Bug::AckBeforeSync) {
+                transaction.set_durability(redb::Durability::None)?;
+            }
+            write_entries(&transaction, &mut header.end, entries)?;
+            let mut table = transaction.open_table(MANIFESTS)?;
+            for (shard, manifest) in manifests {
+                table.insert(shard.get(), &encode(manifest)[..])?;
+            }
+            drop(table);
+            transaction.open_table(HEADER)?.insert((), &encode(header)[..])?;
+            Ok(transaction.commit()?)
+        };
+        run().map_err(|error| log_error("writing", self.path(), error))
+    }
+
+    /// Records that a later segment exists, so that its loss is detected, and closes the file.
+    pub fn seal(&self) -> Result<(), StoreError> {
+        self.write(&mut SegmentHeader { is_sealed: true, ..self.header()? }, &[], [])?;
+        self.close()
+    }
+
+    /// Closes the file. Readers wait, because they cannot reopen it until this is complete.
+    pub fn close(&self) -> Result<(), StoreError> {
+        let mut db = self.db.write().unwrap_or_else(PoisonError::into_inner);
+        let closed = db.take().map_or(Ok(()), Database::close);
+        closed.map_err(|error| log_error("closing", self.path(), error))
+    }
+}
+
+impl Drop for Segment {
+    fn drop(&mut self) {
+        if let Some(cleaner) = self.obsolete.get() {
+            // If the cleaner has stopped, the next startup deletes the file.
+            let _ = cleaner.send(Cleanup::Remove(self.name.clone()));
+        }
+    }
+}
+
+pub fn builder() -> Builder {
+    let mut builder = Database::builder();
+    builder.set_cache_size(LOG_PAGE_CACHE_BYTES);
+    builder
+}
+
+/// Appends entries to the byte stream, which ends at `end`.
+fn write_entries(
+    transaction: &WriteTransaction,
+    end: &mut u64,
+    entries: &[(ShardId, RaftEntry)],
+) -> Result<(), redb::Error> {
+    let mut table = transaction.open_table(ENTRIES)?;
+    let mut blocks = transaction.open_table(BLOCKS)?;
+    let mut buffer = Vec::with_capacity(2 * BLOCK_BYTES_MAX);
+    for (shard, entry) in entries {
+        let start = buffer.len();
+        encode_entry(entry, &mut buffer);
+        let bytes = &buffer[start..];
+        let row = (*end + start as u64, bytes.len() as u32, seahash::hash(bytes));
+        table.insert((shard.get(), entry.log_id.index), row)?;
+        write_blocks(&mut blocks, end, &mut buffer, BLOCK_BYTES_MAX)?;
+    }
+    write_blocks(&mut blocks, end, &mut buffer, 0)
+}
+
+/// Moves blocks from the front of `buffer` to the table until at most `keep` bytes remain.
+fn write_blocks(
+    blocks: &mut Table<'_, u64, &'static [u8]>,
+    end: &mut u64,
+    buffer: &mut Vec<u8>,
+    keep: usize,
+) -> Result<(), redb::Error> {
+    let mut at = 0;
+    while buffer.len() - at > keep {
+        let rest = &buffer[at..];
+        let pages = (1_usize << rest.len().ilog2()).clamp(PAGE_BYTES, BLOCK_BYTES_MAX);
+        let length = rest.len().min(pages - BLOCK_OVERHEAD_BYTES);
+        blocks.insert(*end, &rest[..length])?;
+        (at, *end) = (at + length, *end + length as u64);
+    }
+    buffer.drain(..at);
+    Ok(())
+}
+
+/// Reads part of the byte stream. `block` caches the latest block and its offsets between calls.
+fn read_blocks<'a>(
+    blocks: &'a impl ReadableTable<u64, &'static [u8]>,
+    block: &mut Option<(Range<u64>, AccessGuard<'a, &'static [u8]>)>,
+    offset: u64,
+    length: usize,
+) -> Result<Vec<u8>, redb::Error> {
+    let mut bytes = Vec::with_capacity(length.min(LOG_CHUNK_BYTES_MAX));
+    while bytes.len() < length {
+        let at = offset + bytes.len() as u64;
+        if !block.as_ref().is_some_and(|(offsets, _)| offsets.contains(&at)) {
+            let row = blocks.range(..=at)?.next_back().transpose()?;
+            *block = row.map(|(key, it)| (key.value()..key.value() + it.value().len() as u64, it));
+        }
+        let found = block.as_ref().filter(|(offsets, _)| offsets.contains(&at));
+        let (offsets, found) = found.ok_or_else(|| corrupt("a block is missing"))?;
+        let rest = &found.value()[(at - offsets.start) as usize..];
+        bytes.extend_from_slice(&rest[..rest.len().min(length - bytes.len())]);
+    }
+    Ok(bytes)
+}
