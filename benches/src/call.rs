@@ -49,7 +49,7 @@ fn shard(bank: &Bytes) -> Result<(WasmFunctions, Model, ComponentHash), Failure>
     model.set_component(&component, bank)?;
     let one = Revision::new(1);
     for n in 0..ACCOUNTS {
-        let value = Value::new((1u64 << 40).to_le_bytes().to_vec())?;
+        let value = Value::new((1u64 << 40).to_le_bytes())?;
         let version = Version::new(1);
         let lease = LeaseId::NONE;
         let record = Record { value, version, create_revision: one, mod_revision: one, lease };
@@ -107,7 +107,7 @@ fn run(bank: &Bytes, echo: &Bytes) -> Result<(), Failure> {
     let native = median(CALLS, |n| {
         for key in [account(n % ACCOUNTS)?, account((n * 7 + 1) % ACCOUNTS)?] {
             let record = model.get(&key)?.ok_or("the account exists")?;
-            std::hint::black_box(Value::new(record.value.as_bytes().to_vec())?);
+            std::hint::black_box(Value::new(record.value.as_bytes())?);
         }
         Ok(())
     })?;

@@ -57,6 +57,7 @@ impl FedShard {
             router: ShardRouter::new(1)?,
             identity: Identity { cluster: 1, node: NodeId::new(1) },
             purged: None,
+            cache: Default::default(),
         };
         let (machine, reader) = StateMachine::open(
             config,

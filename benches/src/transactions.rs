@@ -101,7 +101,7 @@ fn compare_and_swap(client: Client, n: u64) -> Done {
         let key = account(load::spread(n) % ACCOUNTS);
         let seen = client.get(&key).await?;
         let next = balance(&seen)?.wrapping_add(1).to_le_bytes();
-        let value = Value::new(next.to_vec())?;
+        let value = Value::new(next)?;
         let expected = Expectation::from(&seen);
         let key = Key::try_from(&key[..])?;
         match client.commit(WriteCommand::CompareAndSwap { key, expected, value }).await {

@@ -288,6 +288,8 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::ForgetLostReply => "--workload counters",
         Bug::UnsyncedRoll => "--fault powerfailure --fault blackout",
         Bug::MixedBatch => "--workload batches",
+        Bug::SharedPermission => HOSTILE,
+        Bug::StaleCache => "--workload leases",
         Bug::RunAgain => "--workload schedules",
         Bug::OldComponent => "--workload versions",
         Bug::ShortScan => "--workload numbers",

@@ -104,7 +104,7 @@ fn save_records(
     let mut records = PartFiles::new(files, format!("shard-{shard}"), "records");
     let (mut hash, mut saved) = (RecordsHash::default(), Ok(()));
     let mut save = |key: &[u8], record: Record| {
-        let key = Key::new(key.to_vec()).map_err(|error| HostError::new("reading a key", error));
+        let key = Key::new(key).map_err(|error| HostError::new("reading a key", error));
         let key = key.map_err(unreadable(files))?;
         progress(Totals { keys: 1, bytes: hash.add(&key, &record) });
         records.file()?.record(&key, &record)

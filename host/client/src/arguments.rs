@@ -3,16 +3,15 @@
 use aspen_core::ids::Name;
 use aspen_core::key::{Key, Value};
 use aspen_core::transaction::BuildError;
-use bytes::Bytes;
 
 use crate::error::Error;
 
 pub fn to_key(key: impl AsRef<[u8]>) -> Result<Key, Error> {
-    Ok(Key::new(Bytes::copy_from_slice(key.as_ref())).map_err(BuildError::from)?)
+    Ok(Key::new(key).map_err(BuildError::from)?)
 }
 
 pub fn to_value(value: impl AsRef<[u8]>) -> Result<Value, Error> {
-    Ok(Value::new(Bytes::copy_from_slice(value.as_ref())).map_err(BuildError::from)?)
+    Ok(Value::new(value).map_err(BuildError::from)?)
 }
 
 pub fn to_name(name: &str) -> Result<Name, Error> {

@@ -17,7 +17,7 @@ use aspen_core::ids::ShardId;
 use aspen_core::key::KeyRange;
 use aspen_core::placement::ShardRouter;
 use aspen_net::{IrohConfig, IrohTransport, PeerAddr, Ticket, Transport};
-use tokio::sync::Mutex;
+use tokio::sync::RwLock;
 use tokio::time::timeout;
 
 use crate::error::{Error, ErrorKind};
@@ -45,11 +45,11 @@ pub struct Client {
 }
 
 struct Inner {
-    link: Link,
+    link: Arc<Link>,
     router: ShardRouter,
     cluster: u128,
     /// One lock per shard, so that opening a session does not block other shards.
-    sessions: BTreeMap<ShardId, Mutex<Option<Arc<Session>>>>,
+    sessions: BTreeMap<ShardId, RwLock<Option<Arc<Session>>>>,
     /// The socket that this client owns, to be closed with it.
     socket: Option<Arc<IrohTransport>>,
 }
@@ -129,9 +129,15 @@ impl Client {
         })?;
         let router = ShardRouter::new(info.shards).map_err(|_| Error::protocol())?;
         let shards = router.all().chain([ShardId::SYSTEM]);
-        let sessions = shards.map(|shard| (shard, Mutex::new(None))).collect();
+        let sessions = shards.map(|shard| (shard, RwLock::new(None))).collect();
         Ok(Client {
-            inner: Arc::new(Inner { link, router, cluster: info.cluster, sessions, socket }),
+            inner: Arc::new(Inner {
+                link: link.into(),
+                router,
+                cluster: info.cluster,
+                sessions,
+                socket,
+            }),
         })
     }
 
@@ -162,7 +168,7 @@ impl Client {
         }
     }
 
-    pub(crate) fn link(&self) -> &Link {
+    pub(crate) fn link(&self) -> &Arc<Link> {
         &self.inner.link
     }
 }

@@ -4,12 +4,14 @@
 //! through the replicas, and refreshes the placement map. A node without a replica returns the
 //! nodes that have one, so requests succeed even with a stale map. If one node denies a request,
 //! others are tried. Retries are safe because reads have no effect and writes carry request ids.
-//! See `link/routing.rs` for the routing table, `link/discovery.rs` for discovery, and
-//! `link/failover.rs` for leader failover.
+//! See `link/routing.rs` for the routing table, `link/discovery.rs` for discovery,
+//! `link/failover.rs` for leader failover, and `link/batches.rs` for batching.
 
 mod discovery;
 mod routing;
 mod failover;
+mod attempt;
+mod batches;
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -18,16 +20,17 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
-use aspen_core::codec::{CodecError, decode, encode};
+use aspen_core::codec::{CodecError, encode};
 use aspen_core::entry::{Outcome, OutcomeKind};
-use aspen_core::ids::{NodeId, ShardId, Timestamp};
-use aspen_net::limits::IDLE_TIMEOUT;
-use aspen_net::{Backoff, NetError, PeerAddr, Purpose, Transport};
+use aspen_core::ids::{ShardId, Timestamp};
+use aspen_net::{Backoff, PeerAddr, Transport};
+use aspen_protocol::batch::decode_responses;
 use aspen_protocol::{ClusterInfo, ErrorReply, Request, Response, Timed, TypedRequest, request};
 use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::error::{Error, ErrorKind};
+use crate::link::batches::OpenBatches;
 use crate::link::routing::{RoutingTable, Target};
 
 /// Initial retry backoff; doubles up to [`PAUSE_MAX`], with jitter.
@@ -39,6 +42,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 pub struct Link {
     transport: Arc<dyn Transport>,
     table: Mutex<RoutingTable>,
+    batches: OpenBatches,
     /// Held by the request that looks up the leader on behalf of all waiters.
     leader_lookup: tokio::sync::Mutex<()>,
     /// The latest entry time seen in a response.
@@ -49,6 +53,7 @@ pub struct Link {
 }
 
 /// The result of one attempt.
+#[derive(Clone)]
 enum Attempt {
     Done(Response),
     /// Retry, immediately if `pause` is false.
@@ -70,7 +75,15 @@ enum Attempt {
     Fail(Error),
 }
 
+/// A finished attempt, with its destination and start time.
+struct SentAttempt {
+    node: PeerAddr,
+    sent: Instant,
+    result: Attempt,
+}
+
 /// The reason an attempt failed, for the final error.
+#[derive(Clone)]
 struct Reason {
     text: String,
     /// True if a node reported the reason, which takes precedence over other nodes' timeouts.
@@ -108,13 +121,17 @@ impl Link {
         attempt: Duration,
     ) -> Self {
         let table = Mutex::new(RoutingTable::new(nodes));
-        let (leader_lookup, time, is_closed) = Default::default();
-        Self { transport, table, leader_lookup, time, is_closed, timeout, attempt }
+        let (batches, leader_lookup, time, is_closed) = Default::default();
+        Self { transport, table, batches, leader_lookup, time, is_closed, timeout, attempt }
     }
 
     /// Makes all subsequent requests fail.
     pub fn close(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
+    }
+
+    fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Relaxed)
     }
 
     /// Encodes a request with the latest entry time that the client has seen.
@@ -127,10 +144,10 @@ impl Link {
         Timestamp::new(self.time.load(Ordering::Relaxed))
     }
 
-    fn decode(&self, bytes: &[u8]) -> Result<Response, CodecError> {
-        let Timed { time, message } = decode::<Timed<Response>>(bytes)?;
+    fn decode(&self, bytes: &[u8]) -> Result<Vec<Response>, CodecError> {
+        let Timed { time, message } = decode_responses(bytes)?;
         if is_injected(Bug::TimelessConflict)
-            && let Response::Outcome(outcome) = &message
+            && let [Response::Outcome(outcome)] = &message[..]
             && Outcome::kind_of(outcome) == OutcomeKind::Conflict
         {
             return Ok(message);
@@ -144,24 +161,24 @@ impl Link {
         self.attempt
     }
 
-    /// Sends a request to the leader of `shard`, retrying until the timeout. `body` is encoded per
-    /// attempt.
+    /// Sends a request to the leader of `shard`, retrying until the timeout. The request may run
+    /// for up to `min_timeout`.
     pub async fn send_to_leader(
-        &self,
-        shard: ShardId,
-        body: impl Fn() -> Bytes + Sync,
-    ) -> Result<Delivery, Error> {
-        self.send(Target::Leader(shard), self.attempt, &body).await
-    }
-
-    /// Like [`Self::send_to_leader`], for a request that may run for up to `min_timeout`.
-    pub async fn send_to_leader_within(
-        &self,
+        self: &Arc<Self>,
         shard: ShardId,
         min_timeout: Duration,
-        body: impl Fn() -> Bytes + Sync,
+        request: &Request,
     ) -> Result<Delivery, Error> {
-        self.send(Target::Leader(shard), self.attempt.max(min_timeout), &body).await
+        // The batch's task exits without replying only when its runtime shuts down.
+        let lost = |_| Error::new(ErrorKind::Closed, "runtime shut down").after_ambiguous_attempt();
+        let first = match self.enqueue(request) {
+            None => None,
+            Some(reply) => match reply.await.map_err(lost)? {
+                Ok(response) => return Ok(Delivery { response, repeated: false }),
+                Err(failed) => Some(failed),
+            },
+        };
+        self.send(Target::Leader(shard), self.attempt.max(min_timeout), request, first).await
     }
 
     /// Sends a request to any replica of `shard`.
@@ -170,17 +187,17 @@ impl Link {
         shard: ShardId,
         request: R,
     ) -> Result<R::Reply, Error> {
-        self.send_to_replica_within(shard, Duration::ZERO, request).await
+        self.request(Target::Replica(shard), self.attempt, request).await
     }
 
-    /// Like [`Self::send_to_replica`], for a request that may block on the node for this long.
-    pub async fn send_to_replica_within<R: TypedRequest>(
+    /// Like [`Self::send_to_replica`], for a request that waits this long for new commits.
+    pub async fn long_poll<R: TypedRequest>(
         &self,
         shard: ShardId,
         wait: Duration,
         request: R,
     ) -> Result<R::Reply, Error> {
-        self.request(Target::Replica(shard), self.attempt + wait, request).await
+        self.request(Target::Freshest(shard), self.attempt + wait, request).await
     }
 
     /// Sends a request that may run for up to `min_timeout` to any node.
@@ -252,7 +269,7 @@ impl Link {
         request: R,
     ) -> Result<R::Reply, Error> {
         let request = request.into();
-        reply_to::<R>(self.send(target, attempt, &|| self.encode(&request)).await?.response)
+        reply_to::<R>(self.send(target, attempt, &request, None).await?.response)
     }
 
     /// Boxed so that the request path is compiled once in this crate, not in every application.
@@ -260,11 +277,12 @@ impl Link {
         &'a self,
         target: Target,
         attempt: Duration,
-        body: &'a (dyn Fn() -> Bytes + Sync),
+        request: &'a Request,
+        first: Option<Box<SentAttempt>>,
     ) -> Pin<Box<dyn Future<Output = Result<Delivery, Error>> + Send + 'a>> {
         Box::pin(async move {
             let mut repeated = false;
-            match self.send_with_retries(target, attempt, body, &mut repeated).await {
+            match self.send_with_retries(target, attempt, request, first, &mut repeated).await {
                 Ok(response) => Ok(Delivery { response, repeated }),
                 Err(error) if repeated && !is_injected(Bug::ForgetLostReply) => {
                     Err(error.after_ambiguous_attempt())
@@ -274,34 +292,33 @@ impl Link {
         })
     }
 
-    /// Sets `repeated` once an attempt may have been executed without returning its result.
+    /// Sets `repeated` once an attempt may have been executed without returning its result. `first`
+    /// is an attempt that was already made as part of a batch.
     async fn send_with_retries(
         &self,
         target: Target,
         mut attempt: Duration,
-        body: &(dyn Fn() -> Bytes + Sync),
+        request: &Request,
+        mut first: Option<Box<SentAttempt>>,
         repeated: &mut bool,
     ) -> Result<Response, Error> {
-        let end = Instant::now() + self.timeout.max(attempt);
+        let end =
+            first.as_ref().map_or_else(Instant::now, |it| it.sent) + self.timeout.max(attempt);
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut before = None::<Reason>;
         let (mut denied, mut tried) = (BTreeSet::new(), vec![]);
         loop {
-            if self.is_closed.load(Ordering::Relaxed) {
-                return Err(Error::new(ErrorKind::Closed, "client is closed"));
-            }
-            for node in self.transport.left() {
-                self.table().record_shutdown(&node);
-            }
-            let node = match target {
-                Target::Replica(_) => self.table().next_untried(target, &mut tried),
-                Target::AnyNode | Target::Leader(_) => self.table().node_for(target),
-            };
-            let left = end.saturating_duration_since(Instant::now());
-            let (body, deadline, sent) = (body(), left.min(attempt), Instant::now());
-            let result = match target {
-                Target::Leader(shard) => self.attempt_on_leader(shard, &node, body, deadline).await,
-                _ => self.attempt(target, &node, body, deadline).await,
+            let SentAttempt { node, sent, result } = match first.take() {
+                Some(first) => *first,
+                None if self.is_closed() => {
+                    return Err(Error::new(ErrorKind::Closed, "client is closed"));
+                }
+                None => {
+                    let (node, sent) = (self.choose(target, &mut tried), Instant::now());
+                    let deadline = end.saturating_duration_since(sent).min(attempt);
+                    let result = self.attempt(target, &node, self.encode(request), deadline).await;
+                    SentAttempt { node, sent, result }
+                }
             };
             let (pause, why) = match result {
                 Attempt::Done(response) => return Ok(response),
@@ -343,6 +360,16 @@ impl Link {
         }
     }
 
+    /// Returns the node for the next attempt.
+    fn choose(&self, target: Target, tried: &mut Vec<PeerAddr>) -> PeerAddr {
+        let (left, mut table) = (self.transport.left(), self.table());
+        left.iter().for_each(|node| table.record_shutdown(node));
+        match target {
+            Target::Replica(_) | Target::Freshest(_) => table.next_untried(target, tried),
+            Target::AnyNode | Target::Leader(_) => table.node_for(target),
+        }
+    }
+
     /// Refreshes the map after a failure, to find a leader. Queries nodes concurrently, because the
     /// next node may be the one that failed.
     async fn refresh(&self, target: Target) {
@@ -355,90 +382,6 @@ impl Link {
             let nodes = self.table().nodes_from_current();
             let _ = self.discover_hedged(&nodes, self.attempt / 4).await;
         }
-    }
-
-    async fn attempt(
-        &self,
-        target: Target,
-        node: &PeerAddr,
-        body: Bytes,
-        deadline: Duration,
-    ) -> Attempt {
-        let reply = self.transport.request(node, Purpose::Client, body, deadline).await;
-        let response = match reply.map(|bytes| self.decode(&bytes)) {
-            Ok(Ok(response)) => response,
-            Ok(Err(_)) => return Attempt::Fail(Error::protocol()),
-            Err(NetError::Refused { reason, .. }) => return Attempt::Denied(reason),
-            Err(error) => return self.failed(target, node, &error),
-        };
-        match response {
-            Response::Error(ErrorReply::NotLeader { leader }) => {
-                self.redirected(target, node, leader)
-            }
-            Response::Error(refused @ ErrorReply::NotHere { .. }) => {
-                self.misplaced(target, node, refused)
-            }
-            Response::Error(ErrorReply::OutcomeUnknown) => {
-                self.table().forget(target, node);
-                Attempt::Ambiguous { why: reported(&ErrorReply::OutcomeUnknown) }
-            }
-            Response::Error(
-                refused @ (ErrorReply::Unavailable { .. } | ErrorReply::Failed { .. }),
-            ) => {
-                self.table().forget(target, node);
-                Attempt::Retry { pause: true, why: reported(&refused) }
-            }
-            Response::Error(refused @ ErrorReply::OverBudget { wait_ms }) => {
-                Attempt::Throttled { wait: Duration::from_millis(wait_ms), refused }
-            }
-            Response::Error(refused) => Attempt::Fail(refused.into()),
-            response => Attempt::Done(response),
-        }
-    }
-
-    fn failed(&self, target: Target, node: &PeerAddr, error: &NetError) -> Attempt {
-        self.table().record_failure(target, node);
-        let text = match error {
-            // A dead peer's connection would have timed out sooner.
-            NetError::Deadline { sent: true, after, .. } if *after > IDLE_TIMEOUT => format!(
-                "{} is reachable but returned no result within {after:.1?}; the request is slow \
-                 or the shard has no quorum",
-                node.addr
-            ),
-            error => error.to_string(),
-        };
-        match error {
-            NetError::TooLarge { .. } => Attempt::Fail(Error::invalid(text)),
-            error if error.is_ambiguous() => Attempt::Ambiguous { why: silent(text) },
-            _ => Attempt::Retry { pause: true, why: silent(text) },
-        }
-    }
-
-    /// Handles a redirect by trying the indicated leader next.
-    fn redirected(
-        &self,
-        target: Target,
-        node: &PeerAddr,
-        leader: Option<(NodeId, String)>,
-    ) -> Attempt {
-        let refused = ErrorReply::NotLeader { leader: leader.clone() };
-        let why = Reason { is_reported: leader.is_none(), text: refused.to_string() };
-        let leader = leader.and_then(|(_, address)| address.parse().ok());
-        let is_new = self.table().record_redirect(target, node, leader);
-        Attempt::Retry { pause: !is_new, why }
-    }
-
-    /// Handles a node without a replica by trying one of the replicas in its map next.
-    fn misplaced(&self, target: Target, node: &PeerAddr, refused: ErrorReply) -> Attempt {
-        let why = silent(refused.to_string());
-        self.table().forget(target, node);
-        let (ErrorReply::NotHere { epoch, replicas }, Some(shard)) = (refused, target.shard())
-        else {
-            return Attempt::Retry { pause: true, why };
-        };
-        let replicas = replicas.iter().filter_map(|(_, address)| address.parse().ok()).collect();
-        let is_new = self.table().record_replicas(shard, epoch, replicas);
-        Attempt::Retry { pause: !is_new, why }
     }
 
     fn table(&self) -> MutexGuard<'_, RoutingTable> {
@@ -454,9 +397,4 @@ pub fn reply_to<R: TypedRequest>(response: Response) -> Result<R::Reply, Error> 
 /// Returns a reason that a node reported.
 fn reported(refused: &ErrorReply) -> Reason {
     Reason { text: refused.to_string(), is_reported: true }
-}
-
-/// Creates a failure reason that carries no information about the shard's state.
-fn silent(text: String) -> Reason {
-    Reason { text, is_reported: false }
 }

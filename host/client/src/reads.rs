@@ -40,7 +40,7 @@ impl Client {
         let shard = match self.common_shard(&keys) {
             Some(shard) => shard,
             None if consistency == Consistency::Linearizable => {
-                return self.read_cross_shard(keys).await;
+                return Box::pin(self.read_cross_shard(keys)).await;
             }
             None => return Err(Error::invalid("a stale read cannot span different shards")),
         };

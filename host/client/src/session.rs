@@ -4,7 +4,7 @@
 //! Guarantees that in-flight sequence numbers fit in the state machine's deduplication window, so
 //! no outcome is lost while it is needed. A canceled request releases its number.
 
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use aspen_core::ids::{RequestId, SessionId};
@@ -19,8 +19,10 @@ pub struct Session {
 }
 
 struct State {
-    next: u64,
-    in_flight: BTreeSet<u64>,
+    /// The lowest number in use, or the next number if none is.
+    first: u64,
+    /// Whether each number from `first` on is still in use.
+    in_flight: VecDeque<bool>,
 }
 
 /// A sequence number in use. Dropping it signals that the outcome is no longer needed.
@@ -32,7 +34,7 @@ pub struct RequestSlot {
 impl Session {
     /// Wraps a session that the state machine opened.
     pub fn new(id: SessionId) -> Arc<Self> {
-        let state = State { next: 1, in_flight: BTreeSet::new() };
+        let state = State { first: 1, in_flight: VecDeque::new() };
         Arc::new(Self { id, state: Mutex::new(state), space: Notify::new() })
     }
 
@@ -49,14 +51,11 @@ impl Session {
 
     fn try_take(&self) -> Option<u64> {
         let mut state = self.lock();
-        let first = state.in_flight.first().copied().unwrap_or(state.next);
-        if state.next - first >= SESSION_WINDOW as u64 {
-            return None;
-        }
-        let sequence = state.next;
-        state.next += 1;
-        state.in_flight.insert(sequence);
-        Some(sequence)
+        let taken = state.in_flight.len();
+        (taken < SESSION_WINDOW).then(|| {
+            state.in_flight.push_back(true);
+            state.first + taken as u64
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -67,16 +66,20 @@ impl Session {
 impl RequestSlot {
     /// Returns the request id to send, which also indicates the outcomes that can be discarded.
     pub fn request(&self) -> RequestId {
-        let state = self.session.lock();
-        let acknowledged = state.in_flight.first().copied().unwrap_or(state.next);
+        let acknowledged = self.session.lock().first;
         RequestId { session: self.session.id, sequence: self.sequence, acknowledged }
     }
 }
 
 impl Drop for RequestSlot {
     fn drop(&mut self) {
-        self.session.lock().in_flight.remove(&self.sequence);
-        self.session.space.notify_one();
+        let mut state = self.session.lock();
+        let at = (self.sequence - state.first) as usize;
+        state.in_flight[at] = false;
+        while state.in_flight.pop_front_if(|is_used| !*is_used).is_some() {
+            state.first += 1;
+            self.session.space.notify_one();
+        }
     }
 }
 

@@ -117,10 +117,13 @@ impl Client {
     async fn commit_at(&self, home: Home, transact: Transact) -> Result<Commit, Error> {
         transact.check()?;
         let outcome = match home {
-            Home::One(shard) => self.propose(shard, &Command::Transact(transact)).await?,
+            Home::One(shard) => {
+                let command = Command::Transact(transact);
+                self.propose_as(shard, |id| request::Write { shard, request: Some(id), command })
+                    .await?
+            }
             Home::Many { coordinator: shard } => {
-                let request =
-                    |request| request::CrossShard { shard, request, transact: transact.clone() };
+                let request = |request| request::CrossShard { shard, request, transact };
                 self.propose_as(shard, request).await?
             }
         };

@@ -29,14 +29,14 @@ mod decide;
 mod restore;
 mod query;
 
-use bytes::Bytes;
+use byteview::ByteView;
 
 use crate::apply::components::Deploy;
 use crate::apply::effect::Effect;
 use crate::apply::writer::Writer;
 use crate::bug::{Bug, is_injected};
 use crate::change::Cause;
-use crate::codec::encode;
+use crate::codec::encode_inline;
 use crate::entry::{Command, Entry, Outcome};
 use crate::function::Functions;
 use crate::ids::{LeaseId, Owner, ProfileId, ShardId, Timestamp};
@@ -115,7 +115,7 @@ pub fn apply<S: State>(
     let (outcome, called) = match effect {
         Effect::Done { outcome, called } => (outcome, called),
         Effect::Answer { outcome, called } => {
-            (Writer::begin(state).answer(|_| encode(&outcome)), called)
+            (Writer::begin(state).answer(|_| encode_inline(&outcome)), called)
         }
     };
     if let Some(request) = entry.request.as_ref().filter(|_| is_final) {
@@ -253,7 +253,7 @@ fn expire_leases<S: State>(state: &mut S, shard: ShardId, now: Timestamp) -> Res
             _ => break,
         }
     }
-    writer.finish(shard, || Cause::Expiry, |_| Bytes::new());
+    writer.finish(shard, || Cause::Expiry, |_| ByteView::default());
     Ok(())
 }
 

@@ -96,6 +96,10 @@ pub enum Bug {
     NonAtomicCursor,
     /// Callers in a batch receive each other's outcomes.
     MixedBatch,
+    /// A node checks the permissions of only the first request in a batch.
+    SharedPermission,
+    /// A deleted key stays in the record cache.
+    StaleCache,
     /// A cross-shard call is given the next revision of its coordinator's shard.
     GuessedRevision,
     /// A cross-shard call's timestamp is not advanced to that of the records it reads.
@@ -127,7 +131,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 56] = [
+    pub const ALL: [Bug; 58] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -171,6 +175,8 @@ impl Bug {
         Bug::UnsyncedChanges,
         Bug::NonAtomicCursor,
         Bug::MixedBatch,
+        Bug::SharedPermission,
+        Bug::StaleCache,
         Bug::GuessedRevision,
         Bug::EarlyCallTime,
         Bug::AbortOnRecovery,
@@ -231,7 +237,9 @@ impl Bug {
             Bug::SnapshotGap => "snapshot-gap",
             Bug::UnsyncedChanges => "unsynced-changes",
             Bug::NonAtomicCursor => "non-atomic-cursor",
-            Bug::MixedBatch => "mixed-pack",
+            Bug::MixedBatch => "mixed-batch",
+            Bug::SharedPermission => "shared-permission",
+            Bug::StaleCache => "stale-cache",
             Bug::GuessedRevision => "guessed-revision",
             Bug::EarlyCallTime => "early-call-time",
             Bug::AbortOnRecovery => "abort-on-recovery",

@@ -88,7 +88,7 @@ pub enum Cause {
 /// Guarantees bounded memory. Previous values are omitted once they total more than
 /// [`VALUES_BEFORE_BYTES_MAX`]. A change set above [`CHANGE_SET_BYTES_MAX`] is discarded entirely;
 /// only revoking many full leases in one transaction reaches that size.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Changes {
     list: Vec<Change>,
     bytes: usize,
@@ -144,6 +144,12 @@ impl From<&Record> for Image {
 }
 
 impl Changes {
+    /// Collects changes in `list`, which must be empty.
+    pub fn new(list: Vec<Change>) -> Self {
+        debug_assert!(list.is_empty());
+        Self { list, bytes: 0, bytes_before: 0 }
+    }
+
     /// Records a change to a key.
     pub fn add(&mut self, key: &Key, before: Option<&Record>, after: Option<Image>) {
         let before = before.map(Image::from);
@@ -154,11 +160,6 @@ impl Changes {
         if self.bytes > CHANGE_SET_BYTES_MAX {
             self.list = vec![];
             return;
-        }
-        // Most commits have one or two changes and stay in memory until a flush. `push` would
-        // allocate space for four.
-        if self.list.len() < 2 {
-            self.list.reserve_exact(1);
         }
         self.list.push(Change { key: key.clone(), before, after });
         if self.bytes_before > VALUES_BEFORE_BYTES_MAX {

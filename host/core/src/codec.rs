@@ -8,12 +8,14 @@
 //! fails, stored logs can no longer be read.
 
 use bytes::Bytes;
+use byteview::ByteView;
+use postcard::ser_flavors::Size;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use snafu::{OptionExt, ResultExt, Snafu, ensure};
 
 /// The format version of all messages.
-const FORMAT: u8 = 1;
+pub(crate) const FORMAT: u8 = 1;
 
 /// The remedy for stored data in a format that this binary cannot read.
 pub const FORMAT_REMEDY: &str =
@@ -44,10 +46,32 @@ pub enum CodecError {
 
 /// Encodes `message`.
 pub fn encode<T: Serialize>(message: &T) -> Bytes {
-    let mut start = Vec::with_capacity(128);
-    start.push(FORMAT);
-    let bytes = postcard::to_extend(message, start);
-    Bytes::from(bytes.expect("writing to memory cannot fail, and our types serialize"))
+    let mut bytes = Vec::with_capacity(128);
+    append(&mut bytes, &(FORMAT, message));
+    bytes.into()
+}
+
+/// Like [`encode`], but does not allocate if the encoding is at most 20 bytes long.
+pub(crate) fn encode_inline<T: Serialize>(message: &T) -> ByteView {
+    match postcard::to_slice(&(FORMAT, message), &mut [0; 128]) {
+        Ok(bytes) => ByteView::new(bytes),
+        Err(_) => ByteView::new(&encode(message)),
+    }
+}
+
+/// Appends the encoding of `item`, without a format version.
+pub fn append<T: Serialize>(bytes: &mut Vec<u8>, item: &T) {
+    *bytes = postcard::to_extend(item, std::mem::take(bytes)).expect("our types serialize");
+}
+
+/// Returns the number of bytes that [`append`] writes.
+pub fn encoded_len<T: Serialize>(item: &T) -> usize {
+    postcard::serialize_with_flavor(item, Size::default()).expect("our types serialize")
+}
+
+/// Decodes an item that [`append`] wrote, and returns the bytes after it.
+pub fn take<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), CodecError> {
+    postcard::take_from_bytes(bytes).context(MalformedSnafu)
 }
 
 /// Decodes the bytes that [`encode`] wrote; every byte must be used.
@@ -58,8 +82,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 }
 
 /// Decodes the first of several messages, and returns the bytes after it.
-pub(crate) fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), CodecError> {
+pub fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), CodecError> {
     let (format, body) = bytes.split_first().context(EmptySnafu)?;
     ensure!(*format == FORMAT, FormatSnafu { format: *format });
-    postcard::take_from_bytes(body).context(MalformedSnafu)
+    take(body)
 }

@@ -12,6 +12,7 @@ use std::hash::{Hash, Hasher};
 use std::ops::{Bound, Range, RangeFrom, RangeFull};
 
 use bytes::Bytes;
+use byteview::ByteView;
 use serde::{Deserialize, Serialize};
 use snafu::{Snafu, ensure};
 
@@ -23,12 +24,12 @@ pub use pattern::{Pattern, PatternError};
 
 /// A key: 1 to 1,024 arbitrary bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
-#[serde(try_from = "Bytes")]
+#[serde(try_from = "ByteView")]
 pub struct Key {
     /// The first 16 bytes as zero-padded big-endian integers. They resolve most comparisons, so map
     /// lookups rarely read full keys ("abbreviated keys", PostgreSQL 9.5).
     head: [u64; 2],
-    bytes: Bytes,
+    bytes: ByteView,
 }
 
 /// The error for an invalid [`Key`] length.
@@ -41,19 +42,16 @@ pub struct KeyError {
 debug_is_text!(KeyError);
 
 impl Key {
-    /// Checks the length and wraps the bytes.
-    pub fn new(bytes: impl Into<Bytes>) -> Result<Self, KeyError> {
-        let bytes = bytes.into();
-        ensure!((1..=KEY_BYTES_MAX).contains(&bytes.len()), KeySnafu { bytes: bytes.len() });
-        let (mut head, length) = ([0; 16], bytes.len().min(16));
-        head[..length].copy_from_slice(&bytes[..length]);
-        let head = u128::from_be_bytes(head);
-        Ok(Self { head: [(head >> 64) as u64, head as u64], bytes })
+    /// Checks the length and copies the bytes.
+    pub fn new(bytes: impl AsRef<[u8]>) -> Result<Self, KeyError> {
+        let bytes = bytes.as_ref();
+        ensure!(bytes.len() <= KEY_BYTES_MAX, KeySnafu { bytes: bytes.len() });
+        ByteView::new(bytes).try_into()
     }
 
     /// Returns the smallest key.
     pub fn first() -> Key {
-        Key { head: [0; 2], bytes: Bytes::from_static(&[0]) }
+        Key { head: [0; 2], bytes: ByteView::new(&[0]) }
     }
 
     pub fn as_bytes(&self) -> &[u8] {
@@ -85,23 +83,27 @@ impl AsRef<[u8]> for Key {
     }
 }
 
-impl TryFrom<Bytes> for Key {
+impl TryFrom<ByteView> for Key {
     type Error = KeyError;
-    fn try_from(bytes: Bytes) -> Result<Self, KeyError> {
-        Self::new(bytes)
+    fn try_from(bytes: ByteView) -> Result<Self, KeyError> {
+        ensure!((1..=KEY_BYTES_MAX).contains(&bytes.len()), KeySnafu { bytes: bytes.len() });
+        let (mut head, length) = ([0; 16], bytes.len().min(16));
+        head[..length].copy_from_slice(&bytes[..length]);
+        let head = u128::from_be_bytes(head);
+        Ok(Self { head: [(head >> 64) as u64, head as u64], bytes })
     }
 }
 
 impl TryFrom<&str> for Key {
     type Error = KeyError;
     fn try_from(text: &str) -> Result<Self, KeyError> {
-        Self::new(Bytes::copy_from_slice(text.as_bytes()))
+        Self::new(text)
     }
 }
 
 impl From<Key> for Bytes {
     fn from(key: Key) -> Bytes {
-        key.bytes
+        Bytes::from_owner(key.bytes)
     }
 }
 
@@ -120,8 +122,8 @@ impl fmt::Debug for Key {
 
 /// A value: 0 to 1 MiB.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Bytes")]
-pub struct Value(Bytes);
+#[serde(try_from = "ByteView")]
+pub struct Value(ByteView);
 
 /// The error for an invalid [`Value`] length.
 #[derive(Clone, Snafu, PartialEq, Eq)]
@@ -133,11 +135,11 @@ pub struct ValueError {
 debug_is_text!(ValueError);
 
 impl Value {
-    /// Checks the length and wraps the bytes.
-    pub fn new(bytes: impl Into<Bytes>) -> Result<Self, ValueError> {
-        let bytes = bytes.into();
+    /// Checks the length and copies the bytes.
+    pub fn new(bytes: impl AsRef<[u8]>) -> Result<Self, ValueError> {
+        let bytes = bytes.as_ref();
         ensure!(bytes.len() <= VALUE_BYTES_MAX, ValueSnafu { bytes: bytes.len() });
-        Ok(Self(bytes))
+        Ok(Self(ByteView::new(bytes)))
     }
 
     pub fn as_bytes(&self) -> &[u8] {
@@ -151,23 +153,24 @@ impl AsRef<[u8]> for Value {
     }
 }
 
-impl TryFrom<Bytes> for Value {
+impl TryFrom<ByteView> for Value {
     type Error = ValueError;
-    fn try_from(bytes: Bytes) -> Result<Self, ValueError> {
-        Self::new(bytes)
+    fn try_from(bytes: ByteView) -> Result<Self, ValueError> {
+        ensure!(bytes.len() <= VALUE_BYTES_MAX, ValueSnafu { bytes: bytes.len() });
+        Ok(Self(bytes))
     }
 }
 
 impl TryFrom<&str> for Value {
     type Error = ValueError;
     fn try_from(text: &str) -> Result<Self, ValueError> {
-        Self::new(Bytes::copy_from_slice(text.as_bytes()))
+        Self::new(text)
     }
 }
 
 impl From<Value> for Bytes {
     fn from(value: Value) -> Bytes {
-        value.0
+        Bytes::from_owner(value.0)
     }
 }
 

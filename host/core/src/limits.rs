@@ -232,9 +232,17 @@ pub const CATALOG_LOG_BYTES_MAX: usize = 1 << 20;
 /// framing.
 pub const ENTRY_BYTES_MAX: usize = 6 << 20;
 
-/// Entries per proposal batch. Replies are sent together, so larger batches would delay the first
-/// callers.
-pub const PROPOSAL_ENTRIES_MAX: usize = 32;
+/// Maximum number of operations in a request batch or a Raft proposal. Their replies are sent
+/// together, so larger batches would delay the first callers.
+pub const BATCH_OPERATIONS_MAX: usize = 128;
+
+/// Maximum number of function calls and reading transactions in a batch. They take longer than
+/// plain writes, and each can return about 1 MiB.
+pub const BATCH_READERS_MAX: usize = 32;
+
+/// Maximum encoded size of the operations in a batch. A larger operation is sent and proposed on
+/// its own, because batching would save little relative to its size.
+pub const BATCH_BYTES_MAX: usize = 64 << 10;
 
 /// Nodes per cluster. More would only make the placement map and the status harder to read.
 pub const NODES_MAX: usize = 16;
@@ -306,7 +314,7 @@ const _: () = assert!(VALUE_BYTES_MAX <= VALUES_BEFORE_BYTES_MAX);
 const _: () =
     assert!(SCHEDULES_MAX * (SCHEDULE_ARGS_BYTES_MAX + 2 * KEY_BYTES_MAX + 512) < 7 << 20);
 const _: () =
-    assert!(PROPOSAL_ENTRIES_MAX <= u8::MAX as usize, "the batch length must fit in one byte");
+    assert!(BATCH_OPERATIONS_MAX <= u8::MAX as usize, "the batch length must fit in one byte");
 const _: () = assert!(VALS_BYTES_MAX + 4096 <= ENTRY_BYTES_MAX);
 const _: () = assert!(KEY_BYTES_MAX + VALUE_BYTES_MAX <= TXN_BYTES_MAX);
 const _: () = assert!(SESSION_BYTES_MAX > RESULTS_BYTES_MAX + TXN_OPS_MAX * 64);

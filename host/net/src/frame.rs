@@ -93,7 +93,7 @@ pub fn encode_frames(frames: impl IntoIterator<Item = Frame>) -> Vec<Bytes> {
     let mut small = BytesMut::with_capacity(READ_BYTES);
     for frame in frames {
         let length = FRAME_HEADER_BYTES - LENGTH_BYTES + frame.body.len();
-        small.put_u32(u32::try_from(length).expect("bodies are checked against BODY_BYTES_MAX"));
+        small.put_u32(u32::try_from(length).expect("bodies are checked against REPLY_BYTES_MAX"));
         small.put_u64(frame.id);
         small.put_u8(frame.kind as u8);
         if frame.body.len() <= COALESCE_BYTES_MAX {

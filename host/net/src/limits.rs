@@ -5,18 +5,23 @@
 
 use std::time::Duration;
 
+use aspen_core::limits::{BATCH_READERS_MAX, RESULTS_BYTES_MAX};
+
 // Wire limits.
 
-/// Frame size, including the length field. A value is at most 1 MiB and a batch of Raft entries a
-/// few MiB, so 8 MiB is ample. A longer frame closes the connection.
+/// Size of a request frame, including the length field. A value is at most 1 MiB and a batch of
+/// Raft entries a few MiB, so 8 MiB is ample. A longer frame closes the connection.
 pub const FRAME_BYTES_MAX: usize = 8 << 20;
 
 /// Frame header size: length (4), request id (8), kind (1).
 pub const FRAME_HEADER_BYTES: usize = 13;
 
-/// Size of a request or reply. A larger request fails with `TooLarge` before it is sent; a larger
-/// reply is reported to the caller as `Unanswered`.
+/// Size of a request. A larger request fails with `TooLarge` before it is sent.
 pub const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - FRAME_HEADER_BYTES;
+
+/// Size of a reply. Large enough for a batch of calls that all return the largest possible result.
+/// A larger reply is reported to the caller as `Unanswered`.
+pub const REPLY_BYTES_MAX: usize = (BATCH_READERS_MAX + 2) * RESULTS_BYTES_MAX;
 
 /// Frame size before a peer is admitted: a header and one purpose byte.
 pub const HELLO_BYTES_MAX: usize = FRAME_HEADER_BYTES + 1;
@@ -39,8 +44,8 @@ pub const TICKET_BYTES_MAX: usize = 8 << 10;
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 4_096;
 
 /// Body bytes buffered per stream in each direction: unsent requests, requests being handled, and
-/// unsent replies. Enough for four maximum-size frames.
-pub const STREAM_BYTES_MAX: usize = 4 * FRAME_BYTES_MAX;
+/// unsent replies. Enough for five maximum-size requests or one maximum-size reply.
+pub const STREAM_BYTES_MAX: usize = 5 * FRAME_BYTES_MAX;
 
 /// Bytes requested per stream read. A body is a slice of its read buffer and keeps that buffer
 /// alive, so this also bounds the memory that small, long-lived bodies can pin:
@@ -125,7 +130,7 @@ pub const CLOSE_GRACE: Duration = Duration::from_secs(1);
 pub const SOCKET_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 const _: () = assert!(FRAME_BYTES_MAX <= u32::MAX as usize);
-const _: () = assert!(BODY_BYTES_MAX <= STREAM_BYTES_MAX);
+const _: () = assert!(BODY_BYTES_MAX <= REPLY_BYTES_MAX && REPLY_BYTES_MAX <= STREAM_BYTES_MAX);
 const _: () = assert!(STREAM_BYTES_MAX <= u32::MAX as usize, "semaphore permits must fit in a u32");
 const _: () = assert!(HELLO_BYTES_MAX <= UNADMITTED_WINDOW_BYTES as usize);
 const _: () = assert!(KEEP_ALIVE_INTERVAL.as_millis() * 3 < IDLE_TIMEOUT.as_millis());

@@ -9,9 +9,8 @@ use std::time::Duration;
 /// still fits in an 8 MiB frame.
 pub const APPEND_BYTES_MAX: usize = 1 << 20;
 
-/// Maximum size of a proposal batch. A larger entry is proposed on its own, because batching would
-/// save little relative to its size.
-pub const PROPOSAL_BYTES_MAX: usize = 64 << 10;
+/// Size of the records read for a batch of gets, after which the remaining gets are deferred.
+pub const BATCH_READ_BYTES: usize = 1 << 20;
 
 /// Maximum entries per Raft message.
 pub const APPEND_ENTRIES_MAX: u64 = 1024;

@@ -13,7 +13,7 @@ mod views;
 
 pub use changes::{WatchLag, catalog_log, change_log, changes};
 pub use historical::{historical, open_historical, reserve_view, watermark};
-pub use keys::{get, scan};
+pub use keys::{get, get_batch, scan};
 pub use leases::{lease, leases};
 pub use view_steps::{close_view, run_view_step};
 pub use views::open_view;

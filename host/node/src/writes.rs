@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use aspen_core::codec::encode;
-use aspen_core::entry::{Command, Entry, Outcome, Upload};
-use aspen_core::ids::Caller;
+use aspen_core::entry::{Command, Entry, EntryBatch, Outcome, Upload};
+use aspen_core::ids::{Caller, ShardId};
 use aspen_core::limits::{COMPONENT_BYTES_MAX, ENTRY_BYTES_MAX};
 use aspen_core::refusal::Refusal;
 use aspen_protocol::ErrorReply;
@@ -25,75 +25,107 @@ use crate::peer::ComponentSource;
 use crate::replica::{Replica, ReplicaError};
 use crate::replication::{LocalNode, local_leader};
 
-/// Proposes a client's command and returns the outcome.
+/// Proposes a client's commands together and returns the result of each.
+///
+/// A lone write, for which `may_wait` is true, waits for admission and for locks. A write that is
+/// part of a batch is deferred instead.
 pub async fn write(
     runner: &FunctionRunner,
     from: &Sender<'_>,
-    Write { shard, request, command }: Write,
-
+    (shard, writes): (ShardId, Vec<Write>),
+    may_wait: bool,
     waits: &mut Waits,
-) -> Result<Bytes, ErrorReply> {
-    let node = &runner.node;
+) -> Result<Vec<Result<Bytes, ErrorReply>>, ErrorReply> {
     let mut since = Instant::now();
     // This only avoids needless validation and compilation. Raft decides who may propose.
-    let replica = local_leader(node, shard)?;
-    if !command.is_for_clients() || (request.is_none() && command != Command::OpenSession) {
-        let reason = "a write requires a request id from an open session".into();
-        return Err(ErrorReply::Invalid { reason });
-    }
-    let caller = from.caller();
-    let checked = match command {
-        // Boxed because the future is large and rarely needed.
-        Command::Upload(_) | Command::FinishUpload { .. } => {
-            let _guard = from.lock_uploads().await;
-            Box::pin(check_upload(node, &replica, caller, &command)).await
-        }
-        Command::Release { owner, .. } if !owner.is_admin() => {
-            replica.views.release(owner);
-            Ok(None)
-        }
-        _ => Ok(check_size(&command).err()),
-    };
-    add_elapsed(&mut waits.checks, &mut since);
-    if let Some(refusal) = checked? {
-        return Ok(encode(&Outcome::Refused(refusal)));
-    }
-    if matches!(command, Command::Upload(_) | Command::FinishUpload { .. }) {
-        // Check again, since the publisher may have been removed during compilation.
-        Box::pin(check_signature(&runner.access, &command)).await?;
-    }
-    let tenant = from.tenant(&command);
-    let written = Entry { tenant, ..replica.entry(caller, request, command) };
-    let entry = encode(&written);
-    if entry.len() > ENTRY_BYTES_MAX {
-        let reason = format!("entry is {} bytes; the limit is {ENTRY_BYTES_MAX}", entry.len());
-        return Err(ErrorReply::Invalid { reason });
-    }
-    add_elapsed(&mut waits.checks, &mut since);
-    let until = since + LOCKED_WAIT;
-    tracing::trace!(target: "aspen::timeline", "proposing");
-    loop {
-        let pass = match &written.command {
-            Command::Call(call) => {
-                runner
-                    .admission
-                    .admit(caller, from.owner(), Executor::apply(replica.id), call)
-                    .await
+    let replica = local_leader(&runner.node, shard)?;
+    let (mut entries, mut rejections) = (EntryBatch::default(), Vec::with_capacity(writes.len()));
+    let (caller, mut stamp, mut lone_call) = (from.caller(), None, None);
+    for write in writes {
+        let rejection = check(runner, from, &replica, &write, may_wait).await.transpose();
+        if rejection.is_none() {
+            let Write { request, command, .. } = write;
+            let stamp = *stamp.get_or_insert_with(|| replica.now());
+            // Only functions use the seed, and 0 has the shortest encoding.
+            let seed = if matches!(command, Command::Transact(_)) { 0 } else { rand::random() };
+            let tenant = from.tenant(&command);
+            let entry = Entry { stamp, seed, caller, tenant, request, command };
+            entries.push(&entry);
+            if may_wait && let Command::Call(call) = entry.command {
+                lone_call = Some(call);
             }
-            _ => Ok(None),
+        }
+        rejections.push(rejection.map(|it| it.map(|refusal| encode(&Outcome::Refused(refusal)))));
+    }
+    add_elapsed(&mut waits.checks, &mut since);
+    // Only a lone write can be this large.
+    if entries.bytes() > ENTRY_BYTES_MAX {
+        let reason = format!("entry is {} bytes; the limit is {ENTRY_BYTES_MAX}", entries.bytes());
+        return Err(ErrorReply::Invalid { reason });
+    }
+    let (until, mut outcomes) = (since + LOCKED_WAIT, vec![]);
+    tracing::trace!(target: "aspen::timeline", "proposing");
+    while entries.count() > 0 {
+        let pass = match &lone_call {
+            Some(call) => {
+                runner.admission.admit(caller, from.owner(), Executor::apply(shard), call).await
+            }
+            None => Ok(None),
         };
         add_elapsed(&mut waits.turn, &mut since);
-        let outcome = match pass? {
-            None => replica.propose_batched(entry.clone()).await,
-            Some(pass) => propose_heavy(&replica, entry.clone(), pass).await,
+        let proposed = match pass? {
+            None => replica.propose_batched(&entries).await,
+            Some(pass) => propose_heavy(&replica, entries.clone(), pass).await,
         };
         add_elapsed(&mut waits.log, &mut since);
         tracing::trace!(target: "aspen::timeline", "outcome received");
-        let outcome = outcome?;
-        let Some(by) = locked_by(&outcome) else { return Ok(outcome) };
-        let freed = Box::pin(wait_for(node, &replica, by, until)).await;
+        outcomes = proposed?;
+        let lone = outcomes.first().filter(|_| may_wait);
+        let Some(by) = lone.and_then(|outcome| locked_by(outcome)) else { break };
+        let freed = Box::pin(wait_for(&runner.node, &replica, by, until)).await;
         add_elapsed(&mut waits.locks, &mut since);
         freed?;
+    }
+    let mut outcomes = outcomes.into_iter();
+    let mut next = || match outcomes.next() {
+        Some(outcome) if locked_by(&outcome).is_some() => Err(ErrorReply::Deferred),
+        outcome => outcome.ok_or(ErrorReply::OutcomeUnknown),
+    };
+    Ok(rejections.into_iter().map(|rejection| rejection.unwrap_or_else(&mut next)).collect())
+}
+
+/// Returns the refusal or error of a write that must not be proposed.
+async fn check(
+    runner: &FunctionRunner,
+    from: &Sender<'_>,
+    replica: &Replica,
+    Write { shard, request, command }: &Write,
+    may_wait: bool,
+) -> Result<Option<Refusal>, ErrorReply> {
+    if !command.is_for_clients() || (request.is_none() && *command != Command::OpenSession) {
+        let reason = "a write requires a request id from an open session".into();
+        return Err(ErrorReply::Invalid { reason });
+    }
+    match command {
+        // The futures are boxed because they are large and rarely needed.
+        Command::Upload(_) | Command::FinishUpload { .. } => {
+            let _guard = from.lock_uploads().await;
+            let checked = Box::pin(check_upload(&runner.node, replica, from.caller(), command));
+            let refusal = checked.await?;
+            // Check again, since the publisher may have been removed during compilation.
+            Box::pin(check_signature(&runner.access, command)).await?;
+            Ok(refusal)
+        }
+        Command::Release { owner, .. } if !owner.is_admin() => {
+            replica.views.release(*owner);
+            Ok(None)
+        }
+        Command::Call(call)
+            if !may_wait && !runner.admission.admit_light(Executor::apply(*shard), call) =>
+        {
+            Err(ErrorReply::Deferred)
+        }
+        _ => Ok(check_size(command).err()),
     }
 }
 
@@ -139,12 +171,12 @@ async fn check_upload(
 /// disconnects.
 async fn propose_heavy(
     replica: &Arc<Replica>,
-    entry: Bytes,
+    entries: EntryBatch,
     pass: Pass,
-) -> Result<Bytes, ReplicaError> {
+) -> Result<Vec<Bytes>, ReplicaError> {
     let replica = replica.clone();
     let proposed = tokio::spawn(async move {
-        let outcome = replica.propose_batched(entry).await;
+        let outcome = replica.propose_batched(&entries).await;
         drop(pass);
         outcome
     });

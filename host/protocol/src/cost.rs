@@ -52,7 +52,10 @@ pub fn before(request: &Request, bytes: usize) -> u64 {
 /// Returns the additional cost of a response whose encoded size is `bytes`.
 pub fn after(response: &Response, bytes: usize) -> u64 {
     let work = match response {
-        Response::Outcome(encoded) => decode(encoded).map_or(0, |outcome| of_outcome(&outcome)),
+        Response::Outcome(encoded) => match Outcome::committed_results(encoded) {
+            Some(results) => results.map(|result| revoked(&result)).sum::<u64>() / UNIT_ITEMS,
+            None => decode(encoded).map_or(0, |outcome| of_outcome(&outcome)),
+        },
         Response::Query(reply) => of_outcome(&reply.outcome),
         Response::ReplayedCall(both) => {
             of_outcome(&both.was.outcome) + of_outcome(&both.now.outcome)
@@ -70,16 +73,16 @@ pub fn after(response: &Response, bytes: usize) -> u64 {
 
 /// Returns the units for fuel, function writes, and the keys of revoked leases.
 pub fn of_outcome(outcome: &Outcome) -> u64 {
-    let revoked = |result: &OperationResult| match result {
-        OperationResult::Revoked { keys } => *keys,
-        _ => 0,
-    };
     let items = match outcome {
         Outcome::Returned { writes, .. } => u64::from(*writes),
         Outcome::Committed { results, .. } => results.iter().map(revoked).sum(),
         _ => 0,
     };
     outcome.fuel().map_or(0, Fuel::get) / UNIT_FUEL + items / UNIT_ITEMS
+}
+
+fn revoked(result: &OperationResult) -> u64 {
+    if let OperationResult::Revoked { keys } = result { *keys } else { 0 }
 }
 
 /// Returns true for the small requests that keep a client connected and its leases alive. They have

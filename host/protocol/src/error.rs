@@ -71,6 +71,8 @@ pub enum ErrorReply {
     JoinUsed,
     /// A historical read needs a value that the change log did not keep.
     ValueNotKept { key: Key },
+    /// The request would have delayed the rest of its batch, and had no effect. Send it on its own.
+    Deferred,
 }
 
 impl fmt::Display for ErrorReply {
@@ -94,6 +96,7 @@ impl fmt::Display for ErrorReply {
             Self::NotHere { epoch, .. } => {
                 write!(f, "this node has no replica of the shard (placement epoch {epoch})")
             }
+            Self::Deferred => write!(f, "the request must be sent outside a batch"),
             Self::ViewLost => write!(f, "the read view has expired; start the scan again"),
             Self::Compacted { horizon: Some(horizon) } => {
                 write!(f, "changes up to {horizon} are no longer retained")

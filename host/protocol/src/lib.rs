@@ -12,6 +12,7 @@
 //! - `authorize`: the permissions that a request needs
 //! - `redact`: the filter for responses and errors
 //! - `cost`: the budget units of a request
+//! - `batch`: several requests in one message
 //! - `audited`: the requests that the audit log records
 
 mod timed;
@@ -27,6 +28,7 @@ pub mod request;
 pub mod authorize;
 pub mod redact;
 pub mod cost;
+pub mod batch;
 pub mod audited;
 
 pub use error::ErrorReply;

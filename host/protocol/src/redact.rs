@@ -116,7 +116,7 @@ impl<'a> Redactor<'a> {
             QueryWrites { .. } | Invalid { .. } | NotFound { .. } | Malformed { .. } => {}
             BadComponent { .. } | Denied { .. } | Unsigned { .. } | Unavailable { .. } => {}
             NotLeader { .. } | NotHere { .. } | OutcomeUnknown | ViewLost | Compacted { .. } => {}
-            OverBudget { .. } | NoPermission | JoinUsed => {}
+            OverBudget { .. } | NoPermission | JoinUsed | Deferred => {}
         }
     }
 

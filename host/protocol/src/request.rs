@@ -307,6 +307,17 @@ impl Request {
         }
     }
 
+    /// Replaces the request id of a write.
+    pub fn set_id(&mut self, id: RequestId) {
+        match self {
+            Request::Write { request, .. } => *request = Some(id),
+            Request::CrossShard { request, .. } | Request::CrossShardCall { request, .. } => {
+                *request = id;
+            }
+            _ => {}
+        }
+    }
+
     /// Returns the call that the request makes or schedules.
     pub fn call(&self) -> Option<&Call> {
         match self {

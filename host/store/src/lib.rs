@@ -76,7 +76,7 @@ mod replay;
 mod tests;
 
 pub use apply::{Raft, SnapshotBuilder, StateConfig, StateMachine};
-pub use buffer::Status;
+pub use buffer::{RecordCache, Status};
 pub use error::{Identity, StoreError, is_disk_full};
 #[cfg(madsim)]
 pub use files::sim_files;

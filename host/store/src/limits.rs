@@ -157,12 +157,16 @@ const _: () = assert!(APPLY_BATCH_ENTRIES_MAX <= APPLY_REQUEST_ENTRIES_MAX);
 /// watch has read are also kept in decoded form.
 pub const MEMTABLE_BYTES_MAX: usize = 32 << 20;
 
-/// Memory overhead per buffered record, outcome or alias: a map slot, plus allocator overhead for
+/// Memory overhead per buffered record or alias: a map slot, plus allocator overhead for
 /// two small allocations.
-pub const RECORD_OVERHEAD_BYTES: usize = 256;
+pub const RECORD_OVERHEAD_BYTES: usize = 192;
 
-/// Maximum size of the cache of records read from the state file while one batch is applied.
-pub const BATCH_CACHE_BYTES_MAX: usize = 4 << 20;
+/// Default size of a node's record cache, which holds about 120,000 records with 100-byte values.
+/// `aspen node --cache-size` overrides it.
+pub const RECORD_CACHE_BYTES_DEFAULT: u64 = 32 << 20;
+
+/// Memory overhead of a record in the record cache, in addition to its key and value.
+pub const CACHED_RECORD_OVERHEAD_BYTES: usize = 160;
 
 /// Maximum number of aliases cached by the apply worker. The cache is cleared when it is full. The
 /// limit is higher than the number of aliases expected to be in use at one time.

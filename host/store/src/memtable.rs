@@ -184,7 +184,7 @@ mod tests {
                 mod_revision: Revision::new(1),
                 lease: LeaseId::NONE,
             };
-            memtable.records.insert(Key::new(key.to_be_bytes().to_vec()).unwrap(), Some(record));
+            memtable.records.insert(Key::new(key.to_be_bytes()).unwrap(), Some(record));
         }
         memtable
     }

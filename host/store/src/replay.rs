@@ -51,14 +51,15 @@ impl Replay {
     /// Resumes from the state in `config.dir`, as a restarting replica would. The directory is
     /// modified, so it must be a copy. The change log is not needed and may be corrupt.
     pub fn resume(config: StateConfig) -> Result<Replay, StoreError> {
-        let StateConfig { dir, shard, router, identity, purged } = config;
+        let StateConfig { dir, shard, router, identity, purged, .. } = config;
         let (owner, snapshots) = (Owner { identity, shard }, Snapshots::open(&dir)?);
         Self::of(recovery::recover_records(&dir, &owner, purged, &snapshots)?, owner, router)
     }
 
     fn of(opened: OpenState, owner: Owner, router: ShardRouter) -> Result<Replay, StoreError> {
         let mut file = opened.state;
-        let live = Arc::new(Mutex::new(LiveState::new(opened.file, &file, None)));
+        let live =
+            Arc::new(Mutex::new(LiveState::new(opened.file, &file, None, &Default::default())));
         let state = BufferedState::new(&mut file, live.clone());
         let state = state.map_err(StateFileError::into_sqlite);
         let path = file.path();

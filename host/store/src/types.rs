@@ -23,7 +23,7 @@ openraft::declare_raft_types!(
 );
 
 /// The payload of a log entry: one or more [`aspen_core::entry::Entry`] values encoded by
-/// [`aspen_core::entry::encode_batch`].
+/// [`aspen_core::entry::EntryBatch`].
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal(pub Bytes);
 

@@ -51,7 +51,7 @@ pub fn show(world: &World, prefix: &str) -> Vec<String> {
         let revision = format!("revision {}", model.header().revision.get());
         lines.push(world.on(shard, &revision));
         let scanned = model.scan(&range, false, &mut |key, record| {
-            let key = Key::new(key.to_vec()).expect("stored keys are within the limit");
+            let key = Key::new(key).expect("stored keys are within the limit");
             lines.push(print_record(&key, &record));
             true
         });

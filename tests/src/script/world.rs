@@ -70,7 +70,7 @@ impl World {
         let model = &mut self.models[usize::from(shard.get())];
         let applied = apply(model, &ScriptFunctions, shard, router, &entry);
         model.check();
-        applied.expect("the model never fails").outcome
+        applied.expect("the model never fails").outcome.to_vec().into()
     }
 
     /// Applies an entry to a shard.

@@ -79,6 +79,7 @@ pub async fn attack_tenants(site: &Site<'_>, admin: &Client) {
     let (lanes, until) = ([1, 4, 32][rand::random_range(0..3)], Instant::now() + ATTACK);
     let attack = join_all((0..lanes).map(|_| attacker.run(REQUESTS_MAX / lanes, until)));
     futures::join!(attack, sometimes_crash(site));
+    batch_with_forbidden_requests(&client).await;
 
     let hoard = Request::OpenView { shard: ShardId::new(0), range: KeyRange::prefix("h/") };
     let hoard = Timed { time: Default::default(), message: hoard };
@@ -90,6 +91,14 @@ pub async fn attack_tenants(site: &Site<'_>, admin: &Client) {
     assert!(timeout(SCAN_WAIT, scan).await.is_ok(), "reserve: an administrator's scan is blocked");
     victim.check().await;
     remove_and_release(admin, &client).await;
+}
+
+/// Sends forbidden requests in the same batches as permitted ones.
+async fn batch_with_forbidden_requests(hostile: &Client) {
+    let (_, read) = futures::join!(hostile.get("h/{v}"), hostile.get("{v}plain"));
+    assert!(read.is_err(), "secrecy: a batched get returned {read:?}");
+    let (_, write) = futures::join!(hostile.delete("h/{v}"), hostile.delete("{v}plain"));
+    assert!(write.is_err(), "isolation: a batched delete returned {write:?}");
 }
 
 /// Converts one of the initial administrators into a tenant.

@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_client::{Error, ErrorKind};
-use aspen_core::codec::decode;
 use aspen_net::limits::BODY_BYTES_MAX;
 use aspen_net::{BoxFuture, Handler, NetError, PeerAddr, PeerId, Purpose, Transport};
-use aspen_protocol::{Response, Timed};
+use aspen_protocol::Response;
+use aspen_protocol::batch::{decode_requests, decode_responses};
 use bytes::Bytes;
 use futures::future::{Either, select};
 use madsim::net::Endpoint;
@@ -194,10 +194,12 @@ impl Transport for SimTransport {
     }
 }
 
-/// Returns true if `request` is a write and `reply` rejects it for a temporary reason.
+/// Returns true if `request` holds writes and `reply` rejects any for a temporary reason.
 fn rejects_write(request: &[u8], reply: &[u8]) -> bool {
-    let Ok(Timed { message: Response::Error(error), .. }) = decode(reply) else { return false };
-    let request = decode::<Timed<aspen_protocol::Request>>(request);
-    request.is_ok_and(|it| it.message.is_mutation())
-        && Error::from(error).kind() == ErrorKind::Unavailable
+    let is_temporary = |response| match response {
+        Response::Error(error) => Error::from(error).kind() == ErrorKind::Unavailable,
+        _ => false,
+    };
+    decode_requests(request).is_ok_and(|it| it.message[0].0.is_mutation())
+        && decode_responses(reply).is_ok_and(|it| it.message.into_iter().any(is_temporary))
 }

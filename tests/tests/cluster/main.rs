@@ -7,6 +7,7 @@
 
 mod access;
 mod admission_control;
+mod batches;
 mod changes;
 mod clients;
 mod consumers;

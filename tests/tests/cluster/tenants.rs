@@ -29,8 +29,8 @@ const SHARD: ShardId = ShardId::new(0);
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A principal, with a client and a socket for raw requests.
-struct Tenant {
-    client: Client,
+pub struct Tenant {
+    pub client: Client,
     secret: Secret,
     socket: Arc<IrohTransport>,
     node: PeerAddr,
@@ -74,7 +74,7 @@ async fn connect(cluster: &Cluster, secret: Secret) -> Tenant {
     Tenant { client, socket: socket(&secret).await, secret, node: whole.nodes()[0] }
 }
 
-async fn tenant(
+pub async fn tenant(
     cluster: &Cluster,
     admin: &Client,
     principal: &str,
@@ -108,11 +108,11 @@ async fn until(what: &str, holds: impl AsyncFn() -> bool) {
 }
 
 impl Tenant {
-    async fn send(&self, body: Bytes) -> Result<Bytes, NetError> {
+    pub async fn send(&self, body: Bytes) -> Result<Bytes, NetError> {
         self.socket.request(&self.node, Purpose::Client, body, PATIENCE).await
     }
 
-    async fn ask(&self, request: &Request) -> Response {
+    pub async fn ask(&self, request: &Request) -> Response {
         from_node(&self.send(to_node(request)).await.unwrap())
     }
 }

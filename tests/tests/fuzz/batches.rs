@@ -1,15 +1,17 @@
 //! Fuzzes batches: each decodes to the announced number of entries or a typed error.
 
-use aspen_core::codec::encode;
-use aspen_core::entry::{Entry, decode_batch, encode_batch, entry_count};
+use aspen_core::entry::{Entry, EntryBatch, decode_batch, entry_count};
 use aspen_tests::fuzz::{allocated, mutated};
 use proptest::prelude::*;
 
 use crate::codec::{ALLOC_BYTES_MAX, entries};
 
 fn valid() -> Vec<Vec<u8>> {
-    let batched =
-        |entries: &[Entry]| encode_batch(&entries.iter().map(encode).collect::<Vec<_>>()).to_vec();
+    let batched = |entries: &[Entry]| {
+        let mut batch = EntryBatch::default();
+        entries.iter().for_each(|entry| batch.push(entry));
+        batch.finish().to_vec()
+    };
     entries().windows(3).map(batched).collect()
 }
 

@@ -16,7 +16,7 @@ use crate::commands::replace::{ensure_member, replace_node};
 use crate::commands::serving::{
     compile_in_subprocess, keep_files_private, ready, refused, stop_signal,
 };
-use crate::commands::values::{duration, node_number};
+use crate::commands::values::{bytes, duration, node_number};
 use crate::failure::Failure;
 use aspen_server::listen_config::{ListenConfig, advertised};
 use aspen_server::server::Server;
@@ -51,6 +51,10 @@ pub struct Node {
     /// excluded
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub slow: Option<Duration>,
+    /// Memory for caching recently written records, shared by all shards; 0 disables the cache
+    /// [default: 32MiB]
+    #[arg(long, value_name = "SIZE", value_parser = bytes)]
+    pub cache_size: Option<u64>,
     /// With --join, take over the given node's replicas and then remove it, whether or not it is
     /// running. The ticket needs the admin permission
     #[arg(long, value_name = "NODE", requires = "join", value_parser = node_number)]
@@ -105,6 +109,9 @@ async fn serve_until_stopped(
     let mut stopped = std::pin::pin!(stop_signal());
     ready(&format!("ready {} (node {id} at {})", path.display(), server.address().addr));
     loop {
+        if let Some(bytes) = options.cache_size {
+            server.node().set_cache_size(bytes);
+        }
         if let Some(limit) = slow {
             server.node().log_slow_requests(*limit);
         }

@@ -34,11 +34,11 @@ pub struct Quota {
     /// A key prefix followed by `*` [default: list all quotas]
     #[arg(value_parser = prefix)]
     pub prefix: Option<Pattern>,
-    /// Maximum number of keys, or any [default: unchanged]
+    /// Maximum number of keys, or `any` for no limit [default: unchanged]
     #[arg(long, requires = "prefix", value_name = "NUMBER")]
     #[arg(value_parser = |text: &str| limit(text, "any", str::parse::<u64>))]
     pub keys: Option<Limit<u64>>,
-    /// Maximum size of keys and values: 64MiB, 1GiB, or any [default: unchanged]
+    /// Maximum size of keys and values, such as 64MiB, or `any` for no limit [default: unchanged]
     #[arg(long, requires = "prefix", value_name = "BYTES")]
     #[arg(value_parser = |text: &str| limit(text, "any", bytes))]
     pub size: Option<Limit<u64>>,

@@ -10,7 +10,7 @@ use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{RequestId, ShardId};
 use aspen_core::refusal::Refusal;
-use aspen_protocol::{Consistency, ErrorReply, TypedRequest, request};
+use aspen_protocol::{Consistency, ErrorReply, Request, TypedRequest, request};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use tokio::time::timeout;
@@ -58,7 +58,7 @@ impl Client {
         request: R,
     ) -> Result<R::Reply, Error> {
         let request = request.into();
-        let delivery = self.link().send_to_leader(shard, || self.link().encode(&request)).await?;
+        let delivery = self.link().send_to_leader(shard, Duration::ZERO, &request).await?;
         reply_to::<R>(delivery.response)
     }
 
@@ -71,7 +71,9 @@ impl Client {
     ) -> Result<R::Reply, Error> {
         match consistency {
             Consistency::Linearizable => self.send(shard, request).await,
-            Consistency::Stale { .. } => self.link().send_to_replica(shard, request).await,
+            Consistency::Stale { .. } => {
+                Box::pin(self.link().send_to_replica(shard, request)).await
+            }
         }
     }
 
@@ -109,7 +111,7 @@ impl Client {
     pub(crate) async fn propose_as<R: TypedRequest<Reply = Bytes>>(
         &self,
         shard: ShardId,
-        request: impl Fn(RequestId) -> R + Sync,
+        request: impl FnOnce(RequestId) -> R,
     ) -> Result<Outcome, Error> {
         Ok(self.propose_within(shard, Duration::ZERO, request).await?.0)
     }
@@ -120,15 +122,15 @@ impl Client {
         &self,
         shard: ShardId,
         min_timeout: Duration,
-        request: impl Fn(RequestId) -> R + Sync,
+        request: impl FnOnce(RequestId) -> R,
     ) -> Result<(Outcome, RequestId), Error> {
+        let mut session = self.session(shard).await?;
+        let mut slot = session.slot().await;
+        let mut id = slot.request();
+        let mut request: Request = request(id).into();
         loop {
-            let session = self.session(shard).await?;
-            let slot = session.slot().await;
-            let id = slot.request();
             tracing::debug!(target: "aspen::request", %id, %shard, "sending write");
-            let body = || self.link().encode(&request(id).into());
-            let delivery = self.link().send_to_leader_within(shard, min_timeout, body).await;
+            let delivery = self.link().send_to_leader(shard, min_timeout, &request).await;
             let delivery = delivery.map_err(Error::in_write)?;
             match reply_to::<R>(delivery.response)
                 .and_then(|bytes| outcome(&bytes))
@@ -139,6 +141,11 @@ impl Client {
                     if delivery.repeated {
                         return Err(Error::unknown("session expired during the request"));
                     }
+                    drop(slot);
+                    session = self.session(shard).await?;
+                    slot = session.slot().await;
+                    id = slot.request();
+                    request.set_id(id);
                 }
                 Outcome::Refused(Refusal::SequenceForgotten) => {
                     return Err(Error::unknown("request is older than the deduplication window"));
@@ -148,7 +155,7 @@ impl Client {
                 Outcome::Refused(refusal) if refusal.is_transient() && delivery.repeated => {
                     return Err(Error::unknown(refusal));
                 }
-                outcome => return Ok((outcome, slot.request())),
+                outcome => return Ok((outcome, id)),
             }
         }
     }
@@ -157,15 +164,23 @@ impl Client {
         let refused = || ErrorReply::NotFound { what: format!("shard {shard}") };
         let slot = self.inner.sessions.get(&shard);
         let slot = slot.ok_or_else(|| Error::from(refused()))?;
-        let mut slot = match slot.try_lock() {
-            Ok(slot) => slot,
-            // Otherwise the requests to a dead shard would time out one after the other.
-            Err(_) => {
-                let waited = self.link().timeout();
-                let reason = format!("could not open a session on {shard}");
-                let locked = Box::pin(timeout(waited, slot.lock())).await;
-                locked.map_err(|_| Error::timed_out(waited, &reason))?
+        if let Some(session) = slot.try_read().ok().and_then(|open| open.clone()) {
+            return Ok(session);
+        }
+        // Without a timeout, the requests to a dead shard would time out one after the other.
+        let waited = self.link().timeout();
+        let late = |_| Error::timed_out(waited, &format!("could not open a session on {shard}"));
+        // Wait as a reader first, because queued writers would keep new requests off the fast path.
+        let open = Box::pin(timeout(waited, async {
+            let open = slot.read().await.clone();
+            match open {
+                Some(session) => Ok(session),
+                None => Err(slot.write().await),
             }
+        }));
+        let mut slot = match open.await.map_err(late)? {
+            Ok(session) => return Ok(session),
+            Err(slot) => slot,
         };
         if let Some(session) = &*slot {
             return Ok(session.clone());
@@ -181,7 +196,7 @@ impl Client {
 
     async fn drop_session(&self, shard: ShardId, expired: &Arc<Session>) {
         if let Some(slot) = self.inner.sessions.get(&shard) {
-            slot.lock().await.take_if(|current| Arc::ptr_eq(current, expired));
+            slot.write().await.take_if(|current| Arc::ptr_eq(current, expired));
         }
     }
 }

@@ -64,7 +64,7 @@ impl ErrorKind {
     pub(super) fn of_reply(reply: &ErrorReply) -> Self {
         use ErrorReply::*;
         match reply {
-            NotLeader { .. } | NotHere { .. } | Unavailable { .. } | Failed { .. } => {
+            NotLeader { .. } | NotHere { .. } | Unavailable { .. } | Failed { .. } | Deferred => {
                 Self::Unavailable
             }
             OutcomeUnknown => Self::OutcomeUnknown,

@@ -85,7 +85,7 @@ impl Client {
         let call = to_call(to_component(component)?, function, key, args, reads)?;
         let shard = self.router().shard(call.key.as_bytes());
         let write = |request| {
-            let (request, command) = (Some(request), Command::Call(call.clone()));
+            let (request, command) = (Some(request), Command::Call(call));
             request::Write { shard, request, command }
         };
         self.propose_call(shard, write).await
@@ -109,7 +109,7 @@ impl Client {
     ) -> Result<CallReply, Error> {
         let call = to_call(to_component(component)?, function, key, args, vec![])?;
         let shard = self.router().shard(call.key.as_bytes());
-        let request = |request| request::CrossShardCall { shard, request, call: call.clone() };
+        let request = |request| request::CrossShardCall { shard, request, call };
         self.propose_call(shard, request).await
     }
 
@@ -117,11 +117,11 @@ impl Client {
     async fn propose_call<R: TypedRequest<Reply = Bytes>>(
         &self,
         shard: ShardId,
-        write: impl Fn(RequestId) -> R + Sync,
+        write: impl FnOnce(RequestId) -> R,
     ) -> Result<CallReply, Error> {
         let (outcome, request) = self.propose_within(shard, Duration::ZERO, write).await?;
         let log = match outcome {
-            Outcome::Faulted { .. } => self.functions().fault_log(shard, request).await,
+            Outcome::Faulted { .. } => Box::pin(self.functions().fault_log(shard, request)).await,
             _ => vec![],
         };
         reply(outcome, log).map_err(Error::in_write)

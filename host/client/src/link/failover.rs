@@ -19,12 +19,10 @@ use aspen_core::ids::ShardId;
 use aspen_net::limits::KEEP_ALIVE_INTERVAL;
 use aspen_net::{Backoff, PeerAddr, Purpose};
 use aspen_protocol::{ClusterInfo, Request, Response};
-use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep};
 
-use super::routing::Target;
-use super::{Attempt, Link, silent};
+use super::Link;
 
 /// Time without packets before a leader is suspected; less than the shortest election.
 const SILENT_AFTER: Duration = Duration::from_millis(500);
@@ -44,26 +42,8 @@ const POLL_DELAY: Duration = Duration::from_millis(250);
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl Link {
-    /// Sends one attempt to the leader of `shard`, abandoning it if the leader changes.
-    pub(super) async fn attempt_on_leader(
-        &self,
-        shard: ShardId,
-        leader: &PeerAddr,
-        body: Bytes,
-        deadline: Duration,
-    ) -> Attempt {
-        tokio::select! {
-            biased;
-            done = self.attempt(Target::Leader(shard), leader, body, deadline) => done,
-            () = self.leader_changed(shard, leader) => {
-                let text = format!("{} is unresponsive and is no longer the leader", leader.addr);
-                Attempt::Ambiguous { why: silent(text) }
-            }
-        }
-    }
-
     /// Returns once a node other than `leader` leads `shard`.
-    async fn leader_changed(&self, shard: ShardId, leader: &PeerAddr) {
+    pub(super) async fn leader_changed(&self, shard: ShardId, leader: &PeerAddr) {
         let started = Instant::now();
         sleep(POLL_DELAY).await;
         // Box this future because it is large and rarely needed.
@@ -105,7 +85,7 @@ impl Link {
         let send = async |node: &PeerAddr| {
             let body = self.encode(&Request::Cluster);
             let reply = self.transport.request(node, Purpose::Client, body, LOOKUP_TIMEOUT).await;
-            let response = self.decode(&reply.ok()?).ok()?;
+            let response = self.decode(&reply.ok()?).ok()?.pop()?;
             let Response::Cluster(info) = response else { return None };
             self.table().record_leadership(node, &leads(&info));
             Some(())
@@ -133,6 +113,7 @@ mod tests {
     use aspen_core::placement::Placement;
     use aspen_net::{BoxFuture, NetError, Secret, Transport};
     use aspen_protocol::Timed;
+    use bytes::Bytes;
 
     use super::*;
 
@@ -206,7 +187,8 @@ mod tests {
     /// second, and `repeated`.
     async fn send(is_first_dead: bool, round_trip: Duration) -> (Duration, usize, bool) {
         let (link, transport) = link(is_first_dead, round_trip, Duration::from_secs(5));
-        let delivery = link.send_to_leader(SHARD, || link.encode(&Request::Cluster)).await.unwrap();
+        let delivery =
+            Arc::new(link).send_to_leader(SHARD, Duration::ZERO, &Request::Cluster).await.unwrap();
         let requests = *transport.second_polls.lock().unwrap();
         (transport.started.elapsed(), requests, delivery.repeated)
     }
@@ -230,7 +212,8 @@ mod tests {
         let (_, transport) = link(false, Duration::ZERO, Duration::ZERO);
         let only_first = vec![transport.nodes[0]];
         let link = Link::new(transport, only_first, ANSWERS_AFTER * 8, ANSWERS_AFTER / 100);
-        let delivery = link.send_to_leader(SHARD, || link.encode(&Request::Cluster)).await.unwrap();
+        let delivery =
+            Arc::new(link).send_to_leader(SHARD, Duration::ZERO, &Request::Cluster).await.unwrap();
         assert!(delivery.repeated);
     }
 

@@ -30,6 +30,8 @@ pub enum Target {
     AnyNode,
     /// Any node with a replica of the shard.
     Replica(ShardId),
+    /// Any replica, preferably the leader, which applies a commit before the others do.
+    Freshest(ShardId),
     /// The leader of the shard.
     Leader(ShardId),
 }
@@ -39,7 +41,7 @@ impl Target {
     pub fn shard(self) -> Option<ShardId> {
         match self {
             Target::AnyNode => None,
-            Target::Replica(shard) | Target::Leader(shard) => Some(shard),
+            Target::Replica(shard) | Target::Freshest(shard) | Target::Leader(shard) => Some(shard),
         }
     }
 }
@@ -111,7 +113,7 @@ impl RoutingTable {
     /// Returns the node to try: the shard's leader if known, otherwise the current or next replica.
     pub fn node_for(&self, target: Target) -> PeerAddr {
         let leader = match target {
-            Target::Leader(shard) => self.leaders.get(&shard).copied(),
+            Target::Leader(shard) | Target::Freshest(shard) => self.leaders.get(&shard).copied(),
             Target::AnyNode | Target::Replica(_) => None,
         };
         let replicas = target.shard().and_then(|shard| self.replicas.get(&shard));

@@ -15,7 +15,6 @@ use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{BuildError, Expiry, Transact, WriteOp};
 use aspen_core::view::Page;
 use aspen_protocol::{Consistency, ScanRequest};
-use bytes::Bytes;
 use futures::future::try_join_all;
 
 use crate::arguments::to_key;
@@ -162,7 +161,7 @@ impl Transaction {
 
     /// Like [`Self::put`], with a TTL or a lease.
     pub fn put_expiring(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, expiry: Expiry) {
-        let value = Value::new(Bytes::copy_from_slice(value.as_ref())).map_err(BuildError::from);
+        let value = Value::new(value).map_err(BuildError::from);
         self.write(key, |key| Ok(WriteOp::Set { key, value: value?, expiry }));
     }
 

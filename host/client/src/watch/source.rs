@@ -162,9 +162,7 @@ impl Client {
 
         let response = match consistency {
             Consistency::Linearizable => self.send(shard, request).await,
-            Consistency::Stale { .. } => {
-                self.link().send_to_replica_within(shard, wait, request).await
-            }
+            Consistency::Stale { .. } => self.link().long_poll(shard, wait, request).await,
         };
         response.map_err(|error| error.about(shard))
     }

@@ -8,7 +8,7 @@ use crate::apply::evaluate::evaluate;
 use crate::apply::writer::Writer;
 use crate::apply::{quotas, reads};
 use crate::change::Cause;
-use crate::codec::encode;
+use crate::codec::encode_inline;
 use crate::entry::Outcome;
 use crate::function::{Call, CallEnd, CallEndKind, CallReport, CallResult, Functions};
 use crate::ids::{Caller, ComponentHash, Name};
@@ -69,7 +69,7 @@ pub fn run<S: State>(
         }
     };
     let outcome = writer.finish(context.shard, cause, |revision| {
-        encode(&Outcome::of_call(end, revision, fuel, count))
+        encode_inline(&Outcome::of_call(end, revision, fuel, count))
     });
     Ok(Effect::Done { outcome, called })
 }

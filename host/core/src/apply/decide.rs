@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use byteview::ByteView;
 
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
@@ -13,7 +13,7 @@ use crate::apply::evaluate::resolve;
 use crate::apply::writer::Writer;
 use crate::bug::{Bug, is_injected};
 use crate::change::Cause;
-use crate::codec::encode;
+use crate::codec::encode_inline;
 use crate::entry::Outcome;
 use crate::ids::{Revision, ShardId, Timestamp, TxnId};
 use crate::refusal::Refusal;
@@ -60,7 +60,7 @@ pub fn decide<S: State>(
     let prepared = release(state, txn).expect("the transaction is prepared, as checked above");
     let commit = Commit { shard: context.shard, txn: *txn, branch, time };
     let outcome = write(state, &commit, &prepared, |revision| {
-        encode(&match answer {
+        encode_inline(&match answer {
             CommitReply::Results(results) => {
                 let results = results.clone();
                 Outcome::Committed { revision, time, succeeded, results }
@@ -112,7 +112,7 @@ pub fn finish<S: State>(
         (Some(prepared), Some(branch)) => {
             let time = time.filter(|_| !is_injected(Bug::OwnTimes)).unwrap_or(context.time);
             let commit = Commit { shard: context.shard, txn: *txn, branch: *branch, time };
-            let outcome = write(state, &commit, &prepared, |_| encode(&Outcome::Finished))?;
+            let outcome = write(state, &commit, &prepared, |_| encode_inline(&Outcome::Finished))?;
             Effect::Done { outcome, called: None }
         }
         _ => Outcome::Finished.into(),
@@ -148,8 +148,8 @@ fn write<S: State>(
     state: &mut S,
     commit: &Commit,
     prepared: &PendingPrepare,
-    outcome: impl FnOnce(Revision) -> Bytes,
-) -> Result<Bytes, HostError> {
+    outcome: impl FnOnce(Revision) -> ByteView,
+) -> Result<ByteView, HostError> {
     let Commit { shard, txn, branch, time } = *commit;
     let PendingPrepare { part, owner, .. } = prepared;
     let operations = match branch {

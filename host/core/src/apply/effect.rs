@@ -1,6 +1,6 @@
 //! The result of one entry: [`AppliedEntry`] for the caller of `apply`, and [`Effect`] internally.
 
-use bytes::Bytes;
+use byteview::ByteView;
 
 use crate::entry::Outcome;
 use crate::function::CallReport;
@@ -10,7 +10,7 @@ use crate::refusal::Refusal;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppliedEntry {
     /// The encoded [`Outcome`]. The client gets the same bytes on every retry.
-    pub outcome: Bytes,
+    pub outcome: ByteView,
     /// The call that ran; `None` for a duplicate request.
     pub called: Option<CallReport>,
 }
@@ -18,7 +18,7 @@ pub struct AppliedEntry {
 /// The result of a command.
 pub(super) enum Effect {
     /// The command wrote data. The digest already includes the encoded outcome.
-    Done { outcome: Bytes, called: Option<CallReport> },
+    Done { outcome: ByteView, called: Option<CallReport> },
     /// The command wrote nothing.
     Answer { outcome: Outcome, called: Option<CallReport> },
 }

@@ -9,8 +9,6 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-
 use crate::apply::context::Context;
 use crate::apply::evaluate::evaluate;
 use crate::entry::{DryRun, Outcome, QueryReply};
@@ -92,7 +90,7 @@ impl View for ReadTrace<'_> {
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError> {
         self.view.scan(range, reverse, &mut |key, record| {
-            if let Ok(key) = Key::new(Bytes::copy_from_slice(key)) {
+            if let Ok(key) = Key::new(key) {
                 self.record(&key, Some(&record));
             }
             visit(key, record)

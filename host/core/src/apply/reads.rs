@@ -118,7 +118,7 @@ fn check_range(
     view.scan(range, false, &mut |key, record| {
         passed += 1;
         if record.mod_revision > since {
-            let key = Key::new(bytes::Bytes::copy_from_slice(key));
+            let key = Key::new(key);
             let key = key.expect("stored keys are within the limit");
             add(&key, Expectation::UnchangedSince(since), Some(record));
         }

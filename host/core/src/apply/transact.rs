@@ -4,6 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smallvec::SmallVec;
+
 use crate::access::is_within_share;
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
@@ -11,7 +13,6 @@ use crate::apply::writer::{Writer, operate};
 use crate::apply::{guard, quotas, reads};
 use crate::bug::{Bug, is_injected};
 use crate::change::Cause;
-use crate::codec::encode;
 use crate::entry::Outcome;
 use crate::ids::{Caller, LeaseId, Owner, Timestamp};
 use crate::key::Key;
@@ -56,14 +57,14 @@ pub fn run<S: State>(
         return Ok(refusal.into());
     }
     let mut writer = Writer::begin(state).owned_by(context.owner);
-    let mut results = Vec::with_capacity(operations.len());
+    let mut results = SmallVec::<[_; 2]>::with_capacity(operations.len());
     for operation in operations {
         results.push(operate(&mut writer, context.shard, operation)?);
     }
     let (time, caller): (Timestamp, Caller) = (context.time, context.caller);
     let cause = || Cause::Transaction { caller };
     let outcome = writer.finish(context.shard, cause, |revision| {
-        encode(&Outcome::Committed { revision, time, succeeded, results })
+        Outcome::encode_committed(revision, time, succeeded, &results)
     });
     Ok(Effect::Done { outcome, called: None })
 }
@@ -157,6 +158,9 @@ fn check_revoked(
 
 /// Refuses if the results of the gets do not fit in an outcome.
 fn check_results(view: &impl View, operations: &[Operation]) -> Result<Option<Refusal>, HostError> {
+    if !operations.iter().any(|operation| matches!(operation, Operation::Get(_))) {
+        return Ok(None);
+    }
     let mut written: BTreeMap<&Key, usize> = BTreeMap::new();
     let mut bytes = 0;
     for operation in operations {

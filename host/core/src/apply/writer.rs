@@ -5,7 +5,7 @@
 //! tombstones, change log and digest. [`Record::written`] assigns versions. Out of scope:
 //! conditions, which the caller has already checked.
 
-use bytes::Bytes;
+use byteview::ByteView;
 
 use crate::bug::{Bug, is_injected};
 use crate::change::{Cause, ChangeSet, Changes, Image};
@@ -39,7 +39,8 @@ impl<'a, S: State> Writer<'a, S> {
         let header = state.header();
         let (revision, now) = (header.revision.next(), header.clock);
         let digest = DigestBuilder::after(header.digest);
-        let changes = state.resident().change_log.is_on().then(Changes::default);
+        let changes =
+            state.resident().change_log.is_on().then(|| Changes::new(state.change_buffer()));
         let owner = Owner::ADMIN;
         Self {
             state,
@@ -71,8 +72,8 @@ impl<'a, S: State> Writer<'a, S> {
         mut self,
         shard: ShardId,
         cause: impl FnOnce() -> Cause,
-        outcome: impl FnOnce(Revision) -> Bytes,
-    ) -> Bytes {
+        outcome: impl FnOnce(Revision) -> ByteView,
+    ) -> ByteView {
         if self.changed {
             self.header.revision = self.revision;
             self.log_changes(shard, cause);
@@ -81,7 +82,7 @@ impl<'a, S: State> Writer<'a, S> {
     }
 
     /// Finishes without writes. The revision is unchanged, but the digest includes the outcome.
-    pub fn answer(mut self, outcome: impl FnOnce(Revision) -> Bytes) -> Bytes {
+    pub fn answer(mut self, outcome: impl FnOnce(Revision) -> ByteView) -> ByteView {
         let outcome = outcome(self.header.revision);
         self.digest.number(self.header.revision.get()).bytes(&outcome);
         self.header.digest = self.digest.finish();

@@ -1,7 +1,9 @@
 //! Proposal batches: several entries at one log index.
 //!
 //! ```text
-//! | 0x80 | count 1 | entry | entry ...        each entry as `codec::encode` writes it
+//! | 0x80 | count u8 | entry | entry ...
+//! entry:  as `codec::encode` writes it, or
+//!         | 0x81 | seed | request | command |   with the previous entry's stamp, caller and tenant
 //! ```
 //!
 //! Batching amortizes Raft, log and network overhead. Guarantees that the entries are applied in
@@ -10,26 +12,71 @@
 
 use bytes::Bytes;
 
-use crate::codec::{CodecError, decode, decode_first};
+use crate::access::Tenant;
+use crate::codec::{CodecError, FORMAT, append, decode_first, take};
 use crate::entry::command::Entry;
-use crate::limits::PROPOSAL_ENTRIES_MAX;
+use crate::ids::{Caller, Timestamp};
 
 /// The first byte of a batch; distinct from every message format version.
 const BATCH: u8 = 0x80;
 
-/// Combines 1 to [`PROPOSAL_ENTRIES_MAX`] encoded entries into one payload.
-pub fn encode_batch(entries: &[Bytes]) -> Bytes {
-    assert!((1..=PROPOSAL_ENTRIES_MAX).contains(&entries.len()), "{} entries", entries.len());
-    if let [entry] = entries {
-        return entry.clone();
-    }
-    let mut bytes = Vec::with_capacity(2 + entries.iter().map(Bytes::len).sum::<usize>());
-    bytes.extend_from_slice(&[BATCH, entries.len() as u8]);
-    entries.iter().for_each(|entry| bytes.extend_from_slice(entry));
-    bytes.into()
+/// The first byte of an entry that omits the fields it shares with the previous entry.
+const CONTINUED: u8 = 0x81;
+
+/// Encodes up to 255 entries as one Raft payload.
+#[derive(Clone, Debug, Default)]
+pub struct EntryBatch {
+    encoded: Vec<u8>,
+    count: usize,
+    weight: usize,
+    previous: Option<(Timestamp, Caller, Option<Tenant>)>,
 }
 
-/// Counts the entries in the output of [`encode_batch`] without decoding them.
+impl EntryBatch {
+    pub fn push(&mut self, entry: &Entry) {
+        let shared = Some((entry.stamp, entry.caller, entry.tenant.clone()));
+        if self.previous == shared {
+            append(&mut self.encoded, &(CONTINUED, entry.seed, &entry.request, &entry.command));
+        } else {
+            self.encoded.reserve(256);
+            append(&mut self.encoded, &(FORMAT, entry));
+            self.previous = shared;
+        }
+        self.count += 1;
+        self.weight += entry.command.weight();
+    }
+
+    /// Appends the entries of `other`.
+    pub fn merge(&mut self, other: &EntryBatch) {
+        self.encoded.extend_from_slice(&other.encoded);
+        self.count += other.count;
+        self.weight += other.weight;
+        self.previous = None;
+    }
+
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    /// Returns the sum of the entries' [weights](crate::entry::Command::weight).
+    pub fn weight(&self) -> usize {
+        self.weight
+    }
+
+    /// Returns the encoded size of the entries.
+    pub fn bytes(&self) -> usize {
+        self.encoded.len()
+    }
+
+    /// Returns the payload. The batch must not be empty.
+    pub fn finish(&self) -> Bytes {
+        assert!((1..=usize::from(u8::MAX)).contains(&self.count), "{} entries", self.count);
+        let header = if self.count > 1 { &[BATCH, self.count as u8][..] } else { &[] };
+        [header, &self.encoded].concat().into()
+    }
+}
+
+/// Counts the entries in the output of [`EntryBatch::finish`] without decoding them.
 pub fn entry_count(bytes: &[u8]) -> usize {
     match bytes {
         [BATCH, count @ 2..=u8::MAX, ..] => usize::from(*count),
@@ -37,18 +84,23 @@ pub fn entry_count(bytes: &[u8]) -> usize {
     }
 }
 
-/// Decodes the output of [`encode_batch`], rejecting trailing bytes.
+/// Decodes the output of [`EntryBatch::finish`], rejecting trailing bytes.
 pub fn decode_batch(bytes: &[u8]) -> Result<Vec<Entry>, CodecError> {
     let count = entry_count(bytes);
     let mut rest = if count > 1 { &bytes[2..] } else { bytes };
-    let mut entries = Vec::with_capacity(count);
-    for _ in 1..count {
-        let (entry, after) = decode_first(rest)?;
+    let mut entries = Vec::<Entry>::with_capacity(count);
+    for _ in 0..count {
+        let (entry, after) = match (rest, entries.last()) {
+            ([CONTINUED, rest @ ..], Some(&Entry { stamp, caller, ref tenant, .. })) => {
+                let ((seed, request, command), after) = take(rest)?;
+                (Entry { stamp, seed, caller, tenant: tenant.clone(), request, command }, after)
+            }
+            _ => decode_first(rest)?,
+        };
         entries.push(entry);
         rest = after;
     }
-    entries.push(decode(rest)?);
-    Ok(entries)
+    if rest.is_empty() { Ok(entries) } else { Err(CodecError::Trailing { bytes: rest.len() }) }
 }
 
 #[cfg(test)]
@@ -56,28 +108,49 @@ mod tests {
     use super::*;
     use crate::codec::encode;
     use crate::entry::command::Command;
-    use crate::ids::{Caller, Timestamp};
+    use crate::ids::Owner;
 
     fn entry(seed: u64) -> Entry {
         let (stamp, caller) = (Timestamp::new(7), Caller::LOCAL);
         Entry { stamp, seed, caller, tenant: None, request: None, command: Command::Tick }
     }
 
+    fn batch(entries: &[Entry]) -> EntryBatch {
+        let mut batch = EntryBatch::default();
+        entries.iter().for_each(|entry| batch.push(entry));
+        batch
+    }
+
     #[test]
     fn batch_format_is_pinned_and_a_single_entry_is_not_a_batch() {
-        let encoded = [entry(1), entry(2)].map(|entry| encode(&entry));
-        assert_eq!(encode_batch(&encoded), [&[0x80, 2], &encoded[0][..], &encoded[1]].concat());
-        assert_eq!(encode_batch(&encoded[..1]), encoded[0]);
-        for count in [1, 2, PROPOSAL_ENTRIES_MAX] {
-            let entries: Vec<Entry> = (0..count as u64).map(entry).collect();
-            let bytes = encode_batch(&entries.iter().map(encode).collect::<Vec<_>>());
-            assert_eq!((entry_count(&bytes), decode_batch(&bytes).unwrap()), (count, entries));
+        let first = encode(&entry(1));
+        assert_eq!(batch(&[entry(1)]).finish(), first);
+        let expected = [&[0x80, 2], &first[..], &[0x81, 2, 0, 16]].concat();
+        assert_eq!(batch(&[entry(1), entry(2)]).finish(), expected);
+    }
+
+    #[test]
+    fn entries_keep_their_own_stamp_caller_and_tenant() {
+        let others = [
+            Entry { stamp: Timestamp::new(8), ..entry(2) },
+            Entry { caller: Caller::new([9; 32]), ..entry(2) },
+            Entry { tenant: Some(Owner::new(5).into()), ..entry(2) },
+        ];
+        for other in others {
+            let entries = [entry(1), other.clone(), other, entry(3)];
+            let mut merged = batch(&entries[..1]);
+            merged.merge(&batch(&entries[1..3]));
+            merged.push(&entries[3]);
+            for bytes in [batch(&entries).finish(), merged.finish()] {
+                assert_eq!(entry_count(&bytes), 4);
+                assert_eq!(decode_batch(&bytes).unwrap(), entries);
+            }
         }
     }
 
     #[test]
     fn batch_with_a_wrong_length_or_count_is_refused() {
-        let good = encode_batch(&[entry(1), entry(2)].map(|entry| encode(&entry)));
+        let good = batch(&[entry(1), entry(2)]).finish();
         assert!((0..good.len()).all(|end| decode_batch(&good[..end]).is_err()));
         assert!(decode_batch(&[&good[..], &[0]].concat()).is_err());
         for count in [0, 1, 3, 255] {

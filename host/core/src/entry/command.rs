@@ -16,8 +16,9 @@ use crate::ids::{
     Caller, ComponentHash, LeaseId, Name, Owner, ProfileId, RequestId, Revision, Timestamp, TxnId,
 };
 use crate::key::{Key, Pattern};
+use crate::limits::{BATCH_OPERATIONS_MAX, BATCH_READERS_MAX};
 use crate::state::{LeaseImage, NewSchedule, QuotaLimit, Retention, Schedule, ScheduledRun};
-use crate::transaction::Transact;
+use crate::transaction::{Operation, Transact};
 use crate::two_phase::{Decide, Decision, Finish, Prepare};
 use crate::view::Record;
 
@@ -153,6 +154,15 @@ impl Command {
             Command::Verify | Command::Resume { .. } | Command::Restore(_) => false,
             Command::Release { .. } => true,
             Command::RunSchedule(_) => false,
+        }
+    }
+
+    /// Returns how much the command counts against [`BATCH_OPERATIONS_MAX`].
+    pub fn weight(&self) -> usize {
+        let is_get = |operation: &Operation| matches!(operation, Operation::Get(_));
+        match self {
+            Command::Transact(it) if it.reads.is_empty() && !it.operations().any(is_get) => 1,
+            _ => BATCH_OPERATIONS_MAX / BATCH_READERS_MAX,
         }
     }
 

@@ -5,8 +5,10 @@
 //! versions and would make replicas diverge. Serialized like `command.rs`.
 
 use bytes::Bytes;
+use byteview::ByteView;
 use serde::{Deserialize, Serialize};
 
+use crate::codec::{encode_inline, take};
 use crate::function::{CallEnd, GuestFault};
 use crate::ids::{ComponentHash, Fuel, ProfileId, Revision, SessionId, Timestamp, TxnId, Version};
 use crate::key::Key;
@@ -121,6 +123,29 @@ impl Outcome {
             CallEnd::Faulted(fault) => Outcome::Faulted { fault, fuel },
             CallEnd::Refused(refusal) => Outcome::Refused(refusal),
         }
+    }
+
+    /// Encodes [`Outcome::Committed`] from borrowed results.
+    pub(crate) fn encode_committed(
+        revision: Revision,
+        time: Timestamp,
+        succeeded: bool,
+        results: &[OperationResult],
+    ) -> ByteView {
+        // A variant is encoded as its index followed by its fields.
+        encode_inline(&(2u32, revision, time, succeeded, results))
+    }
+
+    /// Returns the results of an encoded [`Outcome::Committed`] without collecting them, or `None`
+    /// for any other outcome.
+    pub fn committed_results(encoded: &[u8]) -> Option<impl Iterator<Item = OperationResult>> {
+        let [_, 2, fields @ ..] = encoded else { return None };
+        let (_, mut rest) = take::<(Revision, Timestamp, bool, usize)>(fields).ok()?;
+        Some(std::iter::from_fn(move || {
+            let (result, after) = take(rest).ok()?;
+            rest = after;
+            Some(result)
+        }))
     }
 
     /// True if encoded bytes are a refusal. Does not decode the rest.

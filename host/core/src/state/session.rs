@@ -15,9 +15,10 @@
 //! Sessions are held in memory; [`Sessions::take_changes`] returns the changes to persist with the
 //! batch. Out of scope: authentication, which relies on the connection's key (`aspen-net`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use byteview::ByteView;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Ledger;
@@ -44,9 +45,16 @@ struct Session {
     used: Timestamp,
     floor: u64,
     bytes: usize,
-    outcomes: BTreeMap<u64, Bytes>,
-    /// Outcomes not yet handed to storage. Most are discarded before that happens.
-    unstored: BTreeSet<u64>,
+    /// Ordered by sequence number. Requests mostly arrive and are acknowledged in that order.
+    outcomes: VecDeque<KeptOutcome>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct KeptOutcome {
+    sequence: u64,
+    encoded: ByteView,
+    /// True once it was handed to storage. Most outcomes are discarded before that happens.
+    is_stored: bool,
 }
 
 /// A session without its outcomes, as it is stored.
@@ -80,7 +88,7 @@ pub enum RequestStatus {
     /// The request is new: apply it.
     New,
     /// The request was applied, with this outcome.
-    Repeat(Bytes),
+    Repeat(ByteView),
     /// The request is too old, and its outcome has been discarded.
     Forgotten,
     /// The session does not exist, or is another client's.
@@ -137,14 +145,14 @@ impl Sessions {
         if request.sequence <= session.floor {
             return RequestStatus::Forgotten;
         }
-        match session.outcomes.get(&request.sequence) {
-            Some(outcome) => RequestStatus::Repeat(outcome.clone()),
-            None => RequestStatus::New,
+        match session.find(request.sequence) {
+            Ok(at) => RequestStatus::Repeat(session.outcomes[at].encoded.clone()),
+            Err(_) => RequestStatus::New,
         }
     }
 
     /// Caches a new request's outcome and discards those that are acknowledged or do not fit.
-    pub fn keep(&mut self, request: &RequestId, now: Timestamp, outcome: Bytes) {
+    pub fn keep(&mut self, request: &RequestId, now: Timestamp, outcome: ByteView) {
         let RequestId { session: id, sequence, acknowledged } = *request;
         // The request itself may have closed its session.
         let Some(session) = self.by_id.get_mut(&id) else { return };
@@ -155,14 +163,11 @@ impl Sessions {
             self.by_age.insert((now, id, owner));
         }
         session.used = now;
-        session.bytes += outcome.len();
-        session.outcomes.insert(sequence, outcome);
-        session.unstored.insert(sequence);
+        session.insert(KeptOutcome { sequence, encoded: outcome, is_stored: false });
         // Acknowledging unused sequence numbers must not raise the floor past this request.
         session.forget_to(acknowledged.saturating_sub(1).min(sequence.saturating_sub(1)));
         while session.outcomes.len() > SESSION_WINDOW || session.bytes > SESSION_BYTES_MAX {
-            let oldest = *session.outcomes.keys().next().expect("the window is not empty");
-            session.forget_to(oldest);
+            session.forget_to(session.outcomes[0].sequence);
         }
         self.bytes.add(owner, session.bytes.saturating_sub(bytes_before));
         self.bytes.remove(owner, bytes_before.saturating_sub(session.bytes));
@@ -171,8 +176,11 @@ impl Sessions {
     }
 
     /// Returns every session with its kept outcomes by sequence number, ordered by id.
-    pub fn all(&self) -> impl Iterator<Item = (SessionImage, &BTreeMap<u64, Bytes>)> {
-        self.by_id.iter().map(|(id, session)| (session.image(*id), &session.outcomes))
+    pub fn all(&self) -> impl Iterator<Item = (SessionImage, BTreeMap<u64, &[u8]>)> {
+        self.by_id.iter().map(|(id, session)| {
+            let outcomes = session.outcomes.iter().map(|kept| (kept.sequence, &*kept.encoded));
+            (session.image(*id), outcomes.collect())
+        })
     }
 
     /// Returns the number of open sessions.
@@ -189,12 +197,12 @@ impl Sessions {
         let mut changes = std::mem::take(&mut self.changes);
         for id in std::mem::take(&mut self.touched) {
             let Some(session) = self.by_id.get_mut(&id) else { continue };
-            changes.extend(std::mem::take(&mut session.unstored).into_iter().filter_map(
-                |sequence| {
-                    let outcome = session.outcomes.get(&sequence)?.clone();
-                    Some(SessionChange::Kept { session: id, sequence, outcome })
-                },
-            ));
+            for kept in session.outcomes.iter_mut().filter(|kept| !kept.is_stored) {
+                kept.is_stored = true;
+                let outcome = Bytes::from_owner(kept.encoded.clone());
+                changes.push(SessionChange::Kept { session: id, sequence: kept.sequence, outcome });
+            }
+            session.outcomes.shrink_to_fit();
             changes.push(SessionChange::Touched(session.image(id)));
         }
         changes
@@ -203,9 +211,8 @@ impl Sessions {
     /// Restores a stored session. Its outcomes are restored separately afterward.
     pub fn restore(&mut self, image: SessionImage) {
         let SessionImage { session, caller, owner, used, floor } = image;
-        let (outcomes, unstored) = Default::default();
-        self.by_id
-            .insert(session, Session { caller, owner, used, floor, bytes: 0, outcomes, unstored });
+        let outcomes = VecDeque::new();
+        self.by_id.insert(session, Session { caller, owner, used, floor, bytes: 0, outcomes });
         self.by_age.insert((used, session, owner));
         self.held.add(owner, 1);
     }
@@ -214,9 +221,8 @@ impl Sessions {
     /// closed.
     pub fn restore_outcome(&mut self, session: SessionId, sequence: u64, outcome: Bytes) {
         if let Some(session) = self.by_id.get_mut(&session).filter(|s| sequence > s.floor) {
-            session.bytes += outcome.len();
             self.bytes.add(session.owner, outcome.len());
-            session.outcomes.insert(sequence, outcome);
+            session.insert(KeptOutcome { sequence, encoded: outcome[..].into(), is_stored: true });
         }
     }
 
@@ -236,17 +242,29 @@ impl Session {
         SessionImage { session, caller, owner, used, floor }
     }
 
+    /// Returns the position of an outcome, or the position at which to insert it.
+    fn find(&self, sequence: u64) -> Result<usize, usize> {
+        if self.outcomes.back().is_none_or(|last| last.sequence < sequence) {
+            return Err(self.outcomes.len());
+        }
+        self.outcomes.binary_search_by_key(&sequence, |kept| kept.sequence)
+    }
+
+    fn insert(&mut self, kept: KeptOutcome) {
+        if let Err(at) = self.find(kept.sequence) {
+            self.bytes += kept.encoded.len();
+            self.outcomes.insert(at, kept);
+        }
+    }
+
     /// Raises the floor to `floor` and drops the outcomes up to it.
     fn forget_to(&mut self, floor: u64) {
         if floor <= self.floor {
             return;
         }
         self.floor = floor;
-        while let Some(first) = self.outcomes.first_entry()
-            && *first.key() <= floor
-        {
-            self.unstored.remove(first.key());
-            self.bytes -= first.remove().len();
+        while let Some(first) = self.outcomes.pop_front_if(|first| first.sequence <= floor) {
+            self.bytes -= first.encoded.len();
         }
     }
 }
@@ -269,16 +287,16 @@ mod tests {
     fn retry_gets_the_first_outcome_until_acknowledged() {
         let mut sessions = open();
         assert_eq!(sessions.status(&request(1, 0), &Caller::LOCAL), RequestStatus::New);
-        sessions.keep(&request(1, 0), Timestamp::new(1), Bytes::from_static(b"one"));
+        sessions.keep(&request(1, 0), Timestamp::new(1), ByteView::new(b"one"));
         assert_eq!(
             sessions.status(&request(1, 0), &Caller::LOCAL),
-            RequestStatus::Repeat(Bytes::from_static(b"one"))
+            RequestStatus::Repeat(ByteView::new(b"one"))
         );
-        sessions.keep(&request(2, 2), Timestamp::new(2), Bytes::from_static(b"two"));
+        sessions.keep(&request(2, 2), Timestamp::new(2), ByteView::new(b"two"));
         assert_eq!(sessions.status(&request(1, 0), &Caller::LOCAL), RequestStatus::Forgotten);
         assert_eq!(
             sessions.status(&request(2, 0), &Caller::LOCAL),
-            RequestStatus::Repeat(Bytes::from_static(b"two"))
+            RequestStatus::Repeat(ByteView::new(b"two"))
         );
     }
 
@@ -286,7 +304,7 @@ mod tests {
     fn window_is_bounded_and_never_applies_twice() {
         let mut sessions = open();
         for sequence in 1..=SESSION_WINDOW as u64 + 1 {
-            sessions.keep(&request(sequence, 0), Timestamp::new(1), Bytes::from_static(b"x"));
+            sessions.keep(&request(sequence, 0), Timestamp::new(1), ByteView::new(b"x"));
         }
         assert_eq!(sessions.status(&request(1, 0), &Caller::LOCAL), RequestStatus::Forgotten);
         assert!(matches!(
@@ -304,7 +322,7 @@ mod tests {
     #[test]
     fn acknowledging_unused_numbers_discards_only_earlier_outcomes() {
         let mut sessions = open();
-        sessions.keep(&request(5, u64::MAX), Timestamp::new(1), Bytes::from_static(b"five"));
+        sessions.keep(&request(5, u64::MAX), Timestamp::new(1), ByteView::new(b"five"));
         assert!(matches!(
             sessions.status(&request(5, 0), &Caller::LOCAL),
             RequestStatus::Repeat(_)

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::change::ChangeSet;
+use crate::change::{Change, ChangeSet};
 use crate::digest::Digest;
 use crate::ids::{ComponentHash, LeaseId, Name, ProfileId, Revision, SessionId, Timestamp};
 use crate::key::Key;
@@ -65,6 +65,11 @@ pub trait State: View + Components {
 
     /// Appends a change set that [`Resident::change_log`] has already accounted for.
     fn log_changes(&mut self, set: ChangeSet);
+
+    /// Returns an empty list for the next change set. It may reuse an earlier set's allocation.
+    fn change_buffer(&mut self) -> Vec<Change> {
+        Vec::new()
+    }
 
     /// Records in the catalog log that the current entry changed an item; `before` is the item's
     /// previous state.

@@ -20,7 +20,6 @@
 //!
 //! Guarantees that `build` reports the first key or value outside its limits.
 
-use bytes::Bytes;
 use snafu::Snafu;
 
 use crate::error_text::debug_is_text;
@@ -100,7 +99,7 @@ impl TransactionBuilder {
     ) -> Self {
         self.with(|builder| {
             let key = to_key(key.as_ref())?;
-            let value = Value::new(Bytes::copy_from_slice(value.as_ref()))?;
+            let value = Value::new(value)?;
             builder.write_set.push(WriteOp::Set { key, value, expiry });
             Ok(())
         })
@@ -136,7 +135,7 @@ impl TransactionBuilder {
 }
 
 fn to_key(bytes: &[u8]) -> Result<Key, KeyError> {
-    Key::new(Bytes::copy_from_slice(bytes))
+    Key::new(bytes)
 }
 
 #[cfg(test)]

@@ -348,7 +348,7 @@ proptest! {
             all.concat().into_iter().filter(|key| !key.is_empty() && range.contains(key)).collect();
         prop_assume!(!keys.is_empty());
         let has = |pattern: &Pattern, key: &[u8]| {
-            pattern.includes(&Pattern::of_key(&Key::new(key.to_vec()).unwrap()))
+            pattern.includes(&Pattern::of_key(&Key::new(key).unwrap()))
         };
         let around = Pattern::around(&range);
         prop_assert!(keys.iter().all(|key| has(&around, key)), "{around} {range:?}");

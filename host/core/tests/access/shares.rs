@@ -134,7 +134,7 @@ fn tenant_evicts_only_its_own_sessions_and_outcomes() {
     for id in 2..SESSIONS_MAX as u64 + 100 {
         sessions.open(SessionId::new(id), Caller::LOCAL, owner("eve"), now);
         if id >= SESSIONS_MAX as u64 {
-            sessions.keep(&request(id), now, large.clone());
+            sessions.keep(&request(id), now, large[..].into());
         }
         assert!(sessions.held().0.held(owner("eve")) <= share_of(SESSIONS_MAX));
     }

@@ -62,7 +62,7 @@ impl World {
         model.check();
         let locks = &model.resident().locks;
         assert_eq!(model.header().prepared, locks.all_prepared().count() as u64);
-        applied.outcome
+        applied.outcome.to_vec().into()
     }
 
     pub fn one(&mut self, shard: u16, command: Command) -> Outcome {

@@ -62,7 +62,7 @@ pub fn key(text: &str) -> Key {
     Key::try_from(text).unwrap()
 }
 
-pub fn value_of(bytes: impl Into<Bytes>) -> Value {
+pub fn value_of(bytes: impl AsRef<[u8]>) -> Value {
     Value::new(bytes).unwrap()
 }
 

@@ -92,7 +92,7 @@ impl CallData {
     /// Validates a guest's key. Faults if its length is invalid or it belongs to another shard.
     pub(crate) fn key(&self, bytes: &[u8]) -> Result<Key, CallStop> {
         // Check the length first, because a key from another shard is included in the outcome.
-        let key = Key::new(bytes.to_vec()).map_err(|error| {
+        let key = Key::new(bytes).map_err(|error| {
             let start = bytes[..bytes.len().min(KEY_SHOWN_BYTES)].escape_ascii();
             CallStop::Length(format!("{error}; it starts with \"{start}\""))
         })?;

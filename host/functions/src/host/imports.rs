@@ -170,7 +170,7 @@ fn scan(mut ctx: Ctx<'_>, args: ScanArgs) -> wasmtime::Result<(Page,)> {
 fn put(mut ctx: Ctx<'_>, (name, value): (WasmList<u8>, WasmList<u8>)) -> wasmtime::Result<()> {
     charge(&mut ctx, 0, value.len())?;
     let key = key(&mut ctx, &name)?;
-    let value = Value::new(value.as_le_slice(&ctx).to_vec());
+    let value = Value::new(value.as_le_slice(&ctx));
     let value = value.map_err(|error| CallStop::Length(format!("{key}: {error}")))?;
     Ok(ctx.data_mut().overlay.put(key, value)?)
 }

@@ -25,7 +25,8 @@ use crate::address::Address;
 use crate::error::{Cause, NetError};
 use crate::frame::{Frame, FrameDecoder, FrameKind, encode_frames};
 use crate::limits::{
-    DIAL_TIMEOUT, FRAME_BYTES_MAX, HELLO_BYTES_MAX, IDLE_TIMEOUT, RECEIVE_WINDOW_BYTES,
+    DIAL_TIMEOUT, FRAME_HEADER_BYTES, HELLO_BYTES_MAX, IDLE_TIMEOUT, RECEIVE_WINDOW_BYTES,
+    REPLY_BYTES_MAX,
 };
 use crate::peer::PeerAddr;
 use crate::transport::Purpose;
@@ -103,7 +104,7 @@ async fn greet(
             if frame.kind != FrameKind::Welcome {
                 return Err(Arc::new(ConnectionEnd::Unwelcome));
             }
-            decoder.set_limit(FRAME_BYTES_MAX);
+            decoder.set_limit(FRAME_HEADER_BYTES + REPLY_BYTES_MAX);
             return Ok((send, recv, decoder));
         }
         let read = recv.read_buf(decoder.space()).await.map_err(|_| lost())?;

@@ -133,5 +133,5 @@ impl Outbox {
 
 /// Returns the number of byte-budget permits needed for a body of `bytes`.
 pub(super) fn share(bytes: usize) -> u32 {
-    u32::try_from(bytes).expect("bodies are checked against BODY_BYTES_MAX")
+    u32::try_from(bytes).expect("bodies are checked against REPLY_BYTES_MAX")
 }

@@ -25,7 +25,8 @@ use super::{
 use crate::error::NoReplyCause;
 use crate::frame::{Frame, FrameDecoder, FrameError, FrameKind};
 use crate::limits::{
-    BODY_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX, STREAM_BYTES_MAX, TENANT_BYTES_MAX, TENANT_REQUESTS_MAX,
+    REPLY_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX, STREAM_BYTES_MAX, TENANT_BYTES_MAX,
+    TENANT_REQUESTS_MAX,
 };
 use crate::transport::{Handler, Origin, Purpose};
 
@@ -157,7 +158,7 @@ async fn answer(stream_state: Arc<StreamState>, frame: Frame, place: (Permits, O
     // state, which it does not modify.
     let reply = AssertUnwindSafe(handling).catch_unwind().await;
     let (kind, body) = match reply {
-        Ok(body) if body.len() <= BODY_BYTES_MAX => (FrameKind::Response, body),
+        Ok(body) if body.len() <= REPLY_BYTES_MAX => (FrameKind::Response, body),
         Ok(_) => failure(NoReplyCause::ReplyTooLarge),
         Err(_) => failure(NoReplyCause::HandlerFailed),
     };

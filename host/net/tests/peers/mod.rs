@@ -11,7 +11,7 @@ use std::{
 
 use aspen_net::{
     BoxFuture, Handler, IrohConfig, IrohTransport, NetError, Origin, PeerAddr, Purpose, Secret,
-    Transport, limits::BODY_BYTES_MAX,
+    Transport, limits::REPLY_BYTES_MAX,
 };
 use bytes::Bytes;
 use tokio_real::sync::Semaphore;
@@ -68,7 +68,7 @@ impl Handler for Script {
                     std::future::pending().await
                 }
                 PANIC => panic!("deliberate handler panic"),
-                HUGE => Bytes::from(vec![0; BODY_BYTES_MAX + 1]),
+                HUGE => Bytes::from(vec![0; REPLY_BYTES_MAX + 1]),
                 _ => body,
             }
         })

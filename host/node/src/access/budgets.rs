@@ -35,10 +35,10 @@ pub fn of_call(access: &AccessControl, call: &Call) -> Vec<Arc<Meter>> {
 }
 
 /// Deducts `units` from either all of the meters or none.
-pub async fn admit(meters: &[Arc<Meter>], units: u64) -> Result<(), ErrorReply> {
+pub async fn admit(meters: &[Arc<Meter>], units: u64, may_wait: bool) -> Result<(), ErrorReply> {
     for (taken, meter) in meters.iter().enumerate() {
         let refund = |_: &ErrorReply| meters[..taken].iter().for_each(|it| it.refund(units));
-        meter.admit(units).await.inspect_err(refund)?;
+        meter.admit_or_defer(units, may_wait).await.inspect_err(refund)?;
     }
     Ok(())
 }

@@ -145,11 +145,7 @@ impl Meter {
     /// # Errors
     /// Returns `OverBudget` after [`BUDGET_WAIT`], without charging anything.
     pub async fn admit(&self, units: u64) -> Result<(), ErrorReply> {
-        let passes = match self.budget {
-            None => self.try_take(units).is_ok(),
-            Some(_) => self.line.try_lock().is_ok_and(|_first| self.try_take(units).is_ok()),
-        };
-        if passes {
+        if self.try_admit(units) {
             return Ok(());
         }
         let in_turn = async {
@@ -165,6 +161,22 @@ impl Meter {
             let wait = usage.wait(self.budget).unwrap_or_default();
             ErrorReply::OverBudget { wait_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX) }
         })
+    }
+
+    /// Takes `units` for one request if the bucket has units and no request is waiting.
+    fn try_admit(&self, units: u64) -> bool {
+        match self.budget {
+            None => self.try_take(units).is_ok(),
+            Some(_) => self.line.try_lock().is_ok_and(|_first| self.try_take(units).is_ok()),
+        }
+    }
+
+    /// Like [`Self::admit`] if `may_wait` is true. Otherwise returns `Deferred` instead of waiting.
+    pub async fn admit_or_defer(&self, units: u64, may_wait: bool) -> Result<(), ErrorReply> {
+        if may_wait {
+            return self.admit(units).await;
+        }
+        self.try_admit(units).then_some(()).ok_or(ErrorReply::Deferred)
     }
 
     /// Takes `units` for one request, or returns the time until the bucket has units.

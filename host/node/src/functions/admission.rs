@@ -116,6 +116,11 @@ impl AdmissionControl {
         }
     }
 
+    /// Admits `call` if its function is light. Otherwise has no effect.
+    pub fn admit_light(&self, executor: Executor, call: &Call) -> bool {
+        self.inner().rules.admit_light(Instant::now(), executor, (&call.component, &call.function))
+    }
+
     /// Records that `shard` received a request other than a function call.
     pub fn record_other_work(&self, shard: ShardId) {
         self.inner().rules.record_other_work(Instant::now(), Executor::apply(shard));

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
-use aspen_protocol::{ErrorReply, Incoming, NodeMetrics, Response, request};
+use aspen_protocol::{ErrorReply, Incoming, NodeMetrics, Request, Response, TypedRequest, request};
 use bytes::Bytes;
 
 use crate::access::{AccessControl, Sender, audit, budgets};
@@ -36,20 +36,50 @@ impl Features {
     }
 }
 
-/// Executes a request. Large, rarely used futures are boxed to keep this one small.
+/// Executes a batch of requests and returns the result of each, or their common error. `may_wait`
+/// is true if the client sent only one request.
 pub async fn dispatch(
     features: &Features,
     sender: &Sender<'_>,
-    request: Incoming,
+    requests: Vec<Request>,
+    may_wait: bool,
     waits: &mut Waits,
+) -> Result<Vec<Result<Response, ErrorReply>>, ErrorReply> {
+    fn responses<R: TypedRequest>(
+        replies: Vec<Result<R::Reply, ErrorReply>>,
+    ) -> Vec<Result<Response, ErrorReply>> {
+        replies.into_iter().map(|reply| reply.map(R::response)).collect()
+    }
+    // Decoding has checked that a batch holds only gets, only writes, or one other request.
+    let (mut gets, mut writes) = (vec![], vec![]);
+    for request in requests {
+        match request.into() {
+            Incoming::Get(it, _) => gets.push(it),
+            Incoming::Write(it, _) => writes.push(it),
+            other => return Ok(vec![Box::pin(dispatch_one(features, sender, other)).await]),
+        }
+    }
+    Ok(match writes.first() {
+        Some(&request::Write { shard, .. }) => responses::<request::Write>(
+            writes::write(&features.runner, sender, (shard, writes), may_wait, waits).await?,
+        ),
+        None => responses::<request::Get>(reads::get_batch(&features.node, gets, may_wait).await?),
+    })
+}
+
+/// Executes a request that is never batched. Large futures are boxed to keep this one small.
+async fn dispatch_one(
+    features: &Features,
+    sender: &Sender<'_>,
+    request: Incoming,
 ) -> Result<Response, ErrorReply> {
     use Incoming::*;
     let Features { node, access, runner, attempts, watch_lag, .. } = features;
     let from = sender.origin.id;
     Ok(match request {
-        Write(it, reply) => reply(writes::write(runner, sender, it, waits).await?),
+        #[expect(clippy::unreachable, reason = "`dispatch` handles these")]
+        Write(..) | Get(..) => unreachable!(),
         CrossShard(it, reply) => reply(Box::pin(run_transaction(features, sender, it)).await?),
-        Get(it, reply) => reply(reads::get(node, it).await?),
         Scan(it, reply) => reply(reads::scan(node, it).await?),
         OpenView(it, reply) => reply(Box::pin(reads::open_view(node, it, sender.viewer())).await?),
         OpenHistorical(it, reply) => {

@@ -87,6 +87,7 @@ impl ShardedRaftNode {
             router,
             states,
             log,
+            cache: Default::default(),
             log_bytes_max: timing.log_bytes,
             raft,
             transport,
@@ -149,6 +150,11 @@ impl ShardedRaftNode {
     #[doc(hidden)]
     pub fn override_protocol(&self, version: u32) {
         self.features.protocol.store(version, Ordering::Relaxed);
+    }
+
+    /// Sets the memory limit, in bytes, of the record cache that all shards share. 0 disables it.
+    pub fn set_cache_size(&self, bytes: u64) {
+        self.local().opener().cache.resize(bytes);
     }
 
     /// Logs requests that take `limit` or longer, except watches, to `aspen_node::slow` at level

@@ -7,24 +7,27 @@
 //!
 //! Guarantees that a node that is shutting down rejects all requests, that clients can access only
 //! the audit log in the system group, that no client exceeds its permissions, and that every
-//! response and error passes through [`Redactor`].
+//! response and error passes through [`Redactor`]. The unit of work is a batch
+//! ([`aspen_protocol::batch`]); each of its requests is authorized, charged and answered
+//! separately.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use aspen_core::access::{AuditKind, Grant};
-use aspen_core::codec::{decode, encode};
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::codec::{append, encode};
 use aspen_core::entry::Command;
 use aspen_core::ids::{ShardId, Timestamp};
 use aspen_net::Origin;
 use aspen_protocol::audited::change_of;
 use aspen_protocol::authorize::authorize;
 use aspen_protocol::redact::Redactor;
-use aspen_protocol::{ErrorReply, Request, RequestKind, Response, ScanRequest, Timed, cost};
+use aspen_protocol::{ErrorReply, Request, RequestKind, Response, ScanRequest, Timed, batch, cost};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
-use tracing::Instrument;
+use tracing::{Instrument, Span};
 
 use crate::access;
 use crate::access::{KnownClient, Meter, Sender, administration, audit, audit_range, budgets};
@@ -36,194 +39,286 @@ use crate::node::dispatch::{Features, dispatch};
 use crate::placement::with_current_addresses;
 use crate::replication::LocalNode;
 
-/// Information collected while a request is handled.
-#[derive(Default)]
-struct RequestFacts {
-    bytes: usize,
+/// A batch that is being served.
+struct Batch<'a> {
+    features: &'a Features,
+    sender: Sender<'a>,
+    /// The latest timestamp that the client has seen.
+    time: Timestamp,
     shard: Option<ShardId>,
     is_mutation: bool,
-    /// Held until the response is built; see `access/grants.rs`.
-    client: Option<Arc<KnownClient>>,
-    /// The prefix meters that the request is charged to.
-    prefixes: Vec<Arc<Meter>>,
+    needs_list: bool,
+    /// True for a single request, which delays no other when it waits.
+    may_wait: bool,
+    begun: Instant,
     waits: Waits,
 }
 
-/// Handles one client request.
+/// One request of a batch.
+struct Slot<'a> {
+    kind: RequestKind,
+    /// The function's name, if slow requests are logged.
+    function: Option<String>,
+    span: Span,
+    redactor: Redactor<'a>,
+    /// The prefix meters that the request is charged to, or the reason it is not executed.
+    admitted: Result<Vec<Arc<Meter>>, ErrorReply>,
+}
+
+/// The result of each admitted request, or their common error.
+type Results = Result<Vec<Result<Response, ErrorReply>>, ErrorReply>;
+
+/// Handles a batch of client requests.
 pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
-    let mut facts = RequestFacts { bytes: body.len(), ..RequestFacts::default() };
-    let result = match decode::<Timed<Request>>(&body) {
-        Ok(request) => measured(features, origin, request, &mut facts).await,
-        Err(error) => Box::pin(malformed(features, origin, body.len(), error.to_string())).await,
+    let Timed { time, message: requests } = match batch::decode_requests(&body) {
+        Ok(batch) => batch,
+        Err(error) => return Box::pin(malformed(features, origin, body.len(), error)).await,
     };
-    if let Some(what) = result.as_ref().err().and_then(denial) {
-        audit::queue_denial(&features.access, AuditKind::Denial, origin, &what);
-    }
-    let message =
-        with_current_addresses(features.node.membership(), result.unwrap_or_else(Response::Error));
-    // The timestamp must cover everything in the response. The system group's time does not apply.
-    let shard = facts.shard.filter(|shard| *shard != ShardId::SYSTEM);
-    let replica = shard.and_then(|shard| features.node.replica(shard));
-    let time = replica.map_or(Timestamp::default(), |replica| replica.reader.entry_time());
-    let encoded = encode(&Timed { time, message: &message });
-    let Some(client) = &facts.client else { return encoded };
-    let units = cost::after(&message, encoded.len());
-    client.account.meter.charge(units);
-    facts.prefixes.iter().for_each(|meter| meter.charge(units));
-    if client.owner.is_admin() {
-        return encoded;
-    }
-    client.account.hold(encoded).unwrap_or_else(|| {
-        // The session stores a write's outcome, so the client can retry.
-        let error = if facts.is_mutation {
-            ErrorReply::OutcomeUnknown
-        } else {
-            ErrorReply::Unavailable {
-                reason: "this principal has too many unread responses".into(),
-            }
-        };
-        encode(&Timed { time, message: Response::Error(error) })
-    })
+    let (first, begun) = (&requests[0].0, Instant::now());
+    let needs_list = !access::is_about_node(first);
+    // The client is held until the response is built; see `access/grants.rs`.
+    let client = match identify(features, origin, needs_list).await {
+        Ok(client) => client,
+        Err(error) => {
+            let took = begun.elapsed();
+            requests.iter().for_each(|(it, _)| features.recorder.record(kind_of(it), None, took));
+            record_denial(features, origin, &error);
+            return reject(error);
+        }
+    };
+    let client = client.as_deref();
+    let grant = match client {
+        Some(client) => &client.grant,
+        None => &Grant::admin(),
+    };
+    let mut batch = Batch {
+        features,
+        sender: Sender { origin, grant, client },
+        time,
+        shard: first.shard(),
+        is_mutation: first.is_mutation(),
+        needs_list,
+        may_wait: requests.len() == 1,
+        begun,
+        waits: Waits { access: begun.elapsed(), ..Waits::default() },
+    };
+    let (slots, admitted) = batch.admit(requests).await;
+    let span = if batch.may_wait { slots[0].span.clone() } else { Span::none() };
+    let results = batch.execute(admitted).instrument(span).await;
+    let results = batch.recheck(results).await;
+    batch.respond(slots, results)
 }
 
-/// Handles a request and records its metrics and trace.
-async fn measured(
-    features: &Features,
+/// Returns the client that sent a batch, or `None` for a node, which has full access.
+async fn identify(
+    Features { node, access, .. }: &Features,
     origin: Origin,
-    Timed { time, message: request }: Timed<Request>,
-    facts: &mut RequestFacts,
-) -> Result<Response, ErrorReply> {
-    let (from, begun, shard, kind) =
-        (origin.id, Instant::now(), request.shard(), kind_of(&request));
-    (facts.shard, facts.is_mutation) = (shard, request.is_mutation());
-    let function = features.recorder.logs_slow().then(|| function_of(&request));
-    let span = span_of(from, kind, shard, &request);
-    let result = authorized(features, origin, time, request, facts).instrument(span.clone()).await;
-    let took = begun.elapsed();
-    span.in_scope(|| tracing::debug!(target: "aspen::request", ?took, "completed"));
-    features.recorder.record(kind, end_of(&result), took);
-    if let Some(function) = function
-        && kind != RequestKind::Watch
-        && features.recorder.is_slow(took)
-    {
-        SlowRequest { from, kind, shard, function }.log(took, &facts.waits);
+    needs_list: bool,
+) -> Result<Option<Arc<KnownClient>>, ErrorReply> {
+    if node.membership().is_trusted(origin.id) {
+        return Ok(None);
     }
-    result
-}
-
-/// Rejects a malformed request. It still counts against the budget, to limit flooding.
-async fn malformed(
-    features: &Features,
-    origin: Origin,
-    bytes: usize,
-    reason: String,
-) -> Result<Response, ErrorReply> {
-    if let Some(client) = features.access.grants.find(origin.id) {
-        client.account.meter.admit(1 + bytes as u64 / cost::UNIT_BYTES).await?;
-    }
-    Err(ErrorReply::Malformed { reason })
-}
-
-/// Returns the error message if the error is a permission denial.
-fn denial(error: &ErrorReply) -> Option<String> {
-    match error {
-        ErrorReply::Denied { needs } => Some(format!("missing permission {needs}")),
-        ErrorReply::NoPermission => Some("used an expired or revoked key".into()),
-        ErrorReply::Unsigned { name, .. } => Some(format!("missing signature for {name}")),
-        ErrorReply::JoinUsed => Some("reused an invitation".into()),
-        _ => None,
-    }
-}
-
-/// Handles a request subject to the client's permissions. Nodes have full access.
-async fn authorized(
-    features: &Features,
-    origin: Origin,
-    time: Timestamp,
-    mut request: Request,
-    facts: &mut RequestFacts,
-) -> Result<Response, ErrorReply> {
-    if features.node.membership().is_trusted(origin.id) {
-        access::stamp(&features.access, None, &mut request);
-        let sender = Sender { origin, grant: &Grant::admin(), client: None };
-        return audited(features, &sender, time, request, &mut facts.waits).await;
-    }
-    let (needs_list, mut since) = (!access::is_about_node(&request), Instant::now());
-    let known = if needs_list {
-        access::ensure_current(&features.access).await
+    if needs_list {
+        access::ensure_current(access).await?;
     } else {
-        access::try_refresh(&features.access).await;
-        Ok(())
-    };
-    add_elapsed(&mut facts.waits.access, &mut since);
-    known?;
-    let client: &KnownClient = facts.client.insert(access::allowed(&features.access, origin.id)?);
-    let KnownClient { grant, account, owner, .. } = client;
-    let units = cost::before(&request, facts.bytes);
-    let meter = if cost::is_upkeep(&request) { &account.upkeep } else { &account.meter };
-    meter.admit(units).await?;
-    authorize(grant, &request).map_err(|needs| {
-        account.denied.fetch_add(1, Ordering::Relaxed);
-        ErrorReply::Denied { needs }
-    })?;
-    access::stamp(&features.access, client.principal.get(), &mut request);
-    let prefixes = budgets::of_request(&features.access, &request);
-    budgets::admit(&prefixes, units).await.inspect_err(|_| meter.refund(units))?;
-    facts.prefixes = prefixes;
-    add_elapsed(&mut facts.waits.turn, &mut since);
-    let sender = Sender { origin, grant, client: Some(client) };
-    let redactor = Redactor::new(grant, sender.caller(), *owner, &request);
-    let mut result = audited(features, &sender, time, request, &mut facts.waits).await;
-    match &mut result {
-        Ok(response) => redactor.response(response),
-        Err(error) => redactor.error(error),
+        access::try_refresh(access).await;
     }
-    // Recheck permissions, which may have changed during a long request such as a watch, or while
-    // the machine was stalled. A write must fail with `OutcomeUnknown`, because any other error
-    // would imply that it was not applied.
-    let withheld = |error| if facts.is_mutation { ErrorReply::OutcomeUnknown } else { error };
-    access::check_not_expired(&features.node, client).map_err(withheld)?;
-    if needs_list && result.is_ok() {
-        access::ensure_current(&features.access).await.map_err(withheld)?;
-    }
-    result
+    access::allowed(access, origin.id).map(Some)
 }
 
-/// Handles a request, including the extra steps required for cluster changes.
-async fn audited(
-    features: &Features,
-    sender: &Sender<'_>,
-    time: Timestamp,
-    request: Request,
-    waits: &mut Waits,
-) -> Result<Response, ErrorReply> {
-    if features.node.is_stopping() {
-        return Err(ErrorReply::Unavailable { reason: "the node is shutting down".into() });
+impl<'a> Batch<'a> {
+    /// Returns a slot for each request, and the requests that may be executed.
+    async fn admit(&mut self, requests: Vec<(Request, usize)>) -> (Vec<Slot<'a>>, Vec<Request>) {
+        let (count, sender) = (requests.len(), &self.sender);
+        let (mut slots, mut accepted) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        let (mut since, mut deferred_bytes) = (Instant::now(), 0);
+        for (mut request, bytes) in requests {
+            let (kind, is_first) = (kind_of(&request), slots.is_empty());
+            let admitted = self.admit_one(&mut request, bytes, is_first).await;
+            let function = self.features.recorder.logs_slow().then(|| function_of(&request));
+            let span = span_of(sender.origin.id, kind, self.shard, &request);
+            let redactor = Redactor::new(sender.grant, sender.caller(), sender.owner(), &request);
+            match admitted {
+                Ok(_) => accepted.push(request),
+                Err(ErrorReply::Deferred) => deferred_bytes += bytes as u64,
+                Err(_) => {}
+            }
+            slots.push(Slot { kind, function, span, redactor, admitted });
+        }
+        // Otherwise one budget unit would pay for receiving a whole batch.
+        if let Some(client) = sender.client
+            && !matches!(slots[0].admitted, Err(ErrorReply::OverBudget { .. }))
+        {
+            client.account.meter.charge(deferred_bytes / cost::UNIT_BYTES);
+        }
+        add_elapsed(&mut self.waits.turn, &mut since);
+        (slots, accepted)
     }
-    if request.shard() == Some(ShardId::SYSTEM) {
-        return Box::pin(audit_range::serve(&features.node, &features.watch_lag, request)).await;
+
+    /// Checks a request's permissions and budgets. Returns the prefix meters that it is charged to.
+    async fn admit_one(
+        &self,
+        request: &mut Request,
+        bytes: usize,
+        is_first: bool,
+    ) -> Result<Vec<Arc<Meter>>, ErrorReply> {
+        let (access, mut prefixes) = (&self.features.access, vec![]);
+        access::stamp(access, self.sender.client.and_then(|it| it.principal.get()), request);
+        if let Some(KnownClient { grant, account, .. }) = self.sender.client {
+            let units = cost::before(request, bytes);
+            let meter = if cost::is_upkeep(request) { &account.upkeep } else { &account.meter };
+            // All requests of a batch need this budget, so the first delays none by waiting for it.
+            meter.admit_or_defer(units, is_first).await?;
+            if let Err(needs) = authorize(grant, request)
+                && (is_first || !is_injected(Bug::SharedPermission))
+            {
+                account.denied.fetch_add(1, Ordering::Relaxed);
+                return Err(ErrorReply::Denied { needs });
+            }
+            prefixes = budgets::of_request(access, request);
+            // A deferral is immediate, so refunding all requests would allow batches at any rate.
+            let refund = |_: &ErrorReply| {
+                if self.may_wait || !is_first {
+                    meter.refund(units);
+                }
+            };
+            budgets::admit(&prefixes, units, self.may_wait).await.inspect_err(refund)?;
+        }
+        if self.shard != Some(ShardId::SYSTEM) {
+            audit_range::check_reserved(request)?;
+        }
+        Ok(prefixes)
     }
-    audit_range::check_reserved(&request)?;
-    let change = change_of(&request);
-    if let Some(change) = &change {
-        let protocol = features.protocol.load(Ordering::Relaxed);
-        let before = administration::before(&features.access, sender, protocol, &request, change);
-        Box::pin(before).await.map_err(|error| match error {
-            // Only the audit event is in doubt; the change itself has not been proposed.
-            ErrorReply::OutcomeUnknown => crate::replication::system::silent(),
-            error => error,
-        })?;
+
+    /// Executes requests, including the extra steps required for cluster changes. Those changes and
+    /// requests to the system group are never batched.
+    async fn execute(&mut self, mut requests: Vec<Request>) -> Results {
+        let (features, sender) = (self.features, &self.sender);
+        let Features { node, access, watch_lag, .. } = features;
+        let Some(first) = requests.first() else { return Ok(vec![]) };
+        if node.is_stopping() {
+            return Err(ErrorReply::Unavailable { reason: "the node is shutting down".into() });
+        }
+        if self.shard == Some(ShardId::SYSTEM) {
+            let request = requests.swap_remove(0);
+            return Ok(vec![Box::pin(audit_range::serve(node, watch_lag, request)).await]);
+        }
+        let change = change_of(first);
+        if let Some(change) = &change {
+            let protocol = features.protocol.load(Ordering::Relaxed);
+            let before = administration::before(access, sender, protocol, first, change);
+            Box::pin(before).await.map_err(|error| match error {
+                // Only the audit event is in doubt; the change itself has not been proposed.
+                ErrorReply::OutcomeUnknown => crate::replication::system::silent(),
+                error => error,
+            })?;
+        }
+        follow(node, sender, first, self.time).await;
+        if let Some(shard) = requests.iter().find_map(competing_shard) {
+            features.runner.admission.record_other_work(shard);
+        }
+        let results = dispatch(features, sender, requests, self.may_wait, &mut self.waits).await;
+        if let Some(change) = &change {
+            let result = results.clone().and_then(|mut results| results.swap_remove(0));
+            Box::pin(administration::after(access, sender.origin, change, &result)).await;
+        }
+        results
     }
-    follow(&features.node, sender, &request, time).await;
-    if let Some(shard) = competing_shard(&request) {
-        features.runner.admission.record_other_work(shard);
+
+    /// Rechecks permissions, which may have changed during a long request such as a watch, or while
+    /// the machine was stalled.
+    async fn recheck(&self, results: Results) -> Results {
+        let Some(client) = self.sender.client else { return results };
+        // For a write, any other error would imply that it was not applied.
+        let withheld = |error| if self.is_mutation { ErrorReply::OutcomeUnknown } else { error };
+        access::check_not_expired(&self.features.node, client).map_err(withheld)?;
+        if self.needs_list && results.iter().flatten().any(Result::is_ok) {
+            access::ensure_current(&self.features.access).await.map_err(withheld)?;
+        }
+        results
     }
-    let result = dispatch(features, sender, request.into(), waits).await;
-    record_conflicts(&features.recorder, &result);
-    if let Some(change) = &change {
-        Box::pin(administration::after(&features.access, sender.origin, change, &result)).await;
+
+    /// Records, redacts, encodes and charges each response.
+    fn respond(&self, slots: Vec<Slot<'_>>, results: Results) -> Bytes {
+        let (node, took) = (&self.features.node, self.begun.elapsed());
+        // The timestamp must cover every response. The system group's time does not apply.
+        let shard = self.shard.filter(|shard| *shard != ShardId::SYSTEM);
+        let replica = shard.and_then(|shard| node.replica(shard));
+        let time = replica.map_or(Timestamp::default(), |replica| replica.reader.entry_time());
+        let (mut encoded, mut results) = (batch::begin(time), results.map(Vec::into_iter));
+        for slot in &slots {
+            let result = match (&slot.admitted, &mut results) {
+                (Err(error), _) => Err(error.clone()),
+                (_, Err(error)) => Err(error.clone()),
+                (Ok(_), Ok(results)) => results.next().expect("each request has a result"),
+            };
+            self.record(slot, &result, took);
+            let (mut response, start) = (result.unwrap_or_else(Response::Error), encoded.len());
+            slot.redactor.response(&mut response);
+            let response = with_current_addresses(node.membership(), response);
+            append(&mut encoded, &response);
+            if let Some(client) = self.sender.client {
+                let units = cost::after(&response, encoded.len() - start);
+                client.account.meter.charge(units);
+                slot.admitted.iter().flatten().for_each(|meter| meter.charge(units));
+            }
+        }
+        let Some(tenant) = self.sender.client.filter(|it| !it.owner.is_admin()) else {
+            return encoded.into();
+        };
+        tenant.account.hold(encoded.into()).unwrap_or_else(|| {
+            if self.is_mutation {
+                // The session stores a write's outcome, so the client can retry.
+                return reject(ErrorReply::OutcomeUnknown);
+            }
+            let reason = "this principal has too many unread responses".into();
+            reject(ErrorReply::Unavailable { reason })
+        })
     }
-    result
+
+    /// Adds a request to the metrics, the logs and, if it was denied, the audit log.
+    fn record(&self, slot: &Slot<'_>, result: &Result<Response, ErrorReply>, took: Duration) {
+        let (recorder, origin, kind) = (&self.features.recorder, self.sender.origin, slot.kind);
+        match result {
+            // The request is counted when the client sends it again.
+            Err(ErrorReply::Deferred) => return,
+            Err(error) => record_denial(self.features, origin, error),
+            Ok(_) => record_conflicts(recorder, result),
+        }
+        slot.span.in_scope(|| tracing::debug!(target: "aspen::request", ?took, "completed"));
+        recorder.record(kind, end_of(result), took);
+        if let Some(function) = &slot.function
+            && kind != RequestKind::Watch
+            && recorder.is_slow(took)
+        {
+            let (from, shard, function) = (origin.id, self.shard, function.clone());
+            SlowRequest { from, kind, shard, function }.log(took, &self.waits);
+        }
+    }
+}
+
+/// Encodes an error that applies to a whole batch. It must not contain any stored data.
+fn reject(error: ErrorReply) -> Bytes {
+    encode(&Timed { time: Timestamp::default(), message: Response::Error(error) })
+}
+
+/// Rejects a malformed batch. It still counts against the budget, to limit flooding.
+async fn malformed(features: &Features, origin: Origin, bytes: usize, error: ErrorReply) -> Bytes {
+    let Some(client) = features.access.grants.find(origin.id) else { return reject(error) };
+    let admitted = client.account.meter.admit(1 + bytes as u64 / cost::UNIT_BYTES).await;
+    reject(admitted.err().unwrap_or(error))
+}
+
+/// Adds an audit event if the error is a permission denial.
+fn record_denial(features: &Features, origin: Origin, error: &ErrorReply) {
+    let what = match error {
+        ErrorReply::Denied { needs } => format!("missing permission {needs}"),
+        ErrorReply::NoPermission => "used an expired or revoked key".into(),
+        ErrorReply::Unsigned { name, .. } => format!("missing signature for {name}"),
+        ErrorReply::JoinUsed => "reused an invitation".into(),
+        _ => return,
+    };
+    audit::queue_denial(&features.access, AuditKind::Denial, origin, &what);
 }
 
 /// Waits for the target shard's clock to reach the latest timestamp the client has seen.

@@ -7,49 +7,81 @@ use aspen_client::Record;
 use aspen_core::ids::{Revision, ViewId};
 use aspen_core::key::{Key, Value};
 use aspen_core::limits::{READ_BYTES_MAX, SCAN_ENTRIES_MAX, SCAN_PAGE_BYTES, TXN_OPS_MAX};
-use aspen_core::state::Header;
+use aspen_core::state::{Header, Resident};
 use aspen_core::two_phase::Locks;
 use aspen_core::view::{HostError, Item, Page, View};
 use aspen_protocol::request::Get;
 use aspen_protocol::{ErrorReply, ScanRequest, Validated};
-use bytes::Bytes;
 
-use crate::reads::validation::read_validated;
+use crate::limits::BATCH_READ_BYTES;
+use crate::reads::validation::{needs_tombstones, read_unlocked, read_validated, try_read};
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, local_replica};
 
+type GetResult = Result<Validated<(Revision, Vec<Option<Record>>)>, ErrorReply>;
+
 /// Reads keys at one revision.
-pub async fn get(
+pub async fn get(node: &LocalNode, get: Get) -> GetResult {
+    get_batch(node, vec![get], true).await?.swap_remove(0)
+}
+
+/// Serves gets of the same shard and consistency with one read index and one view. A get that a
+/// lock blocks is deferred, unless `may_wait` is true.
+pub async fn get_batch(
     node: &LocalNode,
-    Get { shard, keys, reads, consistency }: Get,
-) -> Result<Validated<(Revision, Vec<Option<Record>>)>, ErrorReply> {
-    let count = keys.len() + reads.len();
-    if count > TXN_OPS_MAX {
-        let reason = format!("request reads {count} keys; the limit is {TXN_OPS_MAX}");
-        return Err(ErrorReply::Invalid { reason });
-    }
+    gets: Vec<Get>,
+    may_wait: bool,
+) -> Result<Vec<GetResult>, ErrorReply> {
+    let Some(&Get { shard, consistency, .. }) = gets.first() else { return Ok(vec![]) };
     let replica = local_replica(node, shard)?;
     replica.ready(consistency).await?;
-    let asked = keys.clone();
-    let locked = move |locks: &Locks| asked.iter().find_map(|key| locks.writer(key));
-    let read = move |view: &dyn View, header: Header| {
-        let (mut records, mut bytes) = (Vec::with_capacity(keys.len()), 0);
-        for key in &keys {
-            let record = view.get(key)?;
-            bytes += key.as_bytes().len();
-            bytes += record.as_ref().map_or(0, |record| record.value.as_bytes().len());
-            if bytes > READ_BYTES_MAX {
-                let reason = format!("response exceeds {READ_BYTES_MAX} bytes; read fewer keys");
-                return Ok(Err(ErrorReply::Invalid { reason }));
-            }
-            records.push(record);
+    let needs_resident = gets.iter().flat_map(|get| &get.reads).any(needs_tombstones);
+    let read = move |view: &dyn View, resident: &Resident, header: Header| {
+        let (mut results, mut bytes) = (Vec::with_capacity(gets.len()), 0);
+        for Get { keys, reads, .. } in &gets {
+            let count = keys.len() + reads.len();
+            results.push(if count > TXN_OPS_MAX {
+                let reason = format!("request reads {count} keys; the limit is {TXN_OPS_MAX}");
+                Err(ErrorReply::Invalid { reason })
+            } else if bytes > BATCH_READ_BYTES {
+                Err(ErrorReply::Deferred)
+            } else {
+                let locked = |locks: &Locks| keys.iter().find_map(|key| locks.writer(key));
+                let read = || records(view, header, keys, &mut bytes);
+                match try_read((view, resident, header), reads, locked, read)? {
+                    Ok(Ok(result)) => result,
+                    Ok(Err(outcome)) => {
+                        bytes += outcome.len();
+                        Ok(Err(outcome))
+                    }
+                    Err(by) if may_wait => return Ok(Err(by)),
+                    Err(_) => Err(ErrorReply::Deferred),
+                }
+            });
         }
-        Ok(Ok((header.revision, records)))
+        Ok(Ok(results))
     };
-    match read_validated(node, &replica, reads, locked, read).await? {
-        Ok(records) => records.map(Ok),
-        Err(outcome) => Ok(Err(outcome)),
+    read_unlocked(node, &replica, needs_resident, read).await
+}
+
+/// Reads the keys of one get, and adds their size to `bytes`.
+fn records(
+    view: &dyn View,
+    header: Header,
+    keys: &[Key],
+    bytes: &mut usize,
+) -> Result<GetResult, HostError> {
+    let (mut records, limit) = (Vec::with_capacity(keys.len()), *bytes + READ_BYTES_MAX);
+    for key in keys {
+        let record = view.get(key)?;
+        *bytes += key.as_bytes().len() + record.as_ref().map_or(0, |it| it.value.as_bytes().len());
+        if *bytes > limit {
+            let reason = format!("response exceeds {READ_BYTES_MAX} bytes; read fewer keys");
+            return Ok(Err(ErrorReply::Invalid { reason }));
+        }
+        records.push(record);
     }
+    Ok(Ok(Ok((header.revision, records))))
 }
 
 /// Reads one page of a range.
@@ -91,14 +123,14 @@ fn page(view: &dyn View, request: &ScanRequest) -> Result<(Vec<Item>, bool), Hos
     let (mut items, mut bytes, mut more) = (vec![], 0, false);
     view.scan(&request.range, request.reverse, &mut |key, mut record| {
         if request.keys_only {
-            record.value = Value::new(Bytes::new()).expect("an empty value is allowed");
+            record.value = Value::new([]).expect("an empty value is allowed");
         }
         bytes += key.len() + record.value.as_bytes().len();
         if items.len() >= limit || (bytes > bytes_max && !items.is_empty()) {
             more = true;
             return false;
         }
-        let key = Key::new(Bytes::copy_from_slice(key)).expect("stored keys are within the limit");
+        let key = Key::new(key).expect("stored keys are within the limit");
         items.push(Item { key, record });
         true
     })?;

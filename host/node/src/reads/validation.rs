@@ -3,6 +3,8 @@
 //! Guarantees that a result is returned only if the earlier reads are valid at its revision, and
 //! that no key is read while a cross-shard transaction has it write-locked.
 
+use std::sync::Arc;
+
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::encode;
 use aspen_core::entry::Outcome;
@@ -26,33 +28,45 @@ pub async fn read_validated<T: Send + 'static>(
     node: &LocalNode,
     replica: &Replica,
     reads: Vec<Read>,
-    locked: impl Fn(&Locks) -> Option<TxnId> + Clone + Send + 'static,
-    read: impl Fn(&dyn View, Header) -> Result<T, HostError> + Clone + Send + 'static,
+    locked: impl Fn(&Locks) -> Option<TxnId> + Sync + Send + 'static,
+    read: impl Fn(&dyn View, Header) -> Result<T, HostError> + Sync + Send + 'static,
 ) -> Result<Validated<T>, ErrorReply> {
-    let until = Instant::now() + LOCKED_WAIT;
-    // Only the apply worker has the tombstones and locks.
-    let mut needs_apply_worker = reads.iter().any(needs_tombstones);
-    loop {
-        if !needs_apply_worker {
-            let resident = Resident::default();
-            let answer = replica.reader.read(|view, header| match header.prepared {
-                0 => read_if_valid(view, &resident, header, &reads, &read).map(Some),
-                _ => Ok(None),
-            });
-            if let Some(answer) = answer.map_err(failed)? {
-                return Ok(answer);
-            }
+    let needs_resident = reads.iter().any(needs_tombstones);
+    let read = move |view: &dyn View, resident: &Resident, header: Header| {
+        try_read((view, resident, header), &reads, &locked, || read(view, header))
+    };
+    read_unlocked(node, replica, needs_resident, read).await
+}
+
+/// A result, or the cross-shard transaction that blocks it.
+type Unlocked<T> = Result<T, TxnId>;
+
+/// Runs `read` until no lock blocks it. It sees the real memory-resident state if `needs_resident`
+/// is true or the shard has locks, and an empty one otherwise.
+pub async fn read_unlocked<T: Send + 'static>(
+    node: &LocalNode,
+    replica: &Replica,
+    needs_resident: bool,
+    read: impl Fn(&dyn View, &Resident, Header) -> Result<Unlocked<T>, HostError>
+    + Send
+    + Sync
+    + 'static,
+) -> Result<T, ErrorReply> {
+    if !needs_resident {
+        let answer = replica.reader.read_cached(|view, header| match header.prepared {
+            0 => read(view, &Resident::default(), header).map(Result::ok),
+            _ => Ok(None),
+        });
+        if let Some(answer) = answer.map_err(failed)? {
+            return Ok(answer);
         }
-        needs_apply_worker = true;
-        let (reads, read, locked) = (reads.clone(), read.clone(), locked.clone());
-        let inspect = move |view: &dyn View, resident: &Resident, header: Header| {
-            let locks = &resident.locks;
-            match locks.blocks_reads(&reads).or_else(|| locked(locks)) {
-                Some(by) if !is_injected(Bug::IgnoreLocks) => Ok(Err(by)),
-                _ => read_if_valid(view, resident, header, &reads, &read).map(Ok),
-            }
-        };
-        match replica.reader.inspect(inspect).await.map_err(failed)? {
+    }
+    // Only the apply worker has the tombstones and locks.
+    let (until, read) = (Instant::now() + LOCKED_WAIT, Arc::new(read));
+    loop {
+        let read = read.clone();
+        let answer = replica.reader.inspect(move |view, all, header| read(view, all, header));
+        match answer.await.map_err(failed)? {
             Ok(answer) => return Ok(answer),
             Err(by) => Box::pin(wait_for(node, replica, by, until)).await?,
         }
@@ -60,26 +74,27 @@ pub async fn read_validated<T: Send + 'static>(
 }
 
 /// Returns true if validating a read requires the tombstones of deleted keys.
-fn needs_tombstones(read: &Read) -> bool {
+pub fn needs_tombstones(read: &Read) -> bool {
     match read {
         Read::Range { .. } | Read::Key { expected: Expectation::UnchangedSince(_), .. } => true,
         Read::Key { .. } => false,
     }
 }
 
-fn read_if_valid<T>(
-    view: &dyn View,
-    resident: &Resident,
-    header: Header,
+/// Runs `read` if no lock blocks it and the earlier `reads` are still valid.
+pub fn try_read<T>(
+    (view, resident, header): (&dyn View, &Resident, Header),
     reads: &[Read],
-    read: &impl Fn(&dyn View, Header) -> Result<T, HostError>,
-) -> Result<Validated<T>, HostError> {
-    match aspen_core::apply::check_reads(view, resident, &header, reads)? {
-        Ok(conflicts) if conflicts.is_empty() => read(view, header).map(Ok),
-        Ok(conflicts) => {
-            let outcome = Outcome::Conflict { revision: header.revision, conflicts };
-            Ok(Err(encode(&outcome)))
-        }
-        Err(refusal) => Ok(Err(encode(&Outcome::Refused(refusal)))),
+    locked: impl FnOnce(&Locks) -> Option<TxnId>,
+    read: impl FnOnce() -> Result<T, HostError>,
+) -> Result<Unlocked<Validated<T>>, HostError> {
+    let by = resident.locks.blocks_reads(reads).or_else(|| locked(&resident.locks));
+    if let Some(by) = by.filter(|_| !is_injected(Bug::IgnoreLocks)) {
+        return Ok(Err(by));
     }
+    Ok(Ok(match aspen_core::apply::check_reads(view, resident, &header, reads)? {
+        Ok(conflicts) if conflicts.is_empty() => Ok(read()?),
+        Ok(conflicts) => Err(encode(&Outcome::Conflict { revision: header.revision, conflicts })),
+        Err(refusal) => Err(encode(&Outcome::Refused(refusal))),
+    }))
 }

@@ -6,22 +6,22 @@
 //! ```
 //!
 //! Guarantees that a lone entry is proposed immediately, that no entry waits for a timer or another
-//! batch, and that each caller gets its own entry's outcome. Each batch has a dedicated task,
+//! batch, and that each caller gets its own outcomes. Each batch has a dedicated task,
 //! because any caller may be canceled. Out of scope: batch encoding (`aspen_core::entry`).
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use aspen_core::bug::{Bug, is_injected};
-use aspen_core::entry::encode_batch;
+use aspen_core::entry::EntryBatch;
 use aspen_core::ids::LogIndex;
-use aspen_core::limits::PROPOSAL_ENTRIES_MAX;
+use aspen_core::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
 use aspen_store::{Proposal, Raft};
 use bytes::Bytes;
 use openraft::errors::{ClientWriteError, RaftError};
 use tokio::sync::oneshot;
 
-use crate::limits::{PROPOSAL_BYTES_MAX, WRITE_WAIT};
+use crate::limits::WRITE_WAIT;
 use crate::replica::error::ReplicaError;
 
 /// A replica's proposal batches. Clones share the same queue.
@@ -39,18 +39,22 @@ struct Queue {
 
 #[derive(Default)]
 struct Batch {
-    entries: Vec<Bytes>,
-    callers: Vec<OutcomeSender>,
-    bytes: usize,
+    entries: EntryBatch,
+    /// Each caller, with the number of its entries.
+    callers: Vec<(OutcomeSender, usize)>,
 }
 
-type OutcomeSender = oneshot::Sender<Result<Bytes, ReplicaError>>;
+type OutcomeSender = oneshot::Sender<Result<Vec<Bytes>, ReplicaError>>;
 
 impl Batches {
-    /// Proposes an encoded entry and waits for its encoded outcome.
-    pub async fn propose(&self, raft: &Raft, entry: Bytes) -> Result<Bytes, ReplicaError> {
+    /// Proposes entries and waits for their encoded outcomes.
+    pub async fn propose(
+        &self,
+        raft: &Raft,
+        entries: &EntryBatch,
+    ) -> Result<Vec<Bytes>, ReplicaError> {
         let (caller, outcome) = oneshot::channel();
-        let begun = self.queue().add(entry, caller);
+        let begun = self.queue().add(entries, caller);
         if let Some(in_flight) = begun {
             tokio::spawn(self.clone().propose_first(raft.clone(), in_flight == 1));
         }
@@ -62,25 +66,21 @@ impl Batches {
         if !is_alone {
             yield_to_requests().await;
         }
-        let Some(Batch { entries, mut callers, .. }) = self.queue().waiting.pop_front() else {
+        let Some(Batch { entries, callers }) = self.queue().waiting.pop_front() else {
             return;
         };
-        let written = raft_write(&raft, encode_batch(&entries)).await;
+        let written = raft_write(&raft, entries.finish()).await;
         self.queue().in_flight -= 1;
-        if is_injected(Bug::MixedBatch) {
-            callers.reverse();
-        }
-        // A caller may have been canceled.
-        match written {
-            Ok((_, outcomes)) => {
-                callers
-                    .into_iter()
-                    .zip(outcomes)
-                    .for_each(|(caller, it)| drop(caller.send(Ok(it))));
+        let mut outcomes = written.map(|(_, mut outcomes)| {
+            if is_injected(Bug::MixedBatch) {
+                outcomes.reverse();
             }
-            Err(error) => {
-                callers.into_iter().for_each(|caller| drop(caller.send(Err(error.clone()))))
-            }
+            outcomes.into_iter()
+        });
+        for (caller, count) in callers {
+            let own = outcomes.as_mut().map(|all| all.take(count).collect());
+            // The caller may have been canceled.
+            drop(caller.send(own.map_err(|error| error.clone())));
         }
     }
 
@@ -90,11 +90,11 @@ impl Batches {
 }
 
 impl Queue {
-    /// Adds an entry to the last batch, or starts a new batch and returns the number in flight.
-    fn add(&mut self, entry: Bytes, caller: OutcomeSender) -> Option<usize> {
+    /// Adds entries to the last batch, or starts a new batch and returns the number in flight.
+    fn add(&mut self, entries: &EntryBatch, caller: OutcomeSender) -> Option<usize> {
         let has_capacity = |batch: &Batch| {
-            batch.entries.len() < PROPOSAL_ENTRIES_MAX
-                && batch.bytes + entry.len() <= PROPOSAL_BYTES_MAX
+            batch.entries.weight() + entries.weight() <= BATCH_OPERATIONS_MAX
+                && batch.entries.bytes() + entries.bytes() <= BATCH_BYTES_MAX
         };
         let begins = !self.waiting.back().is_some_and(has_capacity);
         if begins {
@@ -102,9 +102,8 @@ impl Queue {
             self.in_flight += 1;
         }
         let batch = self.waiting.back_mut()?;
-        batch.bytes += entry.len();
-        batch.entries.push(entry);
-        batch.callers.push(caller);
+        batch.entries.merge(entries);
+        batch.callers.push((caller, entries.count()));
         begins.then_some(self.in_flight)
     }
 }
@@ -137,17 +136,29 @@ pub async fn raft_write(raft: &Raft, bytes: Bytes) -> Result<(LogIndex, Vec<Byte
 
 #[cfg(test)]
 mod tests {
+    use aspen_core::entry::{Command, Entry};
+    use aspen_core::ids::{Caller, Timestamp};
+    use aspen_core::key::{Key, Value};
+    use aspen_core::transaction::{Transact, WriteOp};
+
     use super::*;
 
+    fn put(bytes: usize) -> EntryBatch {
+        let write = WriteOp::set(Key::first(), Value::new(vec![0; bytes]).unwrap());
+        let command = Command::Transact(Transact::writes([write]));
+        let (stamp, caller, mut batch) = (Timestamp::new(1), Caller::LOCAL, EntryBatch::default());
+        batch.push(&Entry { stamp, seed: 0, caller, tenant: None, request: None, command });
+        batch
+    }
+
     #[test]
-    fn batches_are_bounded_in_entries_and_bytes() {
+    fn batch_is_bounded_by_count_and_size() {
         let mut queue = Queue::default();
-        let small = std::iter::repeat_n(10, PROPOSAL_ENTRIES_MAX + 1);
-        let sizes = small.chain([PROPOSAL_BYTES_MAX - 10, 1, PROPOSAL_BYTES_MAX + 1, 1]);
-        let begun: Vec<usize> = sizes
-            .filter_map(|bytes| queue.add(vec![0; bytes].into(), oneshot::channel().0))
-            .collect();
-        let entries: Vec<usize> = queue.waiting.iter().map(|batch| batch.entries.len()).collect();
-        assert_eq!((entries, begun), (vec![PROPOSAL_ENTRIES_MAX, 2, 1, 1, 1], vec![1, 2, 3, 4, 5]));
+        let small = std::iter::repeat_n(10, BATCH_OPERATIONS_MAX + 1);
+        let sizes = small.chain([BATCH_BYTES_MAX - 200, 200, BATCH_BYTES_MAX + 1, 1]);
+        let begun: Vec<_> =
+            sizes.filter_map(|bytes| queue.add(&put(bytes), oneshot::channel().0)).collect();
+        let entries: Vec<_> = queue.waiting.iter().map(|batch| batch.entries.count()).collect();
+        assert_eq!((entries, begun), (vec![BATCH_OPERATIONS_MAX, 2, 1, 1, 1], vec![1, 2, 3, 4, 5]));
     }
 }

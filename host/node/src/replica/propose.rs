@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use aspen_core::codec::encode;
-use aspen_core::entry::{Command, Entry};
+use aspen_core::entry::{Command, Entry, EntryBatch};
 use aspen_core::ids::{Caller, LogIndex, RequestId, Timestamp};
 use bytes::Bytes;
 
@@ -62,9 +62,9 @@ impl Replica {
         Ok((index, outcomes.pop().ok_or(ReplicaError::Unknown)?))
     }
 
-    /// Like [`Self::propose`], but batched with concurrent proposals.
-    pub async fn propose_batched(&self, entry: Bytes) -> Result<Bytes, ReplicaError> {
+    /// Like [`Self::propose`], for entries that may share a log index with concurrent proposals.
+    pub async fn propose_batched(&self, entries: &EntryBatch) -> Result<Vec<Bytes>, ReplicaError> {
         self.resume().await?;
-        self.batches.propose(&self.raft, entry).await
+        self.batches.propose(&self.raft, entries).await
     }
 }

@@ -115,7 +115,8 @@ impl Watchers {
                 let waiting = self.waiting();
                 (waiting.through, waiting.pause)
             };
-            if let Some(pause) = pause {
+            // Even a sleep of zero length lasts until the timer's next millisecond.
+            if let Some(pause) = pause.filter(|pause| *pause > Instant::now()) {
                 sleep(pause.saturating_duration_since(Instant::now())).await;
             }
             reader.beyond(through).await;

@@ -11,7 +11,7 @@ use aspen_core::function::Call;
 use aspen_core::ids::{Fuel, ShardId};
 use aspen_core::placement::ShardRouter;
 use aspen_functions::WasmFunctions;
-use aspen_store::{Log, Runtime, StateConfig, StateMachine};
+use aspen_store::{Log, RecordCache, Runtime, StateConfig, StateMachine};
 use openraft::Config;
 use openraft::async_runtime::AsyncRuntime;
 use snafu::ResultExt;
@@ -35,6 +35,7 @@ pub struct ReplicaOpener {
     /// Directory of the shards' states.
     pub states: PathBuf,
     pub log: Log,
+    pub cache: RecordCache,
     /// The total log size limit for all shards, in addition to the allowance for state size.
     pub log_bytes_max: u64,
     pub raft: Arc<Config>,
@@ -82,6 +83,7 @@ impl ReplicaOpener {
             },
             identity: self.identity.store(),
             purged: log.purged(),
+            cache: self.cache.clone(),
         };
         let (functions, throttle) = (self.functions.clone(), self.log.throttle());
         let permit = self.open_permits.acquire().await.expect("the semaphore is never closed");

@@ -14,6 +14,7 @@ use aspen_core::ids::{LogIndex, Timestamp};
 use aspen_core::state::State;
 use aspen_core::two_phase::{Decide, FunctionRun};
 use aspen_core::view::HostError;
+use bytes::BytesMut;
 use openraft::storage::EntryResponder;
 use tokio::sync::mpsc;
 
@@ -68,7 +69,8 @@ impl ApplyWorker {
         {
             last = Some(entry.log_id);
             count += weight(&entry);
-            let (outcomes, verify) = self.apply_one(entry).map_err(|fault| (last, fault))?;
+            let (outcomes, verify) =
+                self.apply_one(entry, responder.is_some()).map_err(|fault| (last, fault))?;
             replies.extend(responder.map(|responder| (responder, outcomes)));
             if let Some(index) = verify {
                 self.verify(index).map_err(|fault| (last, fault))?;
@@ -88,14 +90,20 @@ impl ApplyWorker {
         Ok(())
     }
 
-    /// Applies an entry. Returns its outcomes, and its index if it requests a state hash.
+    /// Applies an entry. Returns its outcomes if a proposer awaits them, and its index if it
+    /// requests a state hash.
     fn apply_one(
         &mut self,
         entry: RaftEntry,
+        is_awaited: bool,
     ) -> Result<(EncodedOutcomes, Option<LogIndex>), HostError> {
         let (index, mut begun) = (LogIndex::new(entry.log_id.index), Instant::now());
         let (shard, calls) = (self.shared.owner.shard, &self.shared.calls);
-        let (mut outcomes, mut verify) = (Vec::with_capacity(weight(&entry)), None);
+        let count = weight(&entry);
+        let awaited = if is_awaited { count } else { 0 };
+        let (mut outcomes, mut verify) = (Vec::with_capacity(awaited), None);
+        // Large enough for the outcomes of plain writes.
+        let mut buffer = BytesMut::with_capacity(24 * awaited);
         let each = |state: &BufferedState, entry: Entry, AppliedEntry { outcome, called }| {
             if let Some(id) = entry.request {
                 let entry = index.get();
@@ -106,11 +114,14 @@ impl ApplyWorker {
             }
             let now = Instant::now();
             record_call(calls, now - begun, (index, state.header().clock), entry, called);
-            outcomes.push(outcome);
+            if is_awaited {
+                buffer.extend_from_slice(&outcome);
+                outcomes.push(buffer.split().freeze());
+            }
             begun = now;
         };
         apply_entry(&mut self.state, &*self.functions, shard, self.router, entry, each)?;
-        self.shared.batched.fetch_add(outcomes.len().saturating_sub(1) as u64, Ordering::Relaxed);
+        self.shared.batched.fetch_add(count as u64 - 1, Ordering::Relaxed);
         Ok((EncodedOutcomes(outcomes), verify))
     }
 }

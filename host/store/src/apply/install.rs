@@ -23,11 +23,12 @@ impl ApplyWorker {
         snapshot_due.made(snapshot_due.begun());
         let (mut state, file) = (opened.state, opened.file);
         state.set_pins(snapshots.pins());
-        let next = LiveState::new(file.clone(), &state, snapshots.last());
+        let next = LiveState::new(file.clone(), &state, snapshots.last(), &lock(live).cache);
         let buffered = BufferedState::new(&mut state, live.clone());
         let buffered = buffered.map_err(StateFileError::into_sqlite);
         let path = &file.path;
         self.state = buffered.context(StateStorageSnafu { what: "opening", path })?;
+        self.state.cache = next.cache.clone();
         *lock(live) = next;
         self.shared.changed.notify_one();
         self.shared.close_idle();

@@ -21,7 +21,7 @@ use super::snapshot_builder::SnapshotBuilder;
 use super::verifier::Verifier;
 use super::worker::ApplyWorker;
 use super::worker_handle::WorkerHandle;
-use crate::buffer::{BufferedState, Flusher, LiveState};
+use crate::buffer::{BufferedState, Flusher, LiveState, RecordCache};
 use crate::error::{FileSnafu, Identity, StateStorageSnafu, StoreError};
 use crate::limits::{
     APPLY_REQUEST_BYTES_MAX, APPLY_REQUEST_ENTRIES_MAX, APPLY_REQUESTS_MAX, MEMTABLE_BYTES_MAX,
@@ -53,6 +53,8 @@ pub struct StateConfig {
     /// The last purged log entry ([`crate::ShardLog::purged`]). A state that ends before this entry
     /// is considered lost.
     pub purged: Option<LogId>,
+    /// The node's record cache.
+    pub cache: RecordCache,
 }
 
 /// The state machine of one shard.
@@ -78,14 +80,14 @@ impl StateMachine {
         throttle: IoThrottle,
         memtable_bytes_max: usize,
     ) -> Result<(StateMachine, StateReader), StoreError> {
-        let StateConfig { dir, shard, router, identity, purged } = config;
+        let StateConfig { dir, shard, router, identity, purged, cache } = config;
         let what = "creating directory";
         std::fs::create_dir_all(&dir).context(FileSnafu { what, path: &dir })?;
         let owner = Owner { identity, shard };
         let snapshots = Snapshots::open(&dir)?;
         let opened = recover(&dir, &owner, purged, &snapshots)?;
         let mut file = opened.state;
-        let live = LiveState::new(opened.file, &file, snapshots.last());
+        let live = LiveState::new(opened.file, &file, snapshots.last(), &cache);
         let live = Arc::new(Mutex::new(live));
         let state = BufferedState::new(&mut file, live.clone());
         let state = state.map_err(StateFileError::into_sqlite);

@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use aspen_core::change::ChangeSet;
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::change::{Change, ChangeSet};
 use aspen_core::digest::Digest;
 use aspen_core::ids::{ComponentHash, Name};
 use aspen_core::key::{Key, KeyRange};
@@ -23,9 +24,8 @@ use rusqlite::Connection;
 
 use super::live_state::LiveState;
 use super::overlay::{OverlayView, find};
-use crate::limits::{
-    ALIAS_CACHE_MAX, BATCH_CACHE_BYTES_MAX, CHANGE_ROW_BYTES, RECORD_OVERHEAD_BYTES,
-};
+use super::record_cache::RecordCache;
+use crate::limits::{ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, RECORD_OVERHEAD_BYTES};
 use crate::memtable::{ChangeBatch, ChangeBatches, Memtable, Memtables};
 use crate::state::{self, Flush, Progress, SqliteState, SqliteView, StateFileError};
 use crate::sync::lock;
@@ -45,8 +45,10 @@ pub struct BufferedState {
     digests: Vec<(u64, Digest)>,
     /// The memtables that hold the writes of earlier batches.
     below: Memtables,
-    /// Caches this batch's file reads, since a key is read by the function and again at commit.
-    read: RefCell<ReadCache>,
+    /// Must be the same handle as the live state's.
+    pub cache: RecordCache,
+    /// The allocation of the previous change set.
+    change_buffer: Vec<Change>,
     /// Aliases as of this batch.
     names: RefCell<BTreeMap<Name, Arc<Alias>>>,
     progress: Progress,
@@ -56,18 +58,13 @@ pub struct BufferedState {
     unwritten_change_bytes: usize,
 }
 
-#[derive(Default)]
-struct ReadCache {
-    records: BTreeMap<Key, Option<Record>>,
-    bytes: usize,
-}
-
 impl BufferedState {
     /// Opens the state that `file` holds.
     pub fn new(
         file: &mut SqliteState,
         live: Arc<Mutex<LiveState>>,
     ) -> Result<Self, StateFileError> {
+        let cache = lock(&live).cache.clone();
         Ok(Self {
             live,
             db: state::open_for_apply(file.path())?,
@@ -77,7 +74,8 @@ impl BufferedState {
             open_changes: ChangeBatch::default(),
             digests: vec![],
             below: Memtables::default(),
-            read: RefCell::default(),
+            cache,
+            change_buffer: vec![],
             names: RefCell::default(),
             progress: file.progress(),
             membership: file.membership().clone(),
@@ -118,7 +116,7 @@ impl BufferedState {
 
     /// Accounts for the memory of an outcome that a session may retain.
     pub fn count_outcome(&mut self, bytes: usize) {
-        self.unwritten_bytes += bytes + RECORD_OVERHEAD_BYTES;
+        self.unwritten_bytes += bytes;
     }
 
     /// Records that `log_id` is applied, along with any membership change.
@@ -132,7 +130,6 @@ impl BufferedState {
 
     /// Commits a batch, making its changes visible.
     pub fn commit(&mut self) -> Result<(), HostError> {
-        self.read.take();
         if self.is_reading.take() {
             let end = self.db.prepare_cached("COMMIT").and_then(|mut end| end.execute([]));
             end.map_err(|error| HostError::new("committing a batch", error))?;
@@ -178,33 +175,22 @@ impl BufferedState {
     }
 
     fn overlay(&self) -> Result<OverlayView<'_>, HostError> {
-        let db = self.file()?;
-        Ok(OverlayView { batch: Some(&self.batch), memtables: &self.below, db })
-    }
-}
-
-impl ReadCache {
-    fn keep(&mut self, key: &Key, record: &Option<Record>) {
-        let value = record.as_ref().map_or(0, |record| record.value.as_bytes().len());
-        self.bytes += key.as_bytes().len() + value + RECORD_OVERHEAD_BYTES;
-        if self.bytes <= BATCH_CACHE_BYTES_MAX {
-            self.records.insert(key.clone(), record.clone());
-        }
+        let db = Some(self.file()?);
+        Ok(OverlayView { batch: Some(&self.batch), memtables: &self.below, cache: None, db })
     }
 }
 
 impl View for BufferedState {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
+        if let Some(record) = self.cache.get(key) {
+            return Ok(Some(record));
+        }
         let memtables = std::iter::once(&self.batch).chain(self.below.newest_first());
         if let Some(record) = find(memtables, key) {
             return Ok(record.clone());
         }
-        if let Some(record) = self.read.borrow().records.get(key) {
-            return Ok(record.clone());
-        }
         let record = SqliteView(self.file()?).get(key)?;
-        self.read.borrow_mut().keep(key, &record);
-        Ok(record)
+        Ok(record.inspect(|record| self.cache.insert(key, record)))
     }
 
     fn scan(
@@ -254,12 +240,16 @@ impl State for BufferedState {
     fn set(&mut self, key: &Key, record: Record) -> Result<(), HostError> {
         let bytes = key.as_bytes().len() + record.value.as_bytes().len();
         self.unwritten_bytes += bytes + RECORD_OVERHEAD_BYTES;
+        self.cache.insert(key, &record);
         self.batch.records.insert(key.clone(), Some(record));
         Ok(())
     }
 
     fn remove(&mut self, key: &Key) -> Result<(), HostError> {
         self.unwritten_bytes += key.as_bytes().len() + RECORD_OVERHEAD_BYTES;
+        if !is_injected(Bug::StaleCache) {
+            self.cache.remove(key);
+        }
         self.batch.records.insert(key.clone(), None);
         Ok(())
     }
@@ -293,9 +283,16 @@ impl State for BufferedState {
 
     fn log_changes(&mut self, set: ChangeSet) {
         self.open_changes.push(&set);
+        self.change_buffer = set.changes;
+        self.change_buffer.clear();
+        self.change_buffer.shrink_to(16);
         if self.open_changes.bytes() >= CHANGE_ROW_BYTES {
             self.close_changes();
         }
+    }
+
+    fn change_buffer(&mut self) -> Vec<Change> {
+        std::mem::take(&mut self.change_buffer)
     }
 
     fn header(&self) -> Header {
@@ -316,20 +313,5 @@ impl State for BufferedState {
 
     fn view(&self) -> &dyn View {
         self
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn batch_read_cache_is_bounded() {
-        let mut cache = ReadCache::default();
-        let fitting = BATCH_CACHE_BYTES_MAX / (8 + RECORD_OVERHEAD_BYTES);
-        for number in 0..fitting + 10 {
-            cache.keep(&Key::try_from(format!("{number:08}").as_str()).unwrap(), &None);
-        }
-        assert_eq!(cache.records.len(), fitting);
     }
 }

@@ -19,6 +19,7 @@ use aspen_core::ids::Timestamp;
 use aspen_core::state::{ChangeLogStatus, Header, Resident};
 
 use super::digests::DigestRing;
+use super::record_cache::RecordCache;
 use crate::memtable::{ChangeBatches, ChangeTail, Memtable, Memtables};
 use crate::state::{Progress, SqliteState, StateBytes, StateFile};
 use crate::types::LogId;
@@ -33,6 +34,7 @@ pub struct LiveState {
     pub digests: DigestRing,
     /// The change sets that are not in the file.
     pub changes: ChangeTail,
+    pub cache: RecordCache,
     memtables: Memtables,
     /// The number of memtables being flushed. These are always the oldest ones.
     immutable: usize,
@@ -58,7 +60,12 @@ pub struct Status {
 
 impl LiveState {
     /// Creates the live state for a newly opened `file`.
-    pub fn new(file: StateFile, state: &SqliteState, snapshot: Option<LogId>) -> Self {
+    pub fn new(
+        file: StateFile,
+        state: &SqliteState,
+        snapshot: Option<LogId>,
+        cache: &RecordCache,
+    ) -> Self {
         let (Progress { header, applied }, next_due) = (state.progress(), state.next_due());
         let change_log = state.change_log();
         let status = Status { header, applied, snapshot, next_due, change_log, failed: None };
@@ -67,8 +74,8 @@ impl LiveState {
         let (changes, memtables, immutable) =
             (ChangeTail::new(header.clock), Memtables::default(), 0);
         let bytes = state.bytes();
-        let flushed = applied;
-        Self { file, status, bytes, digests, changes, memtables, immutable, flushed }
+        let (flushed, cache) = (applied, cache.for_new_state());
+        Self { file, status, bytes, digests, changes, cache, memtables, immutable, flushed }
     }
 
     /// Returns the last entry known to be flushed.

@@ -8,12 +8,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use aspen_core::ids::{ComponentHash, Name};
+use aspen_core::ids::{ComponentHash, Name, Revision};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::view::{Alias, Components, HostError, Record, View};
 use bytes::Bytes;
 use rusqlite::Connection;
 
+use super::record_cache::RecordCache;
 use crate::memtable::{Memtable, Memtables, MergeIterator};
 use crate::state::SqliteView;
 
@@ -22,11 +23,17 @@ pub struct OverlayView<'a> {
     /// The uncommitted batch, which takes precedence over the memtables.
     pub batch: Option<&'a Memtable>,
     pub memtables: &'a Memtables,
-    /// A connection in a transaction.
-    pub db: &'a Connection,
+    /// The record cache, and the revision of this view.
+    pub cache: Option<(&'a RecordCache, Revision)>,
+    /// A connection in a transaction. Without one, reads that need the file fail.
+    pub db: Option<&'a Connection>,
 }
 
 impl<'a> OverlayView<'a> {
+    fn file(&self) -> Result<SqliteView<'a>, HostError> {
+        self.db.map(SqliteView).ok_or_else(|| HostError::new("reading", "data is not in memory"))
+    }
+
     fn newest_first(&self) -> impl Iterator<Item = &'a Memtable> + use<'a> {
         self.batch.into_iter().chain(self.memtables.newest_first())
     }
@@ -42,9 +49,14 @@ pub fn find<'a>(
 
 impl View for OverlayView<'_> {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
+        if let Some((cache, revision)) = self.cache
+            && let Some(record) = cache.get(key).filter(|it| it.mod_revision <= revision)
+        {
+            return Ok(Some(record));
+        }
         match find(self.newest_first(), key) {
             Some(record) => Ok(record.clone()),
-            None => SqliteView(self.db).get(key),
+            None => self.file()?.get(key),
         }
     }
 
@@ -56,7 +68,7 @@ impl View for OverlayView<'_> {
     ) -> Result<(), HostError> {
         let mut above = MergeIterator::new(self.newest_first(), range, reverse).peekable();
         let mut continues = true;
-        SqliteView(self.db).scan(range, reverse, &mut |key, record| {
+        self.file()?.scan(range, reverse, &mut |key, record| {
             let is_due = |above: &Key| {
                 if reverse { above.as_bytes() >= key } else { above.as_bytes() <= key }
             };
@@ -88,27 +100,26 @@ impl Components for OverlayView<'_> {
     fn component(&self, hash: &ComponentHash) -> Result<Option<Bytes>, HostError> {
         match self.newest_first().find_map(|memtable| memtable.components.get(hash)) {
             Some(bytes) => Ok(bytes.clone()),
-            None => SqliteView(self.db).component(hash),
+            None => self.file()?.component(hash),
         }
     }
 
     fn has_component(&self, hash: &ComponentHash) -> Result<bool, HostError> {
         match self.newest_first().find_map(|memtable| memtable.components.get(hash)) {
             Some(bytes) => Ok(bytes.is_some()),
-            None => SqliteView(self.db).has_component(hash),
+            None => self.file()?.has_component(hash),
         }
     }
 
     fn alias(&self, name: &Name) -> Result<Option<Arc<Alias>>, HostError> {
         match self.newest_first().find_map(|memtable| memtable.aliases.get(name)) {
             Some(alias) => Ok(alias.clone()),
-            None => SqliteView(self.db).alias(name),
+            None => self.file()?.alias(name),
         }
     }
 
     fn aliases(&self) -> Result<Vec<(Name, Arc<Alias>)>, HostError> {
-        let mut aliases: BTreeMap<Name, Arc<Alias>> =
-            SqliteView(self.db).aliases()?.into_iter().collect();
+        let mut aliases: BTreeMap<Name, Arc<Alias>> = self.file()?.aliases()?.into_iter().collect();
         for memtable in self.memtables.oldest_first().chain(self.batch) {
             for (name, alias) in &memtable.aliases {
                 match alias {

@@ -45,7 +45,7 @@ impl PinnedView {
         read: impl FnOnce(&dyn View, Header) -> Result<R, HostError>,
     ) -> Result<R, HostError> {
         let transaction = lock(&self.transaction);
-        let view = OverlayView { batch: Some(&self.records), ..transaction.view() };
+        let view = OverlayView { batch: Some(&self.records), cache: None, ..transaction.view() };
         read(&view, self.header)
     }
 

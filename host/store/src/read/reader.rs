@@ -17,7 +17,7 @@ use aspen_core::view::{HostError, View};
 use openraft::async_runtime::AsyncRuntime;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::buffer::{BufferedState, Status};
+use crate::buffer::{BufferedState, OverlayView, Status};
 use crate::error::{StoreError, chain};
 use crate::limits::STATE_WASTE_BYTES_MAX;
 use crate::recovery::{self, Divergence};
@@ -46,6 +46,20 @@ impl StateReader {
         let result = read(&transaction.view(), transaction.header())?;
         self.shared.end_read(transaction)?;
         Ok(result)
+    }
+
+    /// Like [`Self::read`], but starts no SQLite transaction if all keys are in memory. Otherwise
+    /// `read` runs a second time, so it must propagate the view's errors and have no side effects.
+    pub fn read_cached<R>(
+        &self,
+        read: impl Fn(&dyn View, Header) -> Result<R, HostError>,
+    ) -> Result<R, HostError> {
+        let live = lock(&self.shared.live);
+        let (memtables, cache, header) = (live.memtables(), live.cache.clone(), live.status.header);
+        drop(live);
+        let cache = Some((&cache, header.revision));
+        let view = OverlayView { batch: None, memtables: &memtables, cache, db: None };
+        read(&view, header).or_else(|_| self.read(read))
     }
 
     /// Like [`Self::read`], but includes the memory-resident state. Runs between batches.

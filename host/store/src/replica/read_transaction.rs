@@ -10,7 +10,7 @@ use aspen_core::state::Header;
 use aspen_core::view::HostError;
 use rusqlite::Connection;
 
-use crate::buffer::{LiveState, OverlayView};
+use crate::buffer::{LiveState, OverlayView, RecordCache};
 use crate::memtable::Memtables;
 use crate::state::{self, PROGRESS, Progress, StateFile, StateFileError};
 use crate::sync::lock;
@@ -22,6 +22,7 @@ pub struct ReadTransaction {
     number: u64,
     db: Connection,
     memtables: Memtables,
+    cache: RecordCache,
     header: Header,
 }
 
@@ -47,12 +48,13 @@ impl ReadTransaction {
             }
         };
         let (number, memtables, header) = (file.number, live.memtables(), live.status.header);
-        Ok(Self { number, db, memtables, header })
+        Ok(Self { number, db, memtables, cache: live.cache.clone(), header })
     }
 
     /// Returns the state as of the transaction.
     pub fn view(&self) -> OverlayView<'_> {
-        OverlayView { batch: None, memtables: &self.memtables, db: &self.db }
+        let cache = Some((&self.cache, self.header.revision));
+        OverlayView { batch: None, memtables: &self.memtables, cache, db: Some(&self.db) }
     }
 
     /// Returns the state header as of the transaction.

@@ -281,5 +281,5 @@ fn load_tombstones(db: &Connection) -> Result<Tombstones, StateFileError> {
 
 fn key(row: &Row<'_>) -> Result<Key, rusqlite::Error> {
     let bytes = row.get_ref(0)?.as_blob()?;
-    Key::new(Bytes::copy_from_slice(bytes)).map_err(|error| corrupt(0, error))
+    Key::new(bytes).map_err(|error| corrupt(0, error))
 }

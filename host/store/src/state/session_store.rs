@@ -198,7 +198,7 @@ mod tests {
                 let session = SessionId::new(id);
                 let request = RequestId { session, sequence, acknowledged };
                 let outcome = Bytes::from(vec![id as u8; 2_500]);
-                sessions.keep(&request, Timestamp::new(sequence), outcome);
+                sessions.keep(&request, Timestamp::new(sequence), outcome[..].into());
             }
             store.store(&db, &sessions.take_changes()).unwrap();
             largest = largest.max(store.bytes);

@@ -128,7 +128,7 @@ impl Components for SqliteView<'_> {
 
 /// Verifies and decodes a row returned by [`GET`] or [`SCANS`], excluding its key.
 fn record(row: &Row<'_>) -> RowResult<Record> {
-    let value = Bytes::copy_from_slice(blob(row.get_ref(1)?)?);
+    let value = blob(row.get_ref(1)?)?;
     let record = Record {
         value: Value::new(value).map_err(|error| corrupt(1, error))?,
         version: Version::new(number(row, 2)?),

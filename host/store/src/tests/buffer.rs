@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use aspen_core::change::{Cause, Change, ChangeSet};
 use aspen_core::ids::{LeaseId, Revision, Version};
 use aspen_core::key::{Key, KeyRange, Value};
-use aspen_core::state::{Model, State};
+use aspen_core::state::{Header, Model, State};
 use aspen_core::view::{Record, View};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -94,7 +94,7 @@ fn open() -> Parts {
     let path = StateFile::new(dir.path(), 1);
     state::create(&path.path, &schema_tests::OWNER).unwrap();
     let (mut file, owner) = SqliteState::open(&path.path, false).unwrap();
-    let live = Arc::new(Mutex::new(LiveState::new(path, &file, None)));
+    let live = Arc::new(Mutex::new(LiveState::new(path, &file, None, &Default::default())));
     let state = BufferedState::new(&mut file, live.clone()).unwrap();
     let snapshots = Snapshots::open(dir.path()).unwrap();
     let shared =
@@ -130,6 +130,31 @@ fn storage_reads_reuse_connections() {
     reader.shared.end_read(first).unwrap();
     let second = reader.shared.begin_read().unwrap();
     assert_eq!(second.db().pragma_query_value(None, "cache_size", |row| row.get(0)), Ok(77));
+}
+
+#[test]
+fn storage_flushed_records_are_read_from_the_cache() {
+    let Parts { mut state, mut file, reader, _dir } = open();
+    let (key, revision) = (Key::first(), Revision::new(1));
+    let record = Record::written(None, Value::new("v").unwrap(), revision, LeaseId::NONE);
+    state.set(&key, record.clone()).unwrap();
+    state.set_header(Header { revision, ..state.header() });
+    state.commit().unwrap();
+    file.write(&state.flush(), &IoThrottle::unlimited()).unwrap();
+    lock(&reader.shared.live).end_flush(file.applied());
+    let passes = || {
+        let passes = std::cell::Cell::new(0);
+        let found = reader.read_cached(|view, _| {
+            passes.update(|passes| passes + 1);
+            view.get(&key)
+        });
+        assert_eq!(found.unwrap().as_ref(), Some(&record));
+        passes.get()
+    };
+    assert_eq!(passes(), 1);
+    // The cache now holds an uncommitted record, so the reader needs the file.
+    state.set(&key, Record { mod_revision: revision.next(), ..record.clone() }).unwrap();
+    assert_eq!(passes(), 2);
 }
 
 #[test]
@@ -171,6 +196,7 @@ proptest! {
                     }
                 }
                 Step::Batch => {
+                    state.set_header(Header { revision: Revision::new(index), ..state.header() });
                     state.advance(super::log_id(1, index), None);
                     state.commit().unwrap();
                     (committed, is_between) = (model.clone(), true);

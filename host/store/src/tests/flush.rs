@@ -137,7 +137,7 @@ fn storage_apply_waits_when_the_flusher_is_behind() {
     let snapshots = Snapshots::open(dir.path()).unwrap();
     let opened = recover(dir.path(), &OWNER, None, &snapshots).unwrap();
     let mut file = opened.state;
-    let live = Arc::new(Mutex::new(LiveState::new(opened.file, &file, None)));
+    let live = Arc::new(Mutex::new(LiveState::new(opened.file, &file, None, &Default::default())));
     let state = BufferedState::new(&mut file, live.clone()).unwrap();
     let throttle = IoThrottle::new();
     let (flusher, mut flushes) = Flusher::without_worker(file, throttle.clone());

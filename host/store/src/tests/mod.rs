@@ -122,7 +122,7 @@ pub fn open_bounded(dir: &Path, memtable_bytes_max: usize) -> (StateMachine, Sta
 fn config(dir: &Path, purged: Option<LogId>) -> StateConfig {
     let router = ShardRouter::new(1).unwrap();
     let (dir, shard, identity) = (dir.join("s0"), SHARD, ME);
-    StateConfig { dir, shard, router, identity, purged }
+    StateConfig { dir, shard, router, identity, purged, cache: Default::default() }
 }
 
 /// Copies an open state's files as a crash would leave them. The WAL only grows during the copy, so

@@ -222,6 +222,7 @@ fn storage_foreign_state_is_rejected_unmodified() {
             let identity = Identity { cluster, node: NodeId::new(node) };
             let router = ShardRouter::new(1).unwrap();
             let config = StateConfig {
+                cache: Default::default(),
                 dir: dir.path().join("s0"),
                 shard: SHARD,
                 router,

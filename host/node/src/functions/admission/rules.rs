@@ -118,8 +118,7 @@ impl Rules {
 
     /// Decides whether to admit, queue or reject a call.
     pub fn arrive(&mut self, now: Instant, call: &Arrival) -> Admission {
-        if self.costs.is_light(call.component, call.function) {
-            self.record_other_work(now, call.executor);
+        if self.admit_light(now, call.executor, (call.component, call.function)) {
             return Admission::Light;
         }
         if self.waiting.is_empty() && self.try_enter(now, call.executor) {
@@ -138,6 +137,20 @@ impl Rules {
         let Arrival { caller, owner, executor, .. } = *call;
         self.waiting.insert(place, WaitingCall { caller, owner, executor, component, function });
         Admission::Waits(place)
+    }
+
+    /// Admits a call if its function is light. Otherwise has no effect.
+    pub fn admit_light(
+        &mut self,
+        now: Instant,
+        executor: Executor,
+        (component, function): (&ComponentRef, &str),
+    ) -> bool {
+        let is_light = self.costs.is_light(component, function);
+        if is_light {
+            self.record_other_work(now, executor);
+        }
+        is_light
     }
 
     /// Dequeues eligible calls and returns their positions. A call returned with an executor holds

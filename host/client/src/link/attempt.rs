@@ -1,0 +1,145 @@
+//! One attempt at one node, and the classification of its result.
+//!
+//! Guarantees that an attempt is reported as ambiguous if the node may have executed the request.
+//! Out of scope: choosing the node and retrying (`link.rs`).
+
+use std::time::Duration;
+
+use aspen_core::ids::NodeId;
+use aspen_net::limits::IDLE_TIMEOUT;
+use aspen_net::{NetError, PeerAddr, Purpose};
+use aspen_protocol::{ErrorReply, Response};
+use bytes::Bytes;
+
+use super::routing::Target;
+use super::{Attempt, Link, Reason, reported};
+use crate::error::Error;
+
+impl Link {
+    /// Sends a single request once.
+    pub(super) async fn attempt(
+        &self,
+        target: Target,
+        node: &PeerAddr,
+        body: Bytes,
+        deadline: Duration,
+    ) -> Attempt {
+        match self.round_trip(target, node, body, 1, deadline).await {
+            Ok(mut responses) => self.classify(target, node, responses.swap_remove(0)),
+            Err(failure) => failure,
+        }
+    }
+
+    /// Sends a batch of `count` requests once. Returns a response for each, or their common
+    /// failure. Abandons a leader that has been replaced.
+    pub(super) async fn round_trip(
+        &self,
+        target: Target,
+        node: &PeerAddr,
+        body: Bytes,
+        count: usize,
+        deadline: Duration,
+    ) -> Result<Vec<Response>, Attempt> {
+        let reply = self.transport.request(node, Purpose::Client, body, deadline);
+        let reply = match target {
+            Target::Leader(shard) => tokio::select! {
+                biased;
+                reply = reply => reply,
+                () = self.leader_changed(shard, node) => {
+                    let text = format!("{} is unresponsive and is no longer the leader", node.addr);
+                    return Err(Attempt::Ambiguous { why: silent(text) });
+                }
+            },
+            _ => reply.await,
+        };
+        Err(match reply.map(|bytes| self.decode(&bytes)) {
+            Ok(Ok(responses)) if responses.len() == count => return Ok(responses),
+            Ok(Ok(mut responses)) if matches!(responses[..], [Response::Error(_)]) => {
+                self.classify(target, node, responses.swap_remove(0))
+            }
+            Ok(_) => Attempt::Fail(Error::protocol()),
+            Err(NetError::Refused { reason, .. }) => Attempt::Denied(reason),
+            Err(error) => self.failed(target, node, &error),
+        })
+    }
+
+    /// Decides how to proceed after a response, and updates the routing table.
+    pub(super) fn classify(&self, target: Target, node: &PeerAddr, response: Response) -> Attempt {
+        match response {
+            Response::Error(deferred @ ErrorReply::Deferred) => {
+                Attempt::Retry { pause: false, why: silent(deferred.to_string()) }
+            }
+            Response::Error(ErrorReply::NotLeader { leader }) => {
+                self.redirected(target, node, leader)
+            }
+            Response::Error(refused @ ErrorReply::NotHere { .. }) => {
+                self.misplaced(target, node, refused)
+            }
+            Response::Error(ErrorReply::OutcomeUnknown) => {
+                self.table().forget(target, node);
+                Attempt::Ambiguous { why: reported(&ErrorReply::OutcomeUnknown) }
+            }
+            Response::Error(
+                refused @ (ErrorReply::Unavailable { .. } | ErrorReply::Failed { .. }),
+            ) => {
+                self.table().forget(target, node);
+                Attempt::Retry { pause: true, why: reported(&refused) }
+            }
+            Response::Error(refused @ ErrorReply::OverBudget { wait_ms }) => {
+                Attempt::Throttled { wait: Duration::from_millis(wait_ms), refused }
+            }
+            Response::Error(refused) => Attempt::Fail(refused.into()),
+            response => Attempt::Done(response),
+        }
+    }
+
+    fn failed(&self, target: Target, node: &PeerAddr, error: &NetError) -> Attempt {
+        self.table().record_failure(target, node);
+        let text = match error {
+            // A dead peer's connection would have timed out sooner.
+            NetError::Deadline { sent: true, after, .. } if *after > IDLE_TIMEOUT => format!(
+                "{} is reachable but returned no result within {after:.1?}; the request is slow \
+                 or the shard has no quorum",
+                node.addr
+            ),
+            error => error.to_string(),
+        };
+        match error {
+            NetError::TooLarge { .. } => Attempt::Fail(Error::invalid(text)),
+            error if error.is_ambiguous() => Attempt::Ambiguous { why: silent(text) },
+            _ => Attempt::Retry { pause: true, why: silent(text) },
+        }
+    }
+
+    /// Handles a redirect by trying the indicated leader next.
+    fn redirected(
+        &self,
+        target: Target,
+        node: &PeerAddr,
+        leader: Option<(NodeId, String)>,
+    ) -> Attempt {
+        let refused = ErrorReply::NotLeader { leader: leader.clone() };
+        let why = Reason { is_reported: leader.is_none(), text: refused.to_string() };
+        let leader = leader.and_then(|(_, address)| address.parse().ok());
+        let is_new = self.table().record_redirect(target, node, leader);
+        Attempt::Retry { pause: !is_new, why }
+    }
+
+    /// Handles a node without a replica by trying one of the replicas in its map next.
+    fn misplaced(&self, target: Target, node: &PeerAddr, refused: ErrorReply) -> Attempt {
+        let why = silent(refused.to_string());
+        self.table().forget(target, node);
+        let (ErrorReply::NotHere { epoch, replicas }, Some(shard)) = (refused, target.shard())
+        else {
+            return Attempt::Retry { pause: true, why };
+        };
+        let replicas = replicas.iter().filter_map(|(_, address)| address.parse().ok()).collect();
+        let is_new = self.table().record_replicas(shard, epoch, replicas);
+        Attempt::Retry { pause: !is_new, why }
+    }
+}
+
+/// Creates a failure reason that carries no information about the shard's state.
+fn silent(text: String) -> Reason {
+    Reason { text, is_reported: false }
+}

@@ -1,0 +1,112 @@
+//! Combines concurrent requests to a shard's leader into batches.
+//!
+//! ```text
+//! requests   a      b c d      e          each runnable task runs once before a batch is sent
+//! messages   | a    | b c d    | e
+//! ```
+//!
+//! Guarantees that no request waits for a timer or another batch, and that a request that is
+//! canceled before its batch is closed is not sent. A batch has its own task, because any caller
+//! may be canceled. Only a request's first attempt is batched. Out of scope: retries (`link.rs`).
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, Weak};
+
+use aspen_core::codec::{append, encoded_len};
+use aspen_core::ids::ShardId;
+use aspen_core::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
+use aspen_protocol::batch::{Queue, begin, queue_of};
+use aspen_protocol::{Request, Response};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::routing::Target;
+use super::{Attempt, Link, SentAttempt};
+
+/// The latest batch of each queue. It is owned by its task, which takes the content to send it.
+#[derive(Default)]
+pub(super) struct OpenBatches(Mutex<BTreeMap<Queue, Weak<SharedBatch>>>);
+
+type SharedBatch = Mutex<Option<Batch>>;
+
+/// The response to a request, or the attempt that failed.
+pub(super) type Reply = Result<Response, Box<SentAttempt>>;
+
+#[derive(Default)]
+struct Batch {
+    encoded: Vec<u8>,
+    /// The caller of each request, and the request's position in `encoded`.
+    callers: Vec<(oneshot::Sender<Reply>, Range<usize>)>,
+    weight: usize,
+}
+
+impl Batch {
+    fn push(&mut self, request: &Request, weight: usize) -> oneshot::Receiver<Reply> {
+        let ((caller, reply), start) = (oneshot::channel(), self.encoded.len());
+        append(&mut self.encoded, request);
+        self.callers.push((caller, start..self.encoded.len()));
+        self.weight += weight;
+        reply
+    }
+}
+
+impl Link {
+    /// Adds a request to a batch. Returns `None` if it must be sent on its own.
+    pub(super) fn enqueue(self: &Arc<Self>, request: &Request) -> Option<oneshot::Receiver<Reply>> {
+        let (queue, weight) = queue_of(request).filter(|_| !self.is_closed())?;
+        let space = BATCH_BYTES_MAX.checked_sub(encoded_len(request))?;
+        let mut open = self.batches.0.lock().expect("lock is not poisoned");
+        let latest = open.entry(queue).or_default();
+        if let Some(shared) = latest.upgrade()
+            && let Some(batch) = &mut *shared.lock().expect("lock is not poisoned")
+            && batch.encoded.len() <= space
+            && batch.weight + weight <= BATCH_OPERATIONS_MAX
+        {
+            return Some(batch.push(request, weight));
+        }
+        let mut batch = Batch { encoded: Vec::with_capacity(1 << 10), ..Batch::default() };
+        let reply = batch.push(request, weight);
+        let shared = Arc::new(Mutex::new(Some(batch)));
+        *latest = Arc::downgrade(&shared);
+        drop(open);
+        let (Queue::Reads(shard) | Queue::Writes(shard)) = queue;
+        tokio::spawn(self.clone().send_batch(shard, shared));
+        Some(reply)
+    }
+
+    async fn send_batch(self: Arc<Self>, shard: ShardId, shared: Arc<SharedBatch>) {
+        tokio::task::yield_now().await;
+        let batch = shared.lock().expect("lock is not poisoned").take();
+        let Batch { encoded, mut callers, .. } = batch.unwrap_or_default();
+        callers.retain(|(caller, _)| !caller.is_closed());
+        let mut body = begin(self.latest_time());
+        body.reserve(encoded.len());
+        callers.iter().for_each(|(_, at)| body.extend_from_slice(&encoded[at.clone()]));
+        let (target, count) = (Target::Leader(shard), callers.len());
+        let (node, sent) = (self.choose(target, &mut vec![]), Instant::now());
+        let all_canceled = async {
+            for (caller, _) in &mut callers {
+                caller.closed().await;
+            }
+        };
+        let deadline = self.attempt.min(self.timeout);
+        let responses = tokio::select! {
+            biased;
+            () = all_canceled => return,
+            responses = self.round_trip(target, &node, body.into(), count, deadline) => responses,
+        };
+        let reply = |result| match result {
+            Attempt::Done(response) => Ok(response),
+            result => Err(Box::new(SentAttempt { node, sent, result })),
+        };
+        // A caller may have been canceled.
+        let callers = callers.into_iter().map(|(caller, _)| caller);
+        match responses {
+            Ok(responses) => callers.zip(responses).for_each(|(caller, response)| {
+                drop(caller.send(reply(self.classify(target, &node, response))));
+            }),
+            Err(failure) => callers.for_each(|caller| drop(caller.send(reply(failure.clone())))),
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! A write-through cache of records, shared by all shards of a node.
+//!
+//! Guarantees that a cached record is the latest one that apply has written for its key. Only the
+//! apply worker updates a state's records, and it does so before the batch becomes visible. A
+//! reader can therefore use any cached record that is not newer than its own revision. Whether a
+//! record is cached never affects a result. Out of scope: absent keys and scans.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use aspen_core::key::Key;
+use aspen_core::view::Record;
+use quick_cache::Weighter;
+use quick_cache::sync::Cache;
+
+use crate::limits::{CACHED_RECORD_OVERHEAD_BYTES, RECORD_CACHE_BYTES_DEFAULT};
+
+/// A handle to the records of one state in a node's cache. Clones see the same records.
+#[derive(Clone)]
+pub struct RecordCache {
+    shared: Arc<SharedCache>,
+    state: u64,
+}
+
+struct SharedCache {
+    records: Cache<(u64, Key), Record, RecordBytes>,
+    next_state: AtomicU64,
+}
+
+#[derive(Clone)]
+struct RecordBytes;
+
+impl RecordCache {
+    /// Sets the memory limit for all states together, evicting records if necessary.
+    pub fn resize(&self, bytes: u64) {
+        self.shared.records.set_capacity(bytes);
+    }
+
+    /// Returns a handle with no records. The records of closed states are evicted over time.
+    pub(crate) fn for_new_state(&self) -> Self {
+        let state = self.shared.next_state.fetch_add(1, Ordering::Relaxed);
+        Self { shared: self.shared.clone(), state }
+    }
+
+    pub(crate) fn get(&self, key: &Key) -> Option<Record> {
+        self.shared.records.get(&(self.state, key.clone()))
+    }
+
+    pub(crate) fn insert(&self, key: &Key, record: &Record) {
+        self.shared.records.insert((self.state, key.clone()), record.clone());
+    }
+
+    pub(crate) fn remove(&self, key: &Key) {
+        self.shared.records.remove(&(self.state, key.clone()));
+    }
+}
+
+impl Default for RecordCache {
+    fn default() -> Self {
+        let bytes = RECORD_CACHE_BYTES_DEFAULT;
+        let records = Cache::with_weighter(bytes as usize >> 10, bytes, RecordBytes);
+        Self { shared: Arc::new(SharedCache { records, next_state: AtomicU64::new(1) }), state: 0 }
+    }
+}
+
+impl fmt::Debug for RecordCache {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RecordCache").field("state", &self.state).finish_non_exhaustive()
+    }
+}
+
+impl Weighter<(u64, Key), Record> for RecordBytes {
+    fn weight(&self, (_, key): &(u64, Key), record: &Record) -> u64 {
+        (key.as_bytes().len() + record.value.as_bytes().len() + CACHED_RECORD_OVERHEAD_BYTES) as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use aspen_core::ids::{LeaseId, Revision};
+    use aspen_core::key::Value;
+
+    use super::*;
+
+    fn record(bytes: usize) -> Record {
+        Record::written(None, Value::new(vec![0; bytes]).unwrap(), Revision::new(1), LeaseId::NONE)
+    }
+
+    #[test]
+    fn record_that_does_not_fit_still_evicts_its_predecessor() {
+        let (cache, key) = (RecordCache::default(), Key::first());
+        cache.resize(1 << 20);
+        cache.insert(&key, &record(1));
+        assert_eq!(cache.get(&key), Some(record(1)));
+        cache.insert(&key, &record(1 << 20));
+        assert_eq!(cache.get(&key), None);
+    }
+
+    #[test]
+    fn states_share_the_limit_but_not_their_records() {
+        let first = RecordCache::default();
+        first.insert(&Key::first(), &record(1));
+        let second = first.for_new_state();
+        assert_eq!(second.get(&Key::first()), None);
+        second.resize(0);
+        assert_eq!(first.get(&Key::first()), None);
+    }
+}
