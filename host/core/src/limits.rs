@@ -149,7 +149,7 @@ pub const SCHEDULE_INTERVAL_MS: std::ops::RangeInclusive<u64> = 1000..=10 * 365 
 /// requests that one client may have in flight on one shard.
 pub const SESSION_WINDOW: usize = 1024;
 
-/// Maximum total size of the outcomes that a session retains. The oldest are discarded first.
+/// Maximum total size of the outcomes that a session retains. The largest are discarded first.
 pub const SESSION_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum total size of the outcomes retained by all sessions on a shard. When it is exceeded, the

@@ -52,6 +52,7 @@ struct Session {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct KeptOutcome {
     sequence: u64,
+    /// Empty if the outcome was discarded to stay within [`SESSION_BYTES_MAX`].
     encoded: ByteView,
     /// True once it was handed to storage. Most outcomes are discarded before that happens.
     is_stored: bool,
@@ -76,7 +77,7 @@ pub struct SessionImage {
 pub enum SessionChange {
     /// The session was opened or used, or its floor rose.
     Touched(SessionImage),
-    /// An outcome is kept.
+    /// An outcome is kept. An empty one supersedes any other with the same sequence number.
     Kept { session: SessionId, sequence: u64, outcome: Bytes },
     /// The session was closed; remove all its data.
     Closed(SessionId),
@@ -146,6 +147,7 @@ impl Sessions {
             return RequestStatus::Forgotten;
         }
         match session.find(request.sequence) {
+            Ok(at) if session.outcomes[at].encoded.is_empty() => RequestStatus::Forgotten,
             Ok(at) => RequestStatus::Repeat(session.outcomes[at].encoded.clone()),
             Err(_) => RequestStatus::New,
         }
@@ -166,8 +168,16 @@ impl Sessions {
         session.insert(KeptOutcome { sequence, encoded: outcome, is_stored: false });
         // Acknowledging unused sequence numbers must not raise the floor past this request.
         session.forget_to(acknowledged.saturating_sub(1).min(sequence.saturating_sub(1)));
-        while session.outcomes.len() > SESSION_WINDOW || session.bytes > SESSION_BYTES_MAX {
+        while session.outcomes.len() > SESSION_WINDOW {
             session.forget_to(session.outcomes[0].sequence);
+        }
+        // Raising the floor here would reject earlier requests that have not arrived yet.
+        while session.bytes > SESSION_BYTES_MAX
+            && let Some(largest) = session.largest_except(sequence)
+        {
+            largest.is_stored = false;
+            let discarded = std::mem::take(&mut largest.encoded);
+            session.bytes -= discarded.len();
         }
         self.bytes.add(owner, session.bytes.saturating_sub(bytes_before));
         self.bytes.remove(owner, bytes_before.saturating_sub(session.bytes));
@@ -221,8 +231,9 @@ impl Sessions {
     /// closed.
     pub fn restore_outcome(&mut self, session: SessionId, sequence: u64, outcome: Bytes) {
         if let Some(session) = self.by_id.get_mut(&session).filter(|s| sequence > s.floor) {
-            self.bytes.add(session.owner, outcome.len());
+            self.bytes.remove(session.owner, session.bytes);
             session.insert(KeptOutcome { sequence, encoded: outcome[..].into(), is_stored: true });
+            self.bytes.add(session.owner, session.bytes);
         }
     }
 
@@ -251,10 +262,22 @@ impl Session {
     }
 
     fn insert(&mut self, kept: KeptOutcome) {
-        if let Err(at) = self.find(kept.sequence) {
-            self.bytes += kept.encoded.len();
-            self.outcomes.insert(at, kept);
+        match self.find(kept.sequence) {
+            Err(at) => {
+                self.bytes += kept.encoded.len();
+                self.outcomes.insert(at, kept);
+            }
+            Ok(at) if kept.encoded.is_empty() => {
+                self.bytes -= std::mem::replace(&mut self.outcomes[at], kept).encoded.len();
+            }
+            Ok(_) => {}
         }
+    }
+
+    /// Returns the largest outcome of another request, or the oldest of the largest.
+    fn largest_except(&mut self, sequence: u64) -> Option<&mut KeptOutcome> {
+        let others = self.outcomes.iter_mut().rev().filter(|kept| kept.sequence != sequence);
+        others.max_by_key(|kept| kept.encoded.len()).filter(|kept| !kept.encoded.is_empty())
     }
 
     /// Raises the floor to `floor` and drops the outcomes up to it.
@@ -298,6 +321,20 @@ mod tests {
             sessions.status(&request(2, 0), &Caller::LOCAL),
             RequestStatus::Repeat(ByteView::new(b"two"))
         );
+    }
+
+    #[test]
+    fn large_outcomes_do_not_displace_small_or_pending_requests() {
+        let mut sessions = open();
+        sessions.keep(&request(2, 0), Timestamp::new(1), ByteView::new(b"small"));
+        for sequence in 3..10 {
+            sessions.keep(&request(sequence, 0), Timestamp::new(1), vec![0; 1 << 20].into());
+        }
+        let status = |sequence| sessions.status(&request(sequence, 0), &Caller::LOCAL);
+        assert_eq!(status(1), RequestStatus::New);
+        assert_eq!(status(2), RequestStatus::Repeat(ByteView::new(b"small")));
+        assert_eq!(status(3), RequestStatus::Forgotten);
+        assert!(sessions.bytes.total() <= SESSION_BYTES_MAX);
     }
 
     #[test]

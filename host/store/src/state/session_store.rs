@@ -11,7 +11,7 @@
 //! garbage-collects two bytes of old rows for every byte it writes, so the rows take at most about
 //! twice the size of the live data, plus [`UNCLEANED_OUTCOME_BYTES`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use aspen_core::ids::{Caller, Owner, SessionId, Timestamp};
 use aspen_core::state::{SessionChange, SessionImage, Sessions};
@@ -30,6 +30,8 @@ type RetainedOutcome = (SessionId, u64, Bytes);
 pub struct SessionStore {
     /// For each open session, the sequence number up to which outcomes are discarded.
     floors: BTreeMap<SessionId, u64>,
+    /// The outcomes above a floor that an empty one has superseded.
+    superseded: BTreeSet<(SessionId, u64)>,
     /// Total size of the outcome rows.
     bytes: usize,
 }
@@ -60,6 +62,9 @@ impl SessionStore {
             compare(row, 1, &sum(&[bytes], &[]))?;
             store.bytes += bytes.len();
             for (session, sequence, outcome) in decode(bytes)? {
+                if outcome.is_empty() {
+                    store.superseded.insert((session, sequence));
+                }
                 sessions.restore_outcome(session, sequence, outcome);
             }
         }
@@ -78,6 +83,9 @@ impl SessionStore {
             match change {
                 SessionChange::Touched(image) => self.touch(db, image)?,
                 SessionChange::Kept { session, sequence, outcome } => {
+                    if outcome.is_empty() {
+                        self.superseded.insert((*session, *sequence));
+                    }
                     kept.push((*session, *sequence, outcome.clone()));
                 }
                 SessionChange::Closed(session) => {
@@ -87,6 +95,7 @@ impl SessionStore {
                 }
             }
         }
+        self.superseded.retain(|(id, number)| self.floors.get(id).is_some_and(|it| number > it));
         kept.retain(|kept| self.is_needed(kept));
         let fresh: usize = kept.iter().map(|(_, _, outcome)| outcome.len()).sum();
         if self.bytes > UNCLEANED_OUTCOME_BYTES {
@@ -134,8 +143,9 @@ impl SessionStore {
     }
 
     /// Returns true if a client may still ask for this outcome.
-    fn is_needed(&self, (session, sequence, _): &RetainedOutcome) -> bool {
+    fn is_needed(&self, (session, sequence, outcome): &RetainedOutcome) -> bool {
         self.floors.get(session).is_some_and(|floor| sequence > floor)
+            && (outcome.is_empty() || !self.superseded.contains(&(*session, *sequence)))
     }
 
     fn append(
@@ -210,5 +220,27 @@ mod tests {
         let needed = 1_025 * 2_550;
         assert!(largest < 2 * needed + UNCLEANED_OUTCOME_BYTES + 100_000, "{largest}");
         assert!(largest > UNCLEANED_OUTCOME_BYTES, "cleaning began");
+    }
+
+    #[test]
+    fn storage_reclaims_large_outcomes_discarded_above_the_floor() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("state.db");
+        schema::create(&path, &schema::tests::OWNER).unwrap();
+        let db = schema::open(&path).unwrap();
+        let (mut store, mut sessions) = SessionStore::load(&db).unwrap();
+        let (session, now) = (SessionId::new(1), Timestamp::new(1));
+        sessions.open(session, Caller::LOCAL, Owner::ADMIN, now);
+        for sequence in 1..=24 {
+            let request = RequestId { session, sequence, acknowledged: 0 };
+            sessions.keep(&request, now, vec![1; 1 << 20].into());
+            store.store(&db, &sessions.take_changes()).unwrap();
+            if sequence % 6 == 0 {
+                let loaded;
+                (store, loaded) = SessionStore::load(&db).unwrap();
+                assert!(loaded == sessions);
+            }
+        }
+        assert!(store.bytes < 13 << 20, "{}", store.bytes);
     }
 }
