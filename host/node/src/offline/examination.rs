@@ -70,7 +70,7 @@ async fn examine_replica(
         "the state will be rebuilt at the next startup"
     } else {
         "the state will be copied from another replica at the next startup; if none is left, \
-         restore a backup"
+         restore a backup or try `aspen backup from-node`"
     };
     problems.extend(
         files.corruption.iter().map(|corruption| format!("{shard}: {corruption}: {remedy}")),
@@ -86,8 +86,8 @@ async fn examine_replica(
 async fn read_log(shard: ShardId, log: &mut ShardLog, entries: Range<u64>) -> Result<(), String> {
     let corrupt = |index: u64, reason: &str| {
         format!(
-            "entry {index} in the log of {shard} cannot be read ({reason}); remove the node from \
-             the cluster, delete its directory and rejoin"
+            "entry {index} in the log of {shard} cannot be read ({reason}); if the other nodes \
+             have a quorum, remove the node from the cluster, delete its directory and rejoin"
         )
     };
     let mut next = entries.start;

@@ -139,6 +139,11 @@ impl StateReader {
             let result = read(transaction.db(), &self.shared.dir);
             self.shared.end_read(transaction)?;
             if result.is_ok() || retries.next().is_none() {
+                if let Some(error) = result.as_ref().err().filter(|error| error.is_corruption()) {
+                    tracing::error!(
+                        "change log is corrupt: {error}; restart the node to repair it"
+                    );
+                }
                 return result.map_err(|error| HostError::new("reading the change log", error));
             }
         }

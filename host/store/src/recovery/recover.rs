@@ -70,7 +70,7 @@ fn recover_with(
         None => Err(StateFile::new(dir, 0)),
     };
     let opened = match opened {
-        Ok(opened) if needs_changes => check_changes(opened, owner, unclean, purged, snapshots)?,
+        Ok(opened) if needs_changes => check_changes(opened, owner, purged, snapshots)?,
         other => other,
     };
     let mut opened = match restore_if_behind(opened, owner, purged, snapshots)? {
@@ -131,11 +131,10 @@ fn open_or_quarantine(
 fn check_changes(
     opened: OpenState,
     owner: &Owner,
-    unclean: bool,
     purged: Option<LogId>,
     snapshots: &Snapshots,
 ) -> Result<Result<OpenState, StateFile>, StoreError> {
-    let Err(error) = opened.state.check_changes(unclean) else { return Ok(Ok(opened)) };
+    let Err(error) = opened.state.check_changes() else { return Ok(Ok(opened)) };
     let OpenState { state, file } = opened;
     drop(state);
     if !error.is_corruption() {

@@ -123,12 +123,9 @@ pub fn read(
     })
 }
 
-/// Checks that every block is present and, if `is_full`, that it matches its hash.
-pub fn check(db: &Connection, dir: &Path, is_full: bool) -> Result<(), StateFileError> {
-    if is_full {
-        return scan(db, 0, |block| block.read(dir).map(|_| true));
-    }
-    Ok(extents(db, |_| ())?.iter().try_for_each(|extent| extent.check_present(dir))?)
+/// Checks that every block is present and matches its hash.
+pub fn check(db: &Connection, dir: &Path) -> Result<(), StateFileError> {
+    scan(db, 0, |block| block.read(dir).map(|_| true))
 }
 
 /// Returns the used part of each segment, and calls `visit` with the hash of each block.

@@ -19,7 +19,7 @@ use crate::files::directory_of;
 pub fn examine(path: &Path) -> Result<(Owner, Progress), StateFileError> {
     let db = schema::open_read_only(path)?;
     check(&db)?;
-    change_index::check(&db, directory_of(path), true)?;
+    change_index::check(&db, directory_of(path))?;
     let found = (get(&db, OWNER)?, get(&db, PROGRESS)?);
     schema::close(db)?;
     Ok(found)

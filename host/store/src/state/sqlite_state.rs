@@ -141,9 +141,9 @@ impl SqliteState {
         Ok(self.run("COMMIT")?)
     }
 
-    /// Checks that the change log is present and, if `is_full`, that it is not corrupt.
-    pub fn check_changes(&self, is_full: bool) -> Result<(), StateFileError> {
-        change_index::check(&self.db, directory_of(&self.path), is_full)
+    /// Checks that the change log is present and not corrupt.
+    pub fn check_changes(&self) -> Result<(), StateFileError> {
+        change_index::check(&self.db, directory_of(&self.path))
     }
 
     /// Protects the segments of the directory's snapshots. Call before the first write.

@@ -259,14 +259,16 @@ fn storage_corrupt_segment_is_rebuilt_from_the_snapshot_or_the_log() {
 }
 
 #[test]
-fn storage_missing_segment_is_detected_after_a_clean_shutdown() {
-    let dir = tempfile::tempdir().unwrap();
-    run(async {
-        let (machine, reader) = two_segments(dir.path()).await;
-        close_state(machine, reader).await;
-        fs::remove_file(segment(dir.path(), 2)).unwrap();
-        assert_retains(&open_state(dir.path()).1, 1..=10);
-    });
+fn storage_corrupt_segment_is_detected_after_a_clean_shutdown() {
+    for corrupt in CORRUPTIONS {
+        let dir = tempfile::tempdir().unwrap();
+        run(async {
+            let (machine, reader) = two_segments(dir.path()).await;
+            close_state(machine, reader).await;
+            corrupt(&segment(dir.path(), 2));
+            assert_retains(&open_state(dir.path()).1, 1..=10);
+        });
+    }
 }
 
 #[test]
