@@ -21,7 +21,7 @@ pub struct Session {
 struct State {
     /// The lowest number in use, or the next number if none is.
     first: u64,
-    /// Whether each number from `first` on is still in use.
+    /// One flag per number from `first` on, which is true while the number is in use.
     in_flight: VecDeque<bool>,
 }
 

@@ -124,7 +124,7 @@ impl Client {
             }
             Home::Many { coordinator: shard } => {
                 let request = |request| request::CrossShard { shard, request, transact };
-                self.propose_as(shard, request).await?
+                Box::pin(self.propose_as(shard, request)).await?
             }
         };
         match outcome {

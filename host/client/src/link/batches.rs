@@ -1,7 +1,7 @@
 //! Combines concurrent requests to a shard's leader into batches.
 //!
 //! ```text
-//! requests   a      b c d      e          each runnable task runs once before a batch is sent
+//! requests   a      b c d      e          a batch is sent when runnable tasks stop adding requests
 //! messages   | a    | b c d    | e
 //! ```
 //!
@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use aspen_core::codec::{append, encoded_len};
@@ -24,9 +25,17 @@ use tokio::time::Instant;
 use super::routing::Target;
 use super::{Attempt, Link, SentAttempt};
 
-/// The latest batch of each queue. It is owned by its task, which takes the content to send it.
+/// How often a batch lets other tasks run before it is sent. tokio resumes a task that yields after
+/// polling 61 others (`Builder::event_interval`), so filling a batch takes several yields.
+const YIELDS_MAX: usize = 8;
+
 #[derive(Default)]
-pub(super) struct OpenBatches(Mutex<BTreeMap<Queue, Weak<SharedBatch>>>);
+pub(super) struct OpenBatches {
+    /// The latest batch of each queue. It is owned by its task, which takes the content to send it.
+    latest: Mutex<BTreeMap<Queue, Weak<SharedBatch>>>,
+    /// The number of requests added to any batch so far.
+    added: AtomicUsize,
+}
 
 type SharedBatch = Mutex<Option<Batch>>;
 
@@ -56,7 +65,8 @@ impl Link {
     pub(super) fn enqueue(self: &Arc<Self>, request: &Request) -> Option<oneshot::Receiver<Reply>> {
         let (queue, weight) = queue_of(request).filter(|_| !self.is_closed())?;
         let space = BATCH_BYTES_MAX.checked_sub(encoded_len(request))?;
-        let mut open = self.batches.0.lock().expect("lock is not poisoned");
+        self.batches.added.fetch_add(1, Ordering::Relaxed);
+        let mut open = self.batches.latest.lock().expect("lock is not poisoned");
         let latest = open.entry(queue).or_default();
         if let Some(shared) = latest.upgrade()
             && let Some(batch) = &mut *shared.lock().expect("lock is not poisoned")
@@ -76,7 +86,14 @@ impl Link {
     }
 
     async fn send_batch(self: Arc<Self>, shard: ShardId, shared: Arc<SharedBatch>) {
-        tokio::task::yield_now().await;
+        let added = || self.batches.added.load(Ordering::Relaxed);
+        for _ in 0..YIELDS_MAX {
+            let before = added();
+            tokio::task::yield_now().await;
+            if added() == before {
+                break;
+            }
+        }
         let batch = shared.lock().expect("lock is not poisoned").take();
         let Batch { encoded, mut callers, .. } = batch.unwrap_or_default();
         callers.retain(|(caller, _)| !caller.is_closed());

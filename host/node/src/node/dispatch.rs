@@ -51,11 +51,17 @@ pub async fn dispatch(
         replies.into_iter().map(|reply| reply.map(R::response)).collect()
     }
     // Decoding has checked that a batch holds only gets, only writes, or one other request.
-    let (mut gets, mut writes) = (vec![], vec![]);
+    let (count, mut gets, mut writes) = (requests.len(), vec![], vec![]);
     for request in requests {
         match request.into() {
-            Incoming::Get(it, _) => gets.push(it),
-            Incoming::Write(it, _) => writes.push(it),
+            Incoming::Get(it, _) => {
+                gets.reserve_exact(count - gets.len());
+                gets.push(it);
+            }
+            Incoming::Write(it, _) => {
+                writes.reserve_exact(count - writes.len());
+                writes.push(it);
+            }
             other => return Ok(vec![Box::pin(dispatch_one(features, sender, other)).await]),
         }
     }

@@ -10,6 +10,8 @@ use aspen_core::change::ChangeSet;
 use aspen_core::codec::encode;
 use aspen_core::ids::{Revision, Timestamp};
 
+use crate::limits::CHANGE_ROW_BYTES;
+
 /// The change sets for consecutive revisions.
 #[derive(Debug, Default)]
 pub struct ChangeBatch {
@@ -36,8 +38,15 @@ impl ChangeBatch {
 
     /// Moves the change sets into a batch with no spare capacity. Returns `None` if empty.
     pub fn take(&mut self) -> Option<ChangeBatch> {
-        self.encoded.shrink_to_fit();
-        (self.count > 0).then(|| std::mem::take(self))
+        (self.count > 0).then(|| {
+            let mut batch = std::mem::take(self);
+            // Keep the buffer, so that the next batch does not have to grow it again.
+            let exact = batch.encoded.clone();
+            self.encoded = std::mem::replace(&mut batch.encoded, exact);
+            self.encoded.clear();
+            self.encoded.shrink_to(2 * CHANGE_ROW_BYTES);
+            batch
+        })
     }
 
     /// Returns the length of the encoded change sets.
