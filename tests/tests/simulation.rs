@@ -315,7 +315,10 @@ fn conditions(bug: Bug) -> &'static str {
         // Requires a read of old history on a rebuilt replica.
         Bug::SnapshotGap => "--workload pointintime --shards 3 --fault replicalost",
         // A single replica that loses its segments is repaired from another one.
-        Bug::UnsyncedChanges => "--workload watches --fault blackout",
+        // All replicas must lose their files at once, or they repair each other.
+        Bug::UnsyncedChanges => {
+            "--workload watches --workload counters --nodes 3 --shards 1 --fault blackout"
+        }
         Bug::OldPermissions => "--scenario removal",
         Bug::UnreservedQuota => "--workload quotas --shards 3",
         Bug::ManifestFirst | Bug::ForgetStart | Bug::IgnoreHole | Bug::EndLeases => {

@@ -69,8 +69,8 @@ pub enum StoreError {
     /// The log is corrupt. Other nodes rely on its votes and entries, so it is never repaired by
     /// discarding data.
     #[snafu(display(
-        "raft log {} is corrupt ({source}): if the other nodes have a quorum, remove this node from \
-         the cluster, delete its data directory, and rejoin; otherwise keep the directory and \
+        "raft log {} is corrupt ({source}): if the other nodes have a quorum, remove this node \
+         from the cluster, delete its data directory, and rejoin; otherwise keep the directory and \
          restore a backup",
         path.display()
     ))]

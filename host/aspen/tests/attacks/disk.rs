@@ -56,9 +56,10 @@ async fn process_cluster_node_halts_on_a_full_disk_and_catches_up_once_space_is_
         .expect("the other nodes have disk space");
     let reason = write_until_halted(&client).await;
     println!("the node says: {reason}");
-    // Either the log or the state may fail first.
-    let (log, state) = ("writing failed: I/O error: No space left", "database or disk is full");
-    assert!(reason.contains(log) || reason.contains(state), "{reason}");
+    // The log, the change log or the state may fail first.
+    let log = "writing failed: I/O error: No space left";
+    let causes = [log, ".log failed: No space left", "database or disk is full"];
+    assert!(causes.iter().any(|cause| reason.contains(cause)), "{reason}");
     let directory = disk.path().to_str().unwrap();
     assert!(reason.contains(directory), "it names the file: {reason}");
 

@@ -132,7 +132,7 @@ fn storage_failing_flush_stops_the_replica() {
 
 #[test]
 fn storage_apply_waits_when_the_flusher_is_behind() {
-    const BUFFER_BYTES: usize = 10_000;
+    const BUFFER_BYTES: usize = 40 * crate::limits::RECORD_OVERHEAD_BYTES;
     let dir = tempfile::tempdir().unwrap();
     let snapshots = Snapshots::open(dir.path()).unwrap();
     let opened = recover(dir.path(), &OWNER, None, &snapshots).unwrap();

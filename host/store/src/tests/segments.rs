@@ -226,7 +226,7 @@ fn storage_missing_foreign_or_corrupt_segment_is_refused_and_nothing_is_deleted(
         let path = dir.path().join(name(number));
         let good = fs::read(&path).unwrap();
         fs::remove_file(&path).unwrap();
-        refused("is missing): remove this node");
+        refused("is missing): if the other");
         fs::copy(other.path().join(name(number)), &path).unwrap();
         refused("belongs to");
         fs::copy(dir.path().join(name(number % 3 + 1)), &path).unwrap();
@@ -255,7 +255,7 @@ fn storage_entry_corrupted_after_startup_is_not_returned() {
         bytes[at + 50] ^= 1;
         fs::write(&path, bytes).unwrap();
         let error = log.try_get_log_entries(..).await.unwrap_err().to_string();
-        assert!(error.contains("i2 of s0 does not match its checksum): remove this"), "{error}");
+        assert!(error.contains("i2 of s0 does not match its checksum): if the other"), "{error}");
     });
 }
 
