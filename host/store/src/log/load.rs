@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use aspen_core::codec::decode;
 use aspen_core::ids::ShardId;
-use redb::{DatabaseError, ReadTransaction, ReadableTable};
+use redb::DatabaseError::{RepairAborted, Storage};
+use redb::{ReadTransaction, ReadableTable, StorageError};
 use tokio::sync::mpsc;
 
 use super::directory::{JOURNAL, LogDirectory, NEXT_SEGMENT, segment_name, segment_number};
@@ -102,7 +103,9 @@ fn open(
     builder.set_check_integrity_on_open(true);
     let is_sealed = match (!is_last).then(|| directory.view(&name, &builder).map(drop)) {
         Some(Ok(())) => segment.header()?.is_sealed,
-        None | Some(Err(DatabaseError::RepairAborted)) => false,
+        // If a crash interrupts the rollback of a torn commit, a read-only open reports corruption.
+        // Only a writable open can distinguish the two: it completes the rollback, or fails.
+        None | Some(Err(RepairAborted | Storage(StorageError::Corrupted(_)))) => false,
         Some(Err(error)) => return Err(log_error("opening", path, error)),
     };
     if !is_sealed {

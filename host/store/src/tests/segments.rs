@@ -159,6 +159,31 @@ fn storage_log_loses_nothing_when_the_disk_fills_at_any_step_of_a_roll_or_purge(
     fail_at_every_step(|_, _| ());
 }
 
+/// After rolling back a torn commit, redb marks the file as clean before it erases that commit.
+#[test]
+fn storage_log_loses_nothing_when_the_repair_of_a_torn_seal_is_interrupted() {
+    let script = [(SHARD, Step::Append(9_000)), (SHARD, Step::Vote)];
+    for sealing in 0.. {
+        for repairing in 0.. {
+            let (disks, mut rng) = (Disks::default(), SmallRng::seed_from_u64(sealing as u64));
+            let mut fail = |outage, script| {
+                *disks.outage.lock().unwrap() = Some(outage);
+                let allowed = run(play(&disks, vec![Model::default(); 3], script));
+                disks.crash(&mut rng);
+                (disks.outage.lock().unwrap().take().unwrap().steps < 0).then_some(allowed)
+            };
+            let Some(allowed) = fail(Outage { steps: sealing, in_cleaner: true }, &script[..])
+            else {
+                return;
+            };
+            if fail(Outage { steps: repairing, in_cleaner: false }, &[]).is_none() {
+                break;
+            }
+            run(recover(&disks, allowed, &format!("steps {sealing} and {repairing}")));
+        }
+    }
+}
+
 /// The failures also interrupt the recovery from earlier ones.
 #[test]
 fn storage_log_matches_a_model_through_repeated_failures() {
