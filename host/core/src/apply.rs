@@ -145,7 +145,7 @@ fn run<S: State>(
         Command::Prepare(prepare) => prepare::prepare(state, context, prepare),
         Command::Decide(decide) => decide::decide(state, context, decide),
         Command::Finish(finish) => decide::finish(state, context, finish),
-        // Its only effect is to record the outcome.
+        // This command's only effect is to record the outcome.
         Command::Conclude(outcome) => Ok(Outcome::clone(outcome).into()),
         Command::Forget(txns) => Ok(decide::forget(state, txns)),
         Command::Point { name, component, source } => {
@@ -257,7 +257,7 @@ fn expire_leases<S: State>(state: &mut S, shard: ShardId, now: Timestamp) -> Res
     Ok(())
 }
 
-/// Returns the first lease that is due and has no locked key.
+/// Returns the first expired lease that has no locked keys.
 fn first_due(resident: &Resident, now: Timestamp) -> Option<LeaseId> {
     let Resident { leases, locks, .. } = resident;
     let is_locked = |lease: &LeaseId| leases.keys(*lease).any(|key| locks.holder(key).is_some());

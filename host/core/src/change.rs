@@ -78,7 +78,7 @@ pub enum Cause {
         component: ComponentHash,
         function: String,
         key: Key,
-        /// Encoded by [`crate::val::encode_vals`].
+        /// The arguments, encoded by [`crate::val::encode_vals`].
         args: Bytes,
     },
 }
@@ -163,8 +163,8 @@ impl Changes {
         }
         self.list.push(Change { key: key.clone(), before, after });
         if self.bytes_before > VALUES_BEFORE_BYTES_MAX {
-            // Earlier changes are already stripped, unless this one is the first to exceed the
-            // limit.
+            // Earlier changes still have their previous values only if this is the first change to
+            // exceed the limit.
             let without = if had_capacity { 0 } else { self.list.len() - 1 };
             let images =
                 self.list[without..].iter_mut().filter_map(|change| change.before.as_mut());

@@ -4,7 +4,7 @@
 //! (typed values have their own decoder, `val.rs`), and every length is checked against the
 //! remaining bytes. Source: the postcard wire specification, version 1.
 //!
-//! The golden vectors in this crate's `tests/codec` pin field order and variant numbers. If one
+//! The golden vectors in `host/protocol/tests/codec` pin field order and variant numbers. If one
 //! fails, stored logs can no longer be read.
 
 use bytes::Bytes;
@@ -24,7 +24,7 @@ pub const FORMAT_REMEDY: &str =
 /// A decoding error.
 #[derive(Debug, Snafu)]
 pub enum CodecError {
-    /// No bytes.
+    /// The input is empty.
     #[snafu(display("message is empty"))]
     Empty,
     /// Written by a newer binary, or not by Aspen.
@@ -33,7 +33,7 @@ pub enum CodecError {
         /// The first byte.
         format: u8,
     },
-    /// Not a message of this type.
+    /// The input is not a valid message of this type.
     #[snafu(display("message is malformed"))]
     Malformed { source: postcard::Error },
     /// There are trailing bytes after the message.

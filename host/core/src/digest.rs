@@ -10,7 +10,7 @@ use std::hash::Hasher;
 
 use serde::{Deserialize, Serialize};
 
-/// The state of the chain after an entry. Zero before the first.
+/// The value of the hash chain after an entry. Its initial value is zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digest(u64);
 
@@ -25,7 +25,7 @@ impl Digest {
     }
 }
 
-/// 16 hex digits.
+/// Formats the digest as 16 hex digits.
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)

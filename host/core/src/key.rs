@@ -58,7 +58,7 @@ impl Key {
         &self.bytes
     }
 
-    /// Returns the next key in order: this key and a zero byte. `None` at the length limit.
+    /// Returns the next key in order: this key followed by a zero byte. `None` at the length limit.
     pub fn successor(&self) -> Option<Key> {
         Key::new([&self.bytes[..], &[0]].concat()).ok()
     }
@@ -107,7 +107,7 @@ impl From<Key> for Bytes {
     }
 }
 
-/// Prints text as it is, other bytes as `\x00`: see [`escape()`].
+/// Prints text unchanged and other bytes as escapes such as `\x00`; see [`escape()`].
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&escape(&self.bytes))
@@ -181,8 +181,8 @@ impl fmt::Debug for Value {
     }
 }
 
-/// Keys from `start` (included; empty = the first key) to `end` (excluded; `None` = to the last
-/// key).
+/// The keys from `start` (inclusive) to `end` (exclusive). An empty `start` or an `end` of `None`
+/// leaves that side unbounded.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRange {
     /// The first key of the range, or empty.

@@ -50,10 +50,10 @@
 //! time** (the highest timestamp so far), **snapshot** (here, a Raft snapshot), **memtable**
 //! (recent changes buffered in memory), **immutable memtable** (a full one waiting to be flushed),
 //! **flush** (writing memtables to disk), **batch** (entries that share one log index), **journal**
-//! (the file that holds recent entries until they reach the log database), **digest** (a chained
-//! hash of everything applied), **state hash** (a hash of everything stored), **verification**
-//! (comparing all replicas' state hashes). An entry is committed and applied; a transaction commits
-//! or aborts; a command is proposed.
+//! (the file that holds recent entries until they are written to a log segment), **digest** (a
+//! chained hash of everything applied), **state hash** (a hash of everything stored),
+//! **verification** (comparing all replicas' state hashes). An entry is committed and applied; a
+//! transaction commits or aborts; a command is proposed.
 //!
 //! **Requests.** **Session**, **request id** (makes retries idempotent), **caller** (the client
 //! that sent a request), **consistency** (the staleness bound of a read).

@@ -43,7 +43,7 @@ pub enum Refusal {
     },
     /// A range that starts at or after its end.
     RangeInverted,
-    /// The ranges read hold too many keys.
+    /// The range reads cover too many keys.
     RangeTooLarge,
     /// A range was read at a revision that this shard has not reached, so the revision must have
     /// come from another shard.

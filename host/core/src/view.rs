@@ -40,6 +40,6 @@ pub trait View {
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError>;
 
-    /// Returns the components of the same revision.
+    /// Returns the components at the same revision.
     fn components(&self) -> &dyn Components;
 }

@@ -1,4 +1,5 @@
-//! State machine tests for function profiles: a replica applies nothing under an unknown one.
+//! State machine tests for function profiles: a replica stops applying entries if it does not
+//! support the profile.
 
 #![allow(
     clippy::unwrap_used,

@@ -101,7 +101,7 @@ fn hash_covers_every_field_of_a_record() {
         model.set(&key("b"), record).unwrap();
         assert_ne!(hash_with(&model, model.resident(), &shard).hash, whole.hash);
     }
-    // Store the same record under a different key, and under no key.
+    // Remove a record, then store it under a different key.
     let mut model = shard.model.clone();
     let record = model.get(&key("b")).unwrap().unwrap();
     model.remove(&key("b")).unwrap();

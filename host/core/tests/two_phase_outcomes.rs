@@ -21,8 +21,8 @@ use aspen_core::two_phase::{CommitReply, FunctionRun};
 use bytes::Bytes;
 use cross_shard::{Attempt, World, key, set, transact};
 
-/// The client retries after a slow response. One attempt hits a conflict that has cleared when the
-/// other prepares. Whichever is logged first determines the outcome of both.
+/// The client retries after a slow response. One attempt hits a conflict that is gone by the time
+/// the other prepares. Whichever is logged first determines the outcome of both.
 #[test]
 fn txn_reported_conflict_is_the_outcome_of_every_attempt() {
     let (a, b) = (key(0, "a"), key(1, "b"));
@@ -71,8 +71,6 @@ fn txn_reported_conflict_is_the_outcome_of_every_attempt() {
     }
 }
 
-/// A function run outside the log must still be current at the decision. If another component is
-/// activated first, the attempt aborts without a trace and the call is retried.
 fn hash(bytes: &str) -> ComponentHash {
     ComponentHash::of(bytes.as_bytes())
 }
@@ -106,6 +104,8 @@ fn component_changes() -> [(ComponentRef, Command, bool); 9] {
     ]
 }
 
+/// A cross-shard call commits only if its component is still current at the decision. If another
+/// component is activated first, the attempt aborts with no effect and the call is retried.
 #[test]
 fn txn_cross_shard_call_commits_only_for_the_intended_component() {
     let (a, b) = (key(0, "a"), key(1, "b"));

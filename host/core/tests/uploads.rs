@@ -129,7 +129,7 @@ fn interrupted_upload_expires() {
     shard.run(Command::Tick);
     assert_eq!(shard.model.resident().uploads.parts().count(), 1);
     shard.clock = due - 1 + UPLOAD_IDLE_MS;
-    // Any entry expires it, regardless of the command.
+    // Any entry expires the upload, regardless of its command.
     shard.transact(vec![], vec![set("a", "1")]);
     assert_eq!(shard.model.resident().uploads.parts().count(), 0);
     assert_eq!(shard.model.resident().uploads.next_due(), None);

@@ -63,11 +63,11 @@ pub(crate) fn run(
 struct Call<'a> {
     store: Store<CallData>,
     function: &'a Function,
-    /// Fuel at the start.
+    /// The call's initial fuel.
     fuel: u64,
     /// The amount of memory for which fuel has already been charged.
     memory_bytes: usize,
-    /// The instance exists.
+    /// True once the component has been instantiated.
     is_started: bool,
 }
 

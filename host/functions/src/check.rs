@@ -47,7 +47,7 @@ pub fn check(bytes: &[u8]) -> Result<Manifest, ComponentError> {
     examine(bytes).map(|findings| findings.manifest)
 }
 
-/// Checks a component. Returns all that is needed to run it.
+/// Checks a component and returns the information needed to run it.
 pub(crate) fn examine(bytes: &[u8]) -> Result<Findings, ComponentError> {
     let class = Class::of(bytes.len());
     at_most("bytes", bytes.len() as u64, class.limits().bytes)?;

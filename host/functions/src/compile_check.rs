@@ -99,7 +99,7 @@ impl CompileCheck {
         Self { program, command, seconds, mib, turns: Arc::default() }
     }
 
-    /// Returns the same check with other limits.
+    /// Sets the CPU time and memory limits.
     pub fn with_limits(self, seconds: u64, mib: u64) -> Self {
         Self { seconds, mib, ..self }
     }
@@ -163,7 +163,7 @@ impl CompileCheck {
         Duration::from_secs(factor * self.seconds).max(WAIT_MIN)
     }
 
-    /// Returns the check with the limits of a class.
+    /// Returns a copy of the check with its limits scaled for a class.
     fn of(&self, class: Class) -> Self {
         match class {
             Class::Small => self.clone(),
@@ -179,13 +179,13 @@ impl CompileCheck {
         let level = if level == Level::Speed { "speed" } else { "none" };
         let mut command = Command::new(&self.program);
         command.args([&self.command, level]).args([self.seconds, self.mib].map(|n| n.to_string()));
-        // The process starts in another directory.
+        // Use an absolute path, because the subprocess has a different working directory.
         command.args(keep.and_then(|keep| std::path::absolute(keep).ok()));
         // Do not inherit the node's working directory or environment. The node's file descriptors
         // are closed on exec.
         command.env_clear().current_dir("/");
         command.env("RAYON_NUM_THREADS", THREADS.to_string());
-        // Otherwise mimalloc takes a GiB of address space at the start, which is the whole limit.
+        // Otherwise mimalloc reserves a GiB of address space at startup, which is the whole limit.
         command.env("MIMALLOC_ARENA_RESERVE", ALLOCATED_AT_ONCE_KIB.to_string());
         command
     }

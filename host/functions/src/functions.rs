@@ -43,7 +43,7 @@ pub struct Options {
 /// [`Functions::call`] must run on a thread with a stack of [`crate::STACK_BYTES`].
 pub struct WasmFunctions {
     cache: Cache,
-    /// By class.
+    /// The call slots, indexed by component class.
     slots: [CallSlots; 2],
     level: Level,
     check: Option<CompileCheck>,

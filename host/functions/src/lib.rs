@@ -15,7 +15,7 @@
 //! access. Start reading at `functions.rs`.
 //!
 //! Modules in dependency order; each may import only earlier ones:
-//! - `profile`: the settings that decide the outcome of a call: limits, prices, classes, engine
+//! - `profile`: the settings that affect the outcome of a call: limits, prices, classes, engine
 //!   settings
 //! - `interface`: the names and types of the host functions
 //! - `instrument`: the call depth counter in every core module

@@ -1,4 +1,4 @@
-//! The execution profile: every setting that decides the outcome of a call.
+//! The execution profile: every setting that affects the outcome of a call.
 //!
 //! Guarantees that replicas with the same profile compute the same outcome, writes and fuel for a
 //! call, regardless of CPU, operating system and load. Increment [`PROFILE_VERSION`] for any change
@@ -16,7 +16,7 @@ pub mod prices;
 
 /// The profile version, incremented whenever an outcome or the instrumented code may change.
 /// `tests/golden` detects such changes. A binary that introduces a new version must support both
-/// profiles, so that a running cluster can migrate (`node/functions/profile`).
+/// profiles, so that a running cluster can migrate (`switch_profile` in `aspen-node`).
 pub const PROFILE_VERSION: u32 = 1;
 
 /// The id of the profile defined in this module.

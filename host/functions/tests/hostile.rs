@@ -123,7 +123,7 @@ fn functions_guest_can_survive_a_failed_allocation() {
     assert_eq!(result.end, returned(&[Val::S32(-1)]));
 }
 
-/// Wasmtime treats this as a host failure unless it is rejected first.
+/// Wasmtime treats growth past the declared maximum as a host failure unless it is denied first.
 #[test]
 fn functions_guest_may_reach_its_own_maximum() {
     let grow = |grow: &str| {

@@ -71,7 +71,7 @@ pub fn after(response: &Response, bytes: usize) -> u64 {
     work + bytes as u64 / UNIT_BYTES
 }
 
-/// Returns the units for fuel, function writes, and the keys of revoked leases.
+/// Returns the units charged for fuel, function writes, and the keys of revoked leases.
 pub fn of_outcome(outcome: &Outcome) -> u64 {
     let items = match outcome {
         Outcome::Returned { writes, .. } => u64::from(*writes),

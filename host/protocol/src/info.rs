@@ -105,7 +105,7 @@ pub struct NodeStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaStatus {
     pub shard: ShardId,
-    /// Raft's term.
+    /// The current Raft term.
     pub term: u64,
     /// The leader, as far as this replica knows.
     pub leader: Option<NodeId>,
@@ -129,8 +129,8 @@ pub struct ReplicaStatus {
     pub warning: Option<String>,
     /// The shard's members as known to this replica, and whether each is a voter.
     pub replicas: Vec<(NodeId, bool)>,
-    /// The combined size of the state file and its write-ahead log, in bytes. Excludes memtables
-    /// and the Raft log.
+    /// The combined size of the state file, its write-ahead log and the change log segments, in
+    /// bytes. Excludes memtables and the Raft log.
     pub bytes: u64,
     /// Entries applied per second, over the last few seconds; rounded down.
     pub rate: u64,
@@ -148,11 +148,11 @@ pub struct ReplicaStatus {
 /// A node's disk usage in bytes, summed over its replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskUse {
-    /// Entries in the log.
+    /// The size of the Raft log entries.
     pub log: u64,
-    /// The bound on `log`.
+    /// The size limit for `log`.
     pub log_max: u64,
-    /// The log's files.
+    /// The size of the Raft log files.
     pub log_file: u64,
     /// Stored rows, including partially filled pages, and change logs.
     pub states: u64,

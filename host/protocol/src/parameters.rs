@@ -94,7 +94,7 @@ pub enum Consistency {
 pub struct ScanRequest {
     pub shard: ShardId,
     pub range: KeyRange,
-    /// From the last key to the first.
+    /// Scan in descending key order.
     pub reverse: bool,
     /// Omit the values.
     pub keys_only: bool,

@@ -90,7 +90,7 @@ impl<'a> Redactor<'a> {
             Response::CatalogLog(_) | Response::Policy(_) | Response::ComponentPart(_) => {}
             Response::Access { .. } | Response::Audit(_) | Response::Holdings(_) => {}
             Response::Usage(_) | Response::Budgets(_) | Response::Verified(_) => {}
-            // These have no keys.
+            // These responses contain no keys.
             Response::Cluster(_) | Response::Status(_) | Response::Disk(_) => {}
             Response::Placed { .. } | Response::Joined { .. } | Response::AccessChanged { .. } => {}
             Response::View(_) | Response::ViewClosed | Response::Manifest(_) => {}
@@ -112,7 +112,7 @@ impl<'a> Redactor<'a> {
             Failed { reason } => {
                 *reason = "an operator can find the cause with `aspen status`".into()
             }
-            // These repeat parts of the request, or describe the cluster.
+            // These errors only echo the request or describe the cluster.
             QueryWrites { .. } | Invalid { .. } | NotFound { .. } | Malformed { .. } => {}
             BadComponent { .. } | Denied { .. } | Unsigned { .. } | Unavailable { .. } => {}
             NotLeader { .. } | NotHere { .. } | OutcomeUnknown | ViewLost | Compacted { .. } => {}

@@ -56,7 +56,7 @@ pub trait TypedRequest: Into<Request> {
 pub type Validated<T> = Result<T, Bytes>;
 
 requests! {
-    /// Get the nodes of the cluster and the leaders.
+    /// Get the cluster's nodes and shard leaders.
     Cluster -> Cluster(info::ClusterInfo);
 
     /// Get the current state of this node and its replicas.
@@ -75,7 +75,7 @@ requests! {
         command: Command,
     } -> Outcome(Bytes);
 
-    /// Read keys at one revision. All keys live on `shard`.
+    /// Read keys at one revision. All keys must belong to `shard`.
     /// Returns one record per key, in order.
     Get {
         shard: ShardId,
@@ -112,7 +112,7 @@ requests! {
         transact: Transact,
     } as Write;
 
-    /// Call a function that may touch keys of any shard. Leader of `shard` only.
+    /// Call a function that may touch keys on any shard. Leader of `shard` only.
     CrossShardCall {
         /// The coordinator's shard, which holds the call's key.
         shard: ShardId,
@@ -243,8 +243,8 @@ requests! {
     /// Get the prefix budgets and their usage on this node.
     Budgets as SetBudget;
 
-    /// Get the changes of a shard's catalog log that are later than `after`. Leader of `shard`
-    /// only.
+    /// Get the changes in a shard's catalog log that are more recent than `after`. Leader of
+    /// `shard` only.
     CatalogLog { shard: ShardId, after: Timestamp } -> CatalogLog(Vec<CatalogChange>);
 
     /// Get the access policy. Any node.

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
     use crate::scan_token::ScanToken;
 
-    /// Consumers store this text as their cursor, so every later build must read it.
+    /// Consumers store this text as their cursor, so every later build must be able to parse it.
     #[test]
     fn token_text_format_is_pinned() {
         let range = KeyRange { start: "a".into(), end: Some("b".into()) };

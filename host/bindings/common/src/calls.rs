@@ -8,11 +8,11 @@ use crate::arguments::{invalid, milliseconds};
 /// A way to run a function.
 #[derive(Clone, Debug)]
 pub enum CallKind {
-    /// Through one shard's log, if the preconditions hold.
+    /// Runs through one shard's log, if the preconditions hold.
     Call(Vec<Read>),
-    /// As a cross-shard transaction.
+    /// Runs as a cross-shard transaction.
     CrossShard,
-    /// Read-only.
+    /// Runs as a read-only query.
     Query(ReadAt),
     /// Like [`CallKind::Call`], but without applying the effects.
     DryRun,

@@ -12,14 +12,14 @@ use tokio_real::sync::{Mutex, watch};
 
 use crate::arguments::{invalid, milliseconds};
 
-/// A client and its embedded store, if any, which closes with it.
+/// A client and, optionally, an embedded store that is closed along with the client.
 pub struct Connection {
     client: Client,
     /// Held while the store shuts down, so that every caller of `close` waits for shutdown to
     /// finish.
     store: Arc<Mutex<Option<Embedded>>>,
     is_closed: watch::Sender<bool>,
-    /// The runtime that shuts down a store that was never closed.
+    /// The runtime used to shut down the store if it is dropped without being closed.
     runtime: Handle,
 }
 

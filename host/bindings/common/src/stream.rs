@@ -202,8 +202,8 @@ impl Stream<Feed> {
         Ok(Self::feed(connection, FeedSource::Consumer(Box::new(consumer))))
     }
 
-    /// Returns the next change set, given that the caller has `received` so far. Returns `None` if
-    /// the stream is closed.
+    /// Returns the next change set. `received` is the number that the caller has received so far.
+    /// Returns `None` if the stream is closed.
     pub async fn recv(&self, received: u64) -> Result<Option<Delivery>, Error> {
         self.until_closed(async {
             let mut source = self.source.lock().await;

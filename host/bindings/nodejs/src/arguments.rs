@@ -1,4 +1,4 @@
-//! The arguments of the native methods, as `lib/arguments.js` prepares them.
+//! The arguments of the native methods, as prepared by `lib/arguments.js`.
 //!
 //! Convert them before starting a task: JavaScript may modify a buffer once the method returns.
 

@@ -1,4 +1,4 @@
-//! The arguments of the native methods, as `aspen._arguments` prepares them.
+//! The arguments of the native methods, as prepared by `aspen._arguments`.
 
 use aspen_bindings::{ScanRequest, key_range, read_at};
 use aspen_client::{Error, KeyRange, ReadAt, ScanOptions};

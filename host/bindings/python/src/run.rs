@@ -57,7 +57,7 @@ pub fn exception(py: Python<'_>, error: Error) -> PyErr {
 /// The interval at which a blocking wait checks for signals such as Ctrl-C.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long operations have to stop when the interpreter exits.
+/// How long to wait for operations to stop when the interpreter exits.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// An object tied to the process that created it. Its threads and connections do not survive a
@@ -95,7 +95,7 @@ impl<T> Drop for ProcessLocal<T> {
     }
 }
 
-/// The threads of this process.
+/// The state of this process's async runtime.
 static THREADS: Mutex<Threads> = Mutex::new(Threads::None);
 
 enum Threads {
@@ -218,7 +218,7 @@ impl EventLoop {
     fn drain(&self, py: Python<'_>) -> PyResult<()> {
         let done = mem::take(&mut *lock(&self.done));
         for (future, result) in done {
-            // It was canceled.
+            // Skip futures that were canceled.
             if future.call_method0(py, "done")?.extract::<bool>(py)? {
                 continue;
             }

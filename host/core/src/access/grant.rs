@@ -130,8 +130,8 @@ impl Grant {
         tenant
     }
 
-    /// Returns true if `keys` can be revealed to the client: it may read or write them, or the
-    /// pattern is a prefix of one of its own permissions.
+    /// Returns true if `keys` can be revealed to the client: it may read or write them, or they
+    /// include the pattern of one of its read or write permissions.
     pub fn knows(&self, keys: &Pattern) -> bool {
         self.permissions.iter().any(|held| match held {
             Permission::Admin | Permission::Backup => true,

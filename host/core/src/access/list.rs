@@ -90,7 +90,7 @@ pub enum AccessChange {
     /// Creates a principal, or updates its roles, expiry or budget.
     SetPrincipal {
         principal: Name,
-        /// The key of a new principal; `None` for one that exists.
+        /// The key of a new principal; `None` for an existing principal.
         key: Option<Caller>,
         /// If empty, the roles are unchanged.
         roles: Vec<Name>,

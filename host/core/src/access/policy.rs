@@ -1,6 +1,6 @@
 //! [`Policy`]: the part of access control that a backup holds.
 //!
-//! It has no keys: a restored cluster admits none of the old credentials.
+//! It contains no client keys, so a restored cluster accepts none of the old credentials.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;

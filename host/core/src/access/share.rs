@@ -16,7 +16,7 @@ use crate::ids::Owner;
 use crate::key::Pattern;
 use crate::limits::SHARE_DIVISOR;
 
-/// A principal without `admin`, as a log entry records it.
+/// A principal without `admin`, as recorded in a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenant {
     pub owner: Owner,
@@ -93,7 +93,7 @@ impl Ledger {
         (self.total > capacity).then(largest).flatten()
     }
 
-    /// Returns each owner that holds something, in order.
+    /// Returns the owners with nonzero usage, in order.
     pub fn iter(&self) -> impl Iterator<Item = (Owner, usize)> {
         self.by_owner.iter().map(|(owner, held)| (*owner, *held))
     }

@@ -1,11 +1,11 @@
-//! Applying commands on components and aliases.
+//! Applies commands that manage components and aliases.
 //!
 //! Guarantees that every alias points to a stored component, and that a component is removed as
 //! soon as no alias or alias history references it. Out of scope: validating components, which the
 //! leader does before proposing.
 //!
-//! The client proposes upload, point and remove on each shard in turn. A call by hash checks that
-//! the component is in the state, because replicas' compilation caches may differ.
+//! The client proposes the upload, point and remove commands on each shard in turn. A call by hash
+//! checks that the component is in the state, because replicas' compilation caches may differ.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -43,7 +43,7 @@ impl Context {
         )
     }
 
-    /// Returns `WrongShard` if a key lives on another shard.
+    /// Returns `WrongShard` if a key belongs to another shard.
     pub(crate) fn check_home<'a>(
         &self,
         mut keys: impl Iterator<Item = &'a Key>,

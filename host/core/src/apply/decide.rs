@@ -77,8 +77,8 @@ pub fn decide<S: State>(
     Ok(Effect::Done { outcome, called })
 }
 
-/// True if the alias now resolves to a different component than the cross-shard call ran. Checked
-/// while all locks are held, so it is atomic with the function's reads.
+/// True if the alias now resolves to a different component from the one that the cross-shard call
+/// ran. Checked while all locks are held, so it is atomic with the function's reads.
 fn has_alias_changed(view: &impl View, ran: &FunctionRun) -> Result<bool, HostError> {
     let is_skipped = is_injected(Bug::OldComponent);
     let meant = resolve(view, &ran.named, &ran.key)?.map(|resolved| resolved.component);
@@ -97,7 +97,7 @@ pub fn abandon<S: State>(state: &mut S, context: &Context, txn: &TxnId) {
     }
 }
 
-/// Applies a decision of the coordinator's shard.
+/// Applies a decision made by the coordinator's shard.
 pub fn finish<S: State>(
     state: &mut S,
     context: &Context,
@@ -119,7 +119,7 @@ pub fn finish<S: State>(
     })
 }
 
-/// Forgets decisions that every shard has applied.
+/// Discards decisions that every shard has applied.
 pub fn forget<S: State>(state: &mut S, txns: &[TxnId]) -> Effect {
     for txn in txns {
         state.resident_mut().locks.forget(txn);

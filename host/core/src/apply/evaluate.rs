@@ -16,8 +16,8 @@ use crate::refusal::Refusal;
 use crate::two_phase::Locks;
 use crate::view::{Alias, HostError, View};
 
-/// Runs the function and changes nothing. `revision` is the revision of its writes. Returns the
-/// component that ran, and the result of the call.
+/// Runs the function without changing the state. `revision` is the revision of its writes. Returns
+/// the component that ran, and the result of the call.
 pub(crate) fn evaluate(
     view: &dyn View,
     locks: &Locks,

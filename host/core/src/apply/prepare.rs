@@ -19,7 +19,7 @@ use crate::transaction::{Operation, OperationResult, Transact, WriteOp, got_byte
 use crate::two_phase::{Locks, PendingPrepare, Prepare, Vote};
 use crate::view::{HostError, Record, View};
 
-/// Checks, locks and votes.
+/// Validates this shard's part of the transaction, locks its keys and votes.
 pub fn prepare<S: State>(
     state: &mut S,
     context: &Context,

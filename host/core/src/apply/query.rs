@@ -1,4 +1,4 @@
-//! [`query()`]: runs a call on a state and changes nothing.
+//! [`query()`]: runs a call without changing the state.
 //!
 //! Guarantees the same result, writes, fuel and log lines as if the call were the next entry with
 //! the same timestamp, seed and caller. Queries respect cross-shard locks: they return

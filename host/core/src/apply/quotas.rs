@@ -1,6 +1,6 @@
-//! Applying quotas: setting one, counting its keys, and refusing writes above its limit.
+//! Sets quotas, computes their initial usage, and rejects writes that would exceed them.
 //!
-//! Guarantees that no commit raises a counted quota's usage above the shard's share, and that
+//! Guarantees that no commit raises a fully counted quota's usage above the shard's share, and that
 //! writes that do not increase usage always pass. A prepared cross-shard transaction can no longer
 //! be rejected, so its growth is reserved. Reservations are not stored: the keys are locked, so the
 //! growth can be recomputed at any time.
@@ -60,8 +60,8 @@ pub fn check<'a, S: State>(
     check_growth(state, context, &growth(state, writes)?)
 }
 
-/// Returns a refusal unless every branch of a prepare fits, since the branch taken depends on other
-/// shards.
+/// Returns a refusal unless every branch of a prepare is within quota, since the branch taken
+/// depends on other shards.
 pub fn check_prepare<S: State>(
     state: &S,
     context: &Context,
@@ -70,7 +70,7 @@ pub fn check_prepare<S: State>(
     check_growth(state, context, &growth_of_prepare(state, part, &|_| true)?)
 }
 
-/// Returns the writes among operations.
+/// Returns only the write operations.
 pub fn writes_of(operations: &[Operation]) -> impl Iterator<Item = &WriteOp> {
     operations.iter().filter_map(|operation| match operation {
         Operation::Write(write) => Some(write),

@@ -53,7 +53,7 @@ pub fn restore<S: State>(
     header.digest = digest.finish();
     state.set_header(header);
     let resident = state.resident_mut();
-    // Earlier deletes and changes are unknown.
+    // The shard has no history of deletes or changes from before the restore.
     resident.tombstones.forget(header.revision);
     resident.change_log.begin_after(header.revision, context.time);
     if part.is_last {

@@ -1,4 +1,4 @@
-//! Applying commands on schedules, and running the schedule that is due.
+//! Applies commands that manage schedules, and runs schedules that are due.
 //!
 //! Guarantees that a run, its writes and the next due time are applied in one entry. A run that
 //! hits a cross-shard lock has no effect, and the schedule remains due. Out of scope: checking the
@@ -52,7 +52,7 @@ fn is_in_share<S: State>(state: &S, owner: Owner, name: &Name) -> bool {
         || is_within_share(owner, own() + 1, schedules.iter().count() + 1, SCHEDULES_MAX)
 }
 
-/// Removes the schedules of an author.
+/// Removes all schedules created by `owner`.
 pub fn release<S: State>(state: &mut S, owner: Owner) {
     let owned = state.resident().schedules.iter().filter(|(_, it)| it.owner() == owner);
     for name in owned.map(|(name, _)| name.clone()).collect::<Vec<_>>() {

@@ -62,7 +62,7 @@ impl ScopedView<'_> {
         self.fault(Pattern::of_key(key), Some(tag(key.as_bytes())))
     }
 
-    /// Records the fault of a read, if it has one. Returns true if the read may proceed.
+    /// Records the fault caused by a read, if any. Returns true if the read may proceed.
     fn admit(&self, fault: Option<GuestFault>) -> bool {
         let Some(fault) = fault else { return true };
         self.violation.borrow_mut().get_or_insert(fault);

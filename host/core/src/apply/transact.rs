@@ -156,7 +156,7 @@ fn check_revoked(
     if fits { Ok(()) } else { Err(Refusal::RevokesTooMany) }
 }
 
-/// Refuses if the results of the gets do not fit in an outcome.
+/// Returns a refusal if the results of the get operations do not fit in an outcome.
 fn check_results(view: &impl View, operations: &[Operation]) -> Result<Option<Refusal>, HostError> {
     if !operations.iter().any(|operation| matches!(operation, Operation::Get(_))) {
         return Ok(None);

@@ -53,7 +53,7 @@ pub fn part<S: State>(
     Ok(Outcome::PartStored { bytes: there })
 }
 
-/// Joins the parts and points an alias to the component. A component that is stored already needs
+/// Joins the parts and points an alias to the component. A component that is already stored needs
 /// no parts.
 pub fn finish<S: State>(
     state: &mut S,
@@ -108,7 +108,7 @@ pub fn expire<S: State>(state: &mut S, now: Timestamp) -> Result<(), HostError> 
     Ok(())
 }
 
-/// Forgets an upload and removes its parts.
+/// Removes an upload and its parts.
 fn remove<S: State>(state: &mut S, upload: &UploadId) -> Result<(), HostError> {
     for part in state.resident_mut().uploads.remove(upload) {
         state.remove_component(&part)?;

@@ -23,7 +23,7 @@ pub struct Writer<'a, S: State> {
     revision: Revision,
     /// Entry time.
     now: Timestamp,
-    /// The time of the changes.
+    /// The commit time of the changes.
     committed: Timestamp,
     /// The owner of the leases that are granted.
     owner: Owner,

@@ -89,7 +89,7 @@ pub struct Coordinator {
 enum Phase {
     Preparing,
     Deciding,
-    /// Committed, or aborted.
+    /// The attempt has committed or aborted.
     Over,
 }
 
@@ -176,8 +176,8 @@ impl Coordinator {
                     found.into_iter().for_each(|conflict| conflicts.add(conflict));
                 }
                 Ok(Outcome::Refused(Refusal::Locked { by })) => locked = Some((*shard, by)),
-                // From the coordinator's shard, this means the request was already applied or never
-                // will be.
+                // When the coordinator's shard returns this outcome, the request was already
+                // applied or never will be.
                 _ if *shard == self.txn.coordinator => {
                     return Err(CoordinatorReply::Outcome(bytes.clone()));
                 }
@@ -263,7 +263,7 @@ impl Coordinator {
         actions
     }
 
-    /// Returns the aborts for all shards that have prepared, or may have.
+    /// Returns abort actions for all shards that may have prepared.
     fn aborts(&self) -> Vec<Action> {
         let txn = self.txn;
         let may_hold = |answer: &Option<Bytes>| match answer {

@@ -26,7 +26,7 @@ use crate::transaction::Read;
 use crate::view::Page;
 use crate::view::{Alias, Components, HostError, Record, View};
 
-/// The reads that are known so far, as a view for the next run.
+/// A view of the data fetched so far, used for the function's next run.
 #[derive(Debug)]
 pub struct ReadAhead {
     component: ComponentHash,
@@ -44,7 +44,7 @@ pub enum Need {
     Keys(Vec<Key>),
     /// The next page of a range.
     Page {
-        /// The rest of the range that is not known yet.
+        /// The part of the range that has not been fetched yet.
         rest: KeyRange,
         /// True to read from the end of the range.
         reverse: bool,
@@ -56,7 +56,7 @@ struct ScanProgress {
     range: KeyRange,
     reverse: bool,
     items: Vec<(Key, Record)>,
-    /// The rest of the range that is not known yet.
+    /// The part of the range that has not been fetched yet.
     rest: Option<KeyRange>,
     /// The fetched pieces, each with its shard and revision.
     pieces: Vec<(KeyRange, ShardId, Revision)>,

@@ -1,7 +1,7 @@
 //! [`Entry`]: an entry in a shard's log. [`Command`]: the operation that the entry performs.
 //!
-//! Serialized types: their field order and variant numbers are pinned by the golden vectors in
-//! `tests/codec`; new variants go to the end.
+//! These types are serialized. Their field order and variant numbers are pinned by the golden
+//! vectors in `host/protocol/tests/codec`, so add new variants at the end.
 
 use std::fmt;
 
@@ -97,7 +97,7 @@ pub enum Command {
     /// Records the final outcome of a cross-shard request that had no effect, so that no other
     /// attempt can commit. Proposed by nodes on the coordinator's shard.
     Conclude(Box<Outcome>),
-    /// Forgets decisions that every shard has applied. Proposed by nodes.
+    /// Discards decisions that every shard has applied. Proposed by nodes.
     Forget(Vec<TxnId>),
     /// Advances entry time, which triggers expiration and continues the initial key count for a new
     /// quota. Proposed by the leader.
@@ -114,7 +114,7 @@ pub enum Command {
         /// The outage in milliseconds, capped at the time since the last entry.
         gap_ms: u64,
     },
-    /// Changes the bounds of the shard's change log.
+    /// Changes the retention limits of the shard's change log.
     Retain(Retention),
     /// Only advances entry time. Proposed by the leader.
     Noop,
@@ -246,7 +246,7 @@ pub struct UploadPart {
 pub struct RestoredPart {
     /// The shard's revision; no record has a higher one.
     pub revision: Revision,
-    /// New leases of the shard get higher numbers than this.
+    /// Leases granted after the restore are numbered above this one.
     pub last_lease: LeaseId,
     /// Includes every lease that the records use. Each is due at [`Self::DUE`] plus its remaining
     /// TTL.

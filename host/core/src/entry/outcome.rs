@@ -2,7 +2,7 @@
 //! digest, never an `Error`.
 //!
 //! Outcomes exclude library-generated text (backtraces, compiler messages), which varies between
-//! versions and would make replicas diverge. Serialized like `command.rs`.
+//! versions and would make replicas diverge. The serialization rules in `command.rs` apply.
 
 use bytes::Bytes;
 use byteview::ByteView;
@@ -150,7 +150,7 @@ impl Outcome {
 
     /// True if encoded bytes are a refusal. Does not decode the rest.
     pub fn is_refusal(bytes: &[u8]) -> bool {
-        // The format version, then the index of `Refused`; a golden vector pins both.
+        // The index of `Refused` follows the format version; a golden vector pins both.
         bytes.get(1) == Some(&0)
     }
 
@@ -163,7 +163,7 @@ impl Outcome {
 
     /// Returns the kind of an encoded outcome without decoding the rest.
     pub fn kind_of(encoded: &[u8]) -> OutcomeKind {
-        // The version of the encoding, then the number of the variant.
+        // The encoding starts with the format version, followed by the variant index.
         match encoded.get(1) {
             Some(0) => OutcomeKind::Refused,
             Some(3) => OutcomeKind::Conflict,
@@ -190,7 +190,7 @@ pub enum OutcomeKind {
     Refused,
 }
 
-/// The result of a call that changed nothing.
+/// The result of a query or dry run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryReply {
     /// The outcome that the call would have if it were applied as a log entry. If the call wrote
@@ -207,7 +207,7 @@ pub struct DryRun {
     /// The keys that the function read and their versions, ordered by key; at most
     /// [`crate::limits::QUERY_READS_MAX`].
     pub reads: Vec<(Key, Version)>,
-    /// The number of reads of keys beyond that limit.
+    /// The number of reads omitted from `reads` because of its limit.
     pub more_reads: u64,
     /// The writes that the call would have made, one per key, in key order.
     pub writes: Vec<WriteOp>,

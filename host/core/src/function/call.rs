@@ -40,7 +40,7 @@ pub struct CallScope {
 }
 
 impl Call {
-    /// Returns a call that depends on no reads and has the default scope.
+    /// Returns a call that has no preconditions and has the default scope.
     pub fn new(key: Key, component: ComponentRef, function: String, args: Bytes) -> Self {
         Self { key, component, function, args, reads: vec![], scope: CallScope::default() }
     }

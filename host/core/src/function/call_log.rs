@@ -31,7 +31,7 @@ pub struct CallRecord {
     pub time: Timestamp,
     /// The client that sent the request.
     pub caller: Caller,
-    /// The component as the caller named it.
+    /// The alias or hash that the caller specified.
     pub named: ComponentRef,
     /// The component that ran.
     pub component: ComponentHash,
@@ -58,12 +58,12 @@ impl CallRecord {
 }
 
 /// Logs and metrics for the calls that a replica has applied since it opened. Log lines and faults
-/// are kept in a ring buffer of [`CALL_LOG_BYTES_MAX`] per shard, and counts and histograms per
-/// function. Times come from the node's clock. A reader can resume at a new leader without gaps or
-/// duplicates, provided that process has been running long enough.
+/// are kept in a ring buffer of [`CALL_LOG_BYTES_MAX`] per shard. Counts and histograms are kept
+/// per function. Times come from the node's clock. A reader can resume at a new leader without gaps
+/// or duplicates, provided that process has been running long enough.
 #[derive(Debug, Default)]
 pub struct CallLog {
-    /// Paired with the request id, which scheduled calls do not have.
+    /// Each record is paired with its request id. Scheduled calls have none.
     notes: VecDeque<(Option<RequestId>, CallRecord)>,
     bytes: usize,
     bytes_by_caller: BTreeMap<Caller, usize>,

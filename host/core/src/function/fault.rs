@@ -79,7 +79,8 @@ impl GuestFault {
     pub fn cause<'a>(&self, lines: &'a [String]) -> Option<&'a str> {
         let cause = lines.last()?.strip_prefix(CAUSE);
         cause.filter(|cause| match self {
-            // The host can raise these after any guest log line.
+            // The host can raise these faults at any point, so the guest's last log line may be
+            // unrelated.
             Self::OutOfFuel => cause.starts_with(FUEL_CAUSE),
             Self::TooManyWrites
             | Self::WrongShard { .. }

@@ -26,7 +26,8 @@ pub struct CallInput<'a> {
     pub component: ComponentHash,
     pub function: &'a str,
     pub args: &'a Bytes,
-    /// The shard that runs the call. With `router` it decides which keys the call may touch.
+    /// The shard that runs the call. Together with `router`, it determines which keys the call may
+    /// touch.
     pub shard: ShardId,
     pub router: ShardRouter,
     /// The revision of the call's writes; `None` in a cross-shard call, where each shard assigns

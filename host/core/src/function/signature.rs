@@ -1,4 +1,4 @@
-//! The types of functions, as the host reads them from a component.
+//! Function signatures that the host extracts from a component.
 //!
 //! The CLI, the client and the language bindings use these types to check and print arguments
 //! without the component. The text format is WIT. Out of scope: resources, futures and streams,
@@ -53,7 +53,7 @@ impl FunctionSignature {
     }
 }
 
-/// A named part: a parameter, or a field of a record.
+/// A function parameter or a record field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Field {
     /// Name in WIT spelling.

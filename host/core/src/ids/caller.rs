@@ -52,7 +52,7 @@ impl Owner {
         self.0 == 0
     }
 
-    /// Returns true if this owner may use a resource of `holder`.
+    /// Returns true if this owner may use a resource held by `holder`.
     pub fn may_use(self, holder: Owner) -> bool {
         self.is_admin() || self == holder
     }

@@ -38,7 +38,7 @@ impl LeaseId {
     /// No lease: the key does not expire.
     pub const NONE: LeaseId = LeaseId(0);
 
-    /// Wraps the number.
+    /// Creates an id from its raw value.
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
@@ -81,7 +81,7 @@ impl fmt::Display for LeaseId {
     }
 }
 
-/// Reads what [`fmt::Display`] prints.
+/// Parses the [`fmt::Display`] format.
 impl FromStr for LeaseId {
     type Err = LeaseIdError;
 

@@ -19,7 +19,7 @@ pub struct Name(String);
 /// A string is not a valid [`Name`].
 #[derive(Clone, Snafu, PartialEq, Eq)]
 pub enum NameError {
-    /// Empty, or too long.
+    /// The name is empty or too long.
     #[snafu(display("name is {bytes} bytes; the valid range is 1 to {NAME_BYTES_MAX}"))]
     Length { bytes: usize },
     /// The name contains an invalid character.
@@ -27,7 +27,7 @@ pub enum NameError {
         "name {name:?} must start with a-z and contain only a-z, 0-9, '-', '_', '.' and '/'"
     ))]
     Character {
-        /// The text, within the allowed length.
+        /// The rejected name, which is known to be within the length limit.
         name: String,
     },
 }
@@ -35,7 +35,7 @@ pub enum NameError {
 debug_is_text!(NameError);
 
 impl Name {
-    /// Checks the text and wraps it.
+    /// Validates a string and converts it to a name.
     pub fn new(name: impl Into<String>) -> Result<Self, NameError> {
         let name = name.into();
         ensure!((1..=NAME_BYTES_MAX).contains(&name.len()), LengthSnafu { bytes: name.len() });

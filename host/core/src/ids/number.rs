@@ -58,7 +58,7 @@ number!(
 );
 
 number!(
-    /// Raft's position in a shard's log. Used in store and node; transactions do not use it.
+    /// A position in a shard's Raft log. Used by the store and the node, but not by transactions.
     LogIndex, u64, "i"
 );
 
@@ -117,7 +117,7 @@ number!(
 );
 
 impl ShardId {
-    /// The system group: not a shard of the key space, but the group that holds the placement map.
+    /// The id of the system group, which stores the placement map rather than user keys.
     pub const SYSTEM: ShardId = ShardId(u16::MAX);
 }
 
@@ -155,7 +155,7 @@ impl Version {
 }
 
 impl SessionId {
-    /// Returns the id of the session that opens next.
+    /// Returns the next session id.
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }

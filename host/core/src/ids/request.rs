@@ -15,14 +15,14 @@ use crate::ids::number::{SessionId, ShardId, Timestamp};
 pub struct RequestId {
     /// The session; it was opened on the same shard.
     pub session: SessionId,
-    /// 1, 2, 3, ... within the session; requests in flight may arrive in any order.
+    /// The 1-based sequence number within the session. Requests in flight may arrive in any order.
     pub sequence: u64,
     /// The client has received the outcomes of all lower sequence numbers, so the shard may discard
     /// those outcomes.
     pub acknowledged: u64,
 }
 
-/// Session and number, such as `c17/4`.
+/// Formats the session and sequence number, such as `c17/4`.
 impl fmt::Display for RequestId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.session, self.sequence)
@@ -34,7 +34,7 @@ impl fmt::Display for RequestId {
 pub struct TxnId {
     /// Entry time of the coordinator's shard when the attempt began.
     pub begun: Timestamp,
-    /// The shard that decides.
+    /// The shard that decides the transaction's outcome.
     pub coordinator: ShardId,
     /// A random number that distinguishes attempts with the same start time.
     pub nonce: u64,

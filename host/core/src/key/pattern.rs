@@ -28,7 +28,7 @@ pub enum PatternError {
     /// The pattern is empty.
     #[snafu(display("pattern is empty: use * to match everything"))]
     Empty,
-    /// A star that is not the last character.
+    /// A `*` appears before the end of the pattern.
     #[snafu(display(r"{text}: * is only allowed at the end; write \x2a for a literal *"))]
     Star { text: String },
     #[snafu(display("{source}"))]
@@ -68,7 +68,7 @@ impl Pattern {
         while bytes < longest && ends_within(range, &KeyRange::prefix(begin(bytes + 1))) {
             bytes += 1;
         }
-        // The next key in order is the key itself and a zero byte.
+        // The next key in order is the key itself followed by a zero byte.
         let next = [&range.start[..], &[0]].concat();
         let key = KeyRange { start: range.start.clone(), end: Some(next.into()) };
         let is_key = (1..=KEY_BYTES_MAX).contains(&range.start.len()) && ends_within(range, &key);

@@ -79,7 +79,7 @@ pub enum PlacementError {
         shard: ShardId,
         /// Replicas on responding nodes.
         working: usize,
-        /// All replicas.
+        /// The total number of replicas.
         of: usize,
     },
     /// A healthy node would be removed while another is down.
@@ -96,7 +96,7 @@ pub enum PlacementError {
     /// The shard already has a move in progress.
     #[snafu(display("{shard} is already being moved: wait for the move to complete"))]
     MoveInProgress { shard: ShardId },
-    /// The node has a replica already.
+    /// The node already has a replica of the shard.
     #[snafu(display("{shard} already has a replica on {node}"))]
     Already { shard: ShardId, node: NodeId },
     /// The node has no replica to move.

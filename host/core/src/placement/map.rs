@@ -12,10 +12,10 @@
 //!
 //! Out of scope: changing the map (`change.rs`).
 //!
-//! The format of node addresses in the placement map: `hex@host:port`.
+//! Node addresses in the placement map have the format `hex@host:port`.
 //!
-//! The host is an IP address, or a name that is resolved on each dial. Only the key identifies the
-//! node. Out of scope: the address type (`aspen-net`).
+//! The host is an IP address, or a name that is resolved on each connection attempt. Only the key
+//! identifies the node. Out of scope: the address type (`aspen-net`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

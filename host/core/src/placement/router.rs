@@ -12,7 +12,7 @@ use crate::ids::ShardId;
 use crate::key::KeyRange;
 use crate::limits::SHARDS_MAX;
 
-/// Returns the part of a key that decides its shard.
+/// Returns the part of a key that determines its shard.
 pub fn tag(key: &[u8]) -> &[u8] {
     let Some(open) = key.iter().position(|byte| *byte == b'{') else { return key };
     let inside = &key[open + 1..];
@@ -39,7 +39,7 @@ pub fn range_tag(range: &KeyRange) -> Option<&[u8]> {
     (is_inside && close > open + 1).then(|| &range.start[open + 1..close])
 }
 
-/// Returns the hash of a key's tag. With the number of shards it decides the shard.
+/// Returns the hash of a key's tag. The hash and the shard count determine the shard.
 pub fn tag_hash(key: &[u8]) -> u64 {
     seahash::hash(tag(key))
 }
@@ -81,7 +81,7 @@ impl ShardRouter {
         self.only().or_else(|| range_tag(range).map(shard))
     }
 
-    /// Returns the shard of a cluster with one shard.
+    /// Returns the cluster's only shard, or `None` if it has several.
     pub fn only(&self) -> Option<ShardId> {
         (self.shards == 1).then_some(ShardId::new(0))
     }

@@ -19,10 +19,11 @@ use crate::state::quota::QuotaLimit;
 use crate::state::schedule::Schedule;
 use crate::view::Alias;
 
-/// The row that holds [`CatalogItem::Dropped`]. Changes have higher numbers, in order of time.
+/// The row that holds [`CatalogItem::Dropped`]. Changes have higher numbers, in chronological
+/// order.
 const HORIZON_ROW: u64 = 0;
 
-/// The recent changes of a shard's catalog.
+/// The recent changes to a shard's catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CatalogLog {
     rows: BTreeMap<u64, CatalogChange>,
@@ -31,7 +32,7 @@ pub struct CatalogLog {
     changed: BTreeSet<u64>,
 }
 
-/// One change of the catalog.
+/// A change to the catalog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatalogChange {
     /// The entry time of the change.
@@ -40,7 +41,7 @@ pub struct CatalogChange {
     pub before: CatalogItem,
 }
 
-/// An item of the catalog. `None`: it does not exist.
+/// A catalog item. A value of `None` means that the item does not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CatalogItem {
     Alias(Name, Option<Alias>),
@@ -61,7 +62,7 @@ impl CatalogLog {
         while self.bytes > CATALOG_LOG_BYTES_MAX && self.drop_oldest(|_| true) {}
     }
 
-    /// Drops changes older than both the retention period and one hour.
+    /// Drops changes older than the retention period or one hour, whichever is longer.
     pub fn expire(&mut self, retention: Retention, now: Timestamp) {
         let kept_ms = retention.ms.max(CHANGE_LOG_MS_DEFAULT);
         while self.drop_oldest(|time| now.since(time) > kept_ms) {}

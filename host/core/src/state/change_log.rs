@@ -1,4 +1,4 @@
-//! [`ChangeLog`]: which change sets a shard keeps.
+//! [`ChangeLog`]: tracks which change sets a shard retains.
 //!
 //! ```text
 //! revisions   1 ....... 400 | 401 .. 700 | 701 .. 930 | 931 .. 1002
@@ -35,9 +35,9 @@ pub struct ChangeLog {
     horizon: Revision,
     /// Entry time of the horizon.
     horizon_time: Timestamp,
-    /// The oldest first.
+    /// Ordered from oldest to newest.
     parts: VecDeque<Part>,
-    /// The bytes of all parts.
+    /// The total size of all parts in bytes.
     bytes: u64,
     #[serde(skip)]
     is_changed: bool,

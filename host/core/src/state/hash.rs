@@ -32,7 +32,7 @@ pub struct StateHash {
     pub bytes: u64,
 }
 
-/// 64 hex digits.
+/// Formats the hash as 64 hex digits.
 impl fmt::Display for StateHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         hex(&self.hash, f)
@@ -49,7 +49,7 @@ pub enum Verification {
         /// The total number of keys.
         of: u64,
     },
-    /// The hash is computed.
+    /// The hash is complete.
     Done(StateHash),
     /// The replica has not applied the entry yet.
     Behind {

@@ -80,7 +80,7 @@ impl Leases {
         self.changed.insert(image.lease, Some(image));
     }
 
-    /// Returns the number of leases of each owner.
+    /// Returns the number of leases per owner.
     pub fn held(&self) -> &Ledger {
         &self.held
     }

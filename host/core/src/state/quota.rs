@@ -76,7 +76,7 @@ impl Amount {
         self.combine(other, u64::saturating_sub)
     }
 
-    /// Returns the larger number of keys, and the larger number of bytes.
+    /// Returns the field-wise maximum of the two amounts.
     pub fn at_least(self, other: Amount) -> Amount {
         self.combine(other, u64::max)
     }
@@ -155,7 +155,7 @@ impl Quotas {
         self.get(self.uncounted.first()?)
     }
 
-    /// Returns true if one more quota fits.
+    /// Returns true if another quota can be added.
     pub(crate) fn has_capacity(&self) -> bool {
         self.by_prefix.len() < QUOTAS_MAX
     }

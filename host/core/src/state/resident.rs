@@ -35,11 +35,11 @@ pub struct Resident {
     pub change_log: ChangeLog,
     /// Per-prefix storage limits.
     pub quotas: Quotas,
-    /// Recent changes of aliases, schedules, quotas and the retention.
+    /// Recent changes to aliases, schedules, quotas and retention settings.
     pub catalog_log: CatalogLog,
 }
 
-/// The changes of all parts, to be stored with the batch.
+/// The pending changes to all in-memory parts, to be persisted with the batch.
 #[derive(Clone, Debug, Default)]
 pub struct ResidentChanges {
     pub sessions: Vec<SessionChange>,

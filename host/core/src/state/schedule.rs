@@ -120,7 +120,7 @@ impl Schedule {
         ComponentHash::of(&encode(self))
     }
 
-    /// Returns true if the schedule waits for [`crate::entry::Command::Unpause`].
+    /// Returns true if the schedule is paused until [`crate::entry::Command::Unpause`].
     pub fn is_paused(&self) -> bool {
         self.due.get() / PAUSE_MS == 1
     }

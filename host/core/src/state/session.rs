@@ -54,7 +54,7 @@ struct KeptOutcome {
     sequence: u64,
     /// Empty if the outcome was discarded to stay within [`SESSION_BYTES_MAX`].
     encoded: ByteView,
-    /// True once it was handed to storage. Most outcomes are discarded before that happens.
+    /// True once the outcome has been passed to storage. Most are discarded before that happens.
     is_stored: bool,
 }
 
@@ -75,9 +75,9 @@ pub struct SessionImage {
 /// A change to persist. Outcomes at or below a stored floor may be dropped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionChange {
-    /// The session was opened or used, or its floor rose.
+    /// The session was opened or used, or its floor advanced.
     Touched(SessionImage),
-    /// An outcome is kept. An empty one supersedes any other with the same sequence number.
+    /// An outcome was cached. An empty outcome supersedes any other with the same sequence number.
     Kept { session: SessionId, sequence: u64, outcome: Bytes },
     /// The session was closed; remove all its data.
     Closed(SessionId),
@@ -92,7 +92,7 @@ pub enum RequestStatus {
     Repeat(ByteView),
     /// The request is too old, and its outcome has been discarded.
     Forgotten,
-    /// The session does not exist, or is another client's.
+    /// The session does not exist or belongs to another client.
     NoSession,
 }
 
@@ -125,7 +125,7 @@ impl Sessions {
         }
     }
 
-    /// Returns the number of sessions of each owner, and the bytes of their outcomes.
+    /// Returns each owner's session count and the total size of its cached outcomes.
     pub fn held(&self) -> (&Ledger, &Ledger) {
         (&self.held, &self.bytes)
     }
@@ -185,7 +185,7 @@ impl Sessions {
         self.evict(id, |sessions| sessions.bytes.excess(owner, SESSIONS_BYTES_MAX));
     }
 
-    /// Returns every session with its kept outcomes by sequence number, ordered by id.
+    /// Returns all sessions in id order, each with its cached outcomes by sequence number.
     pub fn all(&self) -> impl Iterator<Item = (SessionImage, BTreeMap<u64, &[u8]>)> {
         self.by_id.iter().map(|(id, session)| {
             let outcomes = session.outcomes.iter().map(|kept| (kept.sequence, &*kept.encoded));
@@ -274,7 +274,7 @@ impl Session {
         }
     }
 
-    /// Returns the largest outcome of another request, or the oldest of the largest.
+    /// Returns the largest outcome other than that of `sequence`, preferring the oldest on a tie.
     fn largest_except(&mut self, sequence: u64) -> Option<&mut KeptOutcome> {
         let others = self.outcomes.iter_mut().rev().filter(|kept| kept.sequence != sequence);
         others.max_by_key(|kept| kept.encoded.len()).filter(|kept| !kept.encoded.is_empty())

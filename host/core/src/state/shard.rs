@@ -1,4 +1,4 @@
-//! [`State`]: the state of one shard, as `apply` changes it.
+//! [`State`]: the state of one shard, as modified by `apply`.
 //!
 //! There are two implementations: memtables over SQLite (`aspen-store`) and a BTreeMap
 //! ([`crate::state::Model`]). Tests check that they are equivalent.
@@ -24,9 +24,9 @@ pub struct Header {
     pub clock: Timestamp,
     /// The chained digest of everything applied.
     pub digest: Digest,
-    /// The session that was opened last.
+    /// The most recently opened session.
     pub last_session: SessionId,
-    /// The lease that was granted last.
+    /// The most recently granted lease.
     pub last_lease: LeaseId,
     /// The number of keys.
     pub keys: u64,
@@ -38,7 +38,7 @@ pub struct Header {
     pub prepared: u64,
     /// The profile of the shard's functions.
     pub profile: ProfileId,
-    /// The number of components of the large class.
+    /// The number of large components.
     pub large_components: u64,
 }
 
@@ -82,12 +82,12 @@ pub trait State: View + Components {
 
     fn set_header(&mut self, header: Header);
 
-    /// Returns the parts in memory.
+    /// Returns the in-memory parts of the state.
     fn resident(&self) -> &Resident;
 
     /// Returns the in-memory parts mutably. Changes are persisted with the batch.
     fn resident_mut(&mut self) -> &mut Resident;
 
-    /// Returns the state as a [`View`], for a function.
+    /// Returns the state as a [`View`] for a function to read.
     fn view(&self) -> &dyn View;
 }

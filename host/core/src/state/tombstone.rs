@@ -13,7 +13,7 @@ use crate::ids::Revision;
 use crate::key::{Key, KeyRange};
 use crate::limits::TOMBSTONES_MAX;
 
-/// The removed keys of a shard.
+/// A shard's recently deleted keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tombstones {
     by_key: BTreeMap<Key, Revision>,
@@ -27,7 +27,7 @@ pub struct Tombstones {
 pub type TombstoneChanges = BTreeMap<Key, Option<Revision>>;
 
 impl Tombstones {
-    /// Records that `key` was removed at `revision`. Forgets the oldest tombstone if there are too
+    /// Records that `key` was removed at `revision`. Evicts the oldest tombstone if there are too
     /// many.
     pub fn record(&mut self, key: &Key, revision: Revision) {
         self.restore(key.clone(), revision);
@@ -48,7 +48,7 @@ impl Tombstones {
         }
     }
 
-    /// Forgets the removals up to `horizon`.
+    /// Discards the tombstones up to `horizon`.
     pub fn forget(&mut self, horizon: Revision) {
         self.horizon = self.horizon.max(horizon);
     }

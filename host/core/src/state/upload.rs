@@ -93,7 +93,7 @@ impl Uploads {
         self.uploads.values().flat_map(|staged| &staged.parts)
     }
 
-    /// Returns the number of uploads of each owner.
+    /// Returns the number of uploads per owner.
     pub fn held(&self) -> Ledger {
         let mut held = Ledger::default();
         self.uploads.values().for_each(|staged| held.add(staged.owner, 1));
@@ -135,7 +135,7 @@ impl Uploads {
         staged.map_or(vec![], |staged| staged.parts)
     }
 
-    /// Returns an upload that was idle for too long.
+    /// Returns an upload that has been idle for too long.
     pub fn first_due(&self, now: Timestamp) -> Option<UploadId> {
         let due =
             |(upload, staged): (&UploadId, &UploadParts)| (staged.due() <= now).then_some(*upload);

@@ -86,8 +86,8 @@ impl WriteOp {
         }
     }
 
-    /// Returns the version that the key has after this write, given the version before; 0 = absent.
-    /// Agrees with [`crate::view::Record::written`].
+    /// Returns the version that the key has after this write, given its previous version (0 means
+    /// absent). Consistent with [`crate::view::Record::written`].
     pub fn version_after(&self, before: Version) -> Version {
         match self {
             WriteOp::Set { .. } => before.next(),

@@ -84,12 +84,12 @@ impl Read {
         Read::Key { key, expected: expected.into() }
     }
 
-    /// A read of a range that lies on one shard.
+    /// A read of a range that is contained in one shard.
     pub fn range(range: KeyRange, unchanged_since: Revision) -> Read {
         Read::Range { range, unchanged_since, shard: None }
     }
 
-    /// Returns the shard of the read; `None` if the range lies on several.
+    /// Returns the shard of the read; `None` if the range spans several shards.
     pub fn shard(&self, router: &ShardRouter) -> Option<ShardId> {
         match self {
             Read::Key { key, .. } => Some(router.shard(key.as_bytes())),

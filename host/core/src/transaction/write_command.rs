@@ -73,9 +73,9 @@ pub enum WriteCommand {
         /// The keys; absent ones are ignored.
         keys: Vec<Key>,
     },
-    /// Writes one key if it is as expected.
+    /// Writes one key if the expectation holds.
     CompareAndSwap { key: Key, expected: Expectation, value: Value },
-    /// Removes one key if it is as expected.
+    /// Removes one key if the expectation holds.
     CompareAndDelete { key: Key, expected: Expectation },
     /// Executes all operations in order.
     Batch { operations: Vec<Operation> },

@@ -1,6 +1,6 @@
 //! Votes, decisions and client replies for cross-shard transactions.
 //!
-//! The steps of a cross-shard transaction, as commands: prepare, decide, finish.
+//! Also defines the command for each step of the protocol: prepare, decide and finish.
 
 use serde::{Deserialize, Serialize};
 
@@ -38,12 +38,12 @@ pub enum Decision {
     Abort,
 }
 
-/// One of the two lists of operations of a transaction.
+/// A branch of a transaction: `then` or `otherwise`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Branch {
-    /// All reads held.
+    /// All reads passed validation.
     Then,
-    /// A read did not hold.
+    /// A read failed validation.
     Otherwise,
 }
 
@@ -61,7 +61,7 @@ pub enum CommitReply {
 /// its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FunctionRun {
-    /// The component as the caller named it.
+    /// The alias or hash that the caller specified.
     pub named: ComponentRef,
     /// The call's key, on the coordinator's shard. An alias may resolve differently for each key.
     pub key: Key,
@@ -145,7 +145,7 @@ pub struct Finish {
     pub txn: TxnId,
     /// The prepare to finish; `None` matches any prepare of the attempt.
     pub prepare_id: Option<u64>,
-    /// The branch to apply; `None`: nothing.
+    /// The branch to apply, or `None` to abort.
     pub branch: Option<Branch>,
     /// The commit time, to which entry time advances; `None` for an abort.
     pub time: Option<Timestamp>,

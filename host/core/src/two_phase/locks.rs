@@ -81,7 +81,7 @@ impl Locks {
         self.decided.get(txn)
     }
 
-    /// Returns all remembered decisions, oldest attempt first.
+    /// Returns all retained decisions, oldest attempt first.
     pub fn all_decided(&self) -> impl Iterator<Item = (&TxnId, &Decision)> {
         self.decided.iter()
     }
@@ -106,7 +106,7 @@ impl Locks {
         &self.prepares
     }
 
-    /// Returns the number of locked keys, and the bytes of all prepares.
+    /// Returns the number of locked keys and the total size of all prepares in bytes.
     pub fn size(&self) -> (u64, u64) {
         (self.keys.len() as u64, self.bytes.total() as u64)
     }
@@ -173,8 +173,8 @@ impl Locks {
         self.blocks_reads(&transact.reads).or_else(|| transact.operations().find_map(blocks))
     }
 
-    /// Locks the keys that `prepared` reads and writes. The caller has checked that nobody holds
-    /// them.
+    /// Locks the keys that `prepared` reads and writes. The caller has checked that there are no
+    /// conflicting locks.
     pub fn prepare(&mut self, txn: TxnId, prepared: PendingPrepare) {
         self.restore_prepared(txn, Arc::new(prepared));
         self.changed.insert(txn);
@@ -217,7 +217,7 @@ impl Locks {
         now.since(txn.begun) > TXN_AGE_MS_MAX
     }
 
-    /// Forgets aborted attempts that are too old to be prepared.
+    /// Discards aborted attempts that are too old to be prepared.
     pub fn expire(&mut self, now: Timestamp) {
         while let Some(oldest) = self.aborted.first().copied()
             && Self::is_too_old(&oldest, now)

@@ -27,7 +27,7 @@ pub enum ValError {
     /// An unknown tag, an out-of-range number or an invalid character.
     #[snafu(display("values are malformed"))]
     Malformed,
-    /// Nested too deep.
+    /// The value is nested too deeply.
     #[snafu(display("values are nested more than {VAL_DEPTH_MAX} levels deep"))]
     Deep,
     /// Too many values.

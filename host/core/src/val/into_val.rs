@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::val::value::Val;
 
-/// A Rust value that a function can take.
+/// A Rust value that can be passed as a function argument.
 pub trait IntoVal: Sized {
     /// Converts to a wire value.
     fn into_val(self) -> Val;

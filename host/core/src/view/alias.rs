@@ -26,7 +26,7 @@ pub struct Alias {
 /// A second component that gets a share of an alias's calls.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Canary {
-    /// The component, and the client that set the share.
+    /// The canary component and the client that configured it.
     pub pointed: AliasTarget,
     /// The percentage of key tags, capped at 100.
     pub percent: u8,

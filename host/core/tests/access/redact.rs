@@ -19,7 +19,7 @@ fn redacted(permissions: &[&str], mut response: Response) -> Response {
     response
 }
 
-/// Returns each kind of response in which the host names the key `text`.
+/// Returns one of each kind of response that can reveal the key `text`.
 fn naming(text: &str) -> Vec<Response> {
     let (keys, fuel, revision) = (|| text.parse().unwrap(), Fuel::new(1), Revision::new(1));
     let faults = [

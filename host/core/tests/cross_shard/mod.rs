@@ -102,7 +102,7 @@ impl World {
 #[derive(Clone)]
 pub struct Attempt {
     pub world: World,
-    /// `None` once it has crashed.
+    /// `None` once the coordinator has crashed.
     pub coordinator: Option<Coordinator>,
     pub request: RequestId,
     pub in_flight: Vec<Action>,

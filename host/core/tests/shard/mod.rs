@@ -84,7 +84,7 @@ pub struct Shard {
     pub router: ShardRouter,
     pub clock: u64,
     pub sequence: u64,
-    /// The principal of the next entries.
+    /// The principal used for subsequent entries.
     pub tenant: Option<Tenant>,
 }
 
@@ -180,7 +180,7 @@ impl Shard {
         self.run(call(function))
     }
 
-    /// Formats a key's metadata as `version create-revision mod-revision`.
+    /// Returns a key's version, create revision and mod revision.
     pub fn numbers(&self, text: &str) -> Option<[u64; 3]> {
         let record = self.model.get(&key(text)).unwrap()?;
         Some([record.version.get(), record.create_revision.get(), record.mod_revision.get()])

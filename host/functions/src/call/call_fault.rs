@@ -16,7 +16,7 @@ use crate::instrument::labels::{function_name, slots_exceeded};
 /// The prefix of wasmtime's message for an oversized result. The error has no distinct type.
 const TOO_MUCH_DATA: &str = "too much data is being copied";
 
-/// Long enough for a message that contains an address.
+/// The length of the error message prefix to inspect, which is enough to include an address.
 const BEGINNING_BYTES: usize = 80;
 
 /// The number of stack frames to report; the innermost is often a helper such as `memcpy`.

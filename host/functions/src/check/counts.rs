@@ -73,7 +73,7 @@ fn check_nested(payload: &Payload<'_>) -> Result<(), ComponentError> {
     }
 }
 
-/// Rejects a nested component. Its first item shows whether it contains code.
+/// Rejects a nested component. The error depends on whether it contains code.
 fn refuse_nested(component: &[u8]) -> Result<(), ComponentError> {
     for payload in Parser::new(0).parse_all(component) {
         check_nested(&payload.context(InvalidSnafu)?)?;

@@ -72,7 +72,7 @@ pub enum ComponentError {
     /// A large component runs code during instantiation.
     #[snafu(display("components larger than 2 MiB cannot have a start function"))]
     Start,
-    /// An import that Aspen does not offer.
+    /// An import that Aspen does not provide.
     #[snafu(display("component imports {name:?}, which Aspen does not provide; {remedy}"))]
     ForeignImport {
         /// The import.

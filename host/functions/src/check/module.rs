@@ -1,4 +1,4 @@
-//! The upload check of one core module.
+//! The upload check for a single core module.
 //!
 //! The module has already been validated. Out of scope: component-wide counts (`counts.rs`).
 

@@ -13,7 +13,7 @@ use wasmparser::{
 
 use super::error::{ComponentError, InvalidSnafu};
 
-/// The origins, by index: true for an import.
+/// The origin of each item by index; true means imported.
 #[derive(Default)]
 pub(super) struct Origins {
     functions: Vec<bool>,

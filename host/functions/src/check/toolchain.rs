@@ -27,7 +27,7 @@ const PRODUCERS: [(&str, Toolchain); 6] = [
 ];
 
 impl Toolchain {
-    /// Returns the tool that made a component; `Other` if none is known.
+    /// Returns the tool that built a component; `Other` if none is known.
     pub(crate) fn of(component: &[u8]) -> Toolchain {
         let payloads = Parser::new(0).parse_all(component).map_while(Result::ok);
         let names: Vec<&str> = payloads.flat_map(|payload| names(&payload)).collect();

@@ -1,4 +1,4 @@
-//! The upload check of a component's world: its imports and its exports.
+//! The upload check for a component's world (its imports and exports).
 //!
 //! Guarantees that a component imports only `aspen:function` and type-only interfaces, and that
 //! every exported function uses supported types.
@@ -23,7 +23,7 @@ const OWN_INTERFACES: &str = "aspen:";
 
 /// Checks that Aspen provides an import with the types that the component expects.
 ///
-/// `toolchain` names the tool that made the component.
+/// `toolchain` names the tool that built the component.
 pub(super) fn check_import(
     types: TypesRef<'_>,
     name: &str,
@@ -77,7 +77,7 @@ fn has_only_types(types: TypesRef<'_>, instance: ComponentInstanceTypeId) -> boo
     })
 }
 
-/// Returns the signatures of the exported functions among `names`, in order of their names.
+/// Returns the signatures of the exported functions among `names`, sorted by name.
 pub(super) fn exports(
     types: TypesRef<'_>,
     names: &[String],

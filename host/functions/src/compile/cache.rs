@@ -27,10 +27,10 @@ const LARGE_WEIGHT: usize = 32;
 /// The background queue's capacity; further components are compiled on first call.
 const WAITING_MAX: usize = 64;
 
-/// The result of compiling a component: ready, or `None` if it cannot run.
+/// The compiled component, or `None` if it cannot run.
 pub(crate) type CompileResult = Option<Arc<ReadyComponent>>;
 
-/// All components of this process.
+/// The cache of components compiled by this process.
 pub(crate) struct Cache {
     shared: Arc<CacheState>,
     worker: Option<Worker>,
@@ -96,7 +96,7 @@ impl Cache {
         }
     }
 
-    /// Returns the compilers of both classes.
+    /// Returns the compilers for both component classes.
     pub(crate) fn compilers(&self) -> &Compilers {
         &self.shared.compilers
     }

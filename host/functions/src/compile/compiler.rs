@@ -41,7 +41,7 @@ pub(crate) struct Function {
     pub is_raw: bool,
 }
 
-/// The compilers of both classes.
+/// One compiler for each component class.
 pub(crate) struct Compilers {
     small: Compiler,
     large: Compiler,
@@ -65,7 +65,7 @@ impl Compilers {
         Ok(Compilers { small, large: Compiler::new(Class::Large, level, dir)? })
     }
 
-    /// Returns the compiler of a class.
+    /// Returns the compiler for a class.
     pub(crate) fn of(&self, class: Class) -> &Compiler {
         match class {
             Class::Small => &self.small,
@@ -82,7 +82,7 @@ impl Compilers {
 }
 
 impl Compiler {
-    /// Starts the engine of a class and links the host functions.
+    /// Starts the engine for a class and links the host functions.
     fn new(class: Class, level: Level, dir: Option<PathBuf>) -> wasmtime::Result<Compiler> {
         let engine = engine(class, level)?;
         let linker = linker(&engine)?;

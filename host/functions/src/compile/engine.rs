@@ -53,7 +53,7 @@ impl Level {
     }
 }
 
-/// Starts the engine of a class.
+/// Starts the engine for a class.
 pub(super) fn engine(class: Class, level: Level) -> wasmtime::Result<Engine> {
     if level == Level::Portable {
         return Engine::new(&portable(class)?);

@@ -49,7 +49,7 @@ pub(crate) struct CallData {
     pub caller: Caller,
     pub principal: Option<CallerPrincipal>,
     pub log: Vec<String>,
-    /// The limits of memory and tables.
+    /// Enforces the memory and table limits.
     pub growth: Growth,
 }
 

@@ -1,4 +1,4 @@
-//! [`Growth`]: the bounds of a guest's memory and tables.
+//! [`Growth`]: enforces the limits on a guest's memory and tables.
 //!
 //! Guarantees that every machine denies the same growth requests, namely those that exceed the
 //! class limits or the guest's declared maximum. Failing to grow within those bounds is a host

@@ -32,7 +32,7 @@ struct Counter {
     facts: ModuleFacts,
     /// Initial number of stack slots per instance.
     slots: u32,
-    /// The function whose body comes next.
+    /// The index of the next function body.
     next: usize,
     is_global_added: bool,
     /// Block types added for multi-value functions, and their indices.
@@ -147,7 +147,7 @@ impl Reencode for Counter {
             let operator = operators.read()?;
             match operator {
                 Operator::Block { .. } | Operator::Loop { .. } | Operator::If { .. } => labels += 1,
-                // The last `end` is the body's own and closes our block.
+                // The body's final `end` closes the wrapper block.
                 Operator::End => labels = labels.saturating_sub(1),
                 Operator::Return => {
                     out.instructions().br(labels);

@@ -17,7 +17,7 @@ use super::limits::{
     LARGE_NESTING_MAX, LARGE_SHARED_SLOTS, LARGE_TABLES_MAX, LOCALS_MAX, NESTING_MAX, TABLES_MAX,
 };
 
-/// The class of a component: it decides the limits and the engine.
+/// A component's size class, which determines its limits and engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
     /// Ordinary compiled code, up to 2 MiB.

@@ -3,12 +3,13 @@
 //! Guarantees the same outcome on every machine: nondeterministic proposals are disabled, NaNs are
 //! canonicalized, and fuel is metered. The optimization level and the pool affect only speed.
 //!
-//! The fuel cost of each instruction.
+//! Also defines the fuel cost of each instruction.
 //!
-//! Guarantees that a million fuel buys at most about 1,000 us of CPU for any guest, as measured by
-//! `aspen-bench attacks`. Every load is priced as a cache miss (130 ns), because a guest can force
-//! all its loads to miss. This raises the cost of a typical call by two thirds. Unlisted
-//! instructions have wasmtime's default cost of 1 or 0. Other costs are in `prices.rs`.
+//! Guarantees that a million units of fuel correspond to at most about 1,000 us of CPU time for any
+//! guest, as measured by `aspen-bench attacks`. Every load is priced as a cache miss (130 ns),
+//! because a guest can force all its loads to miss. This raises the cost of a typical call by two
+//! thirds. Unlisted instructions have wasmtime's default cost of 1 or 0. Other costs are in
+//! `prices.rs`.
 
 use std::num::NonZeroUsize;
 

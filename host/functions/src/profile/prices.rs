@@ -1,8 +1,9 @@
 //! Fuel costs for everything except individual instructions.
 //!
-//! A million fuel buys at most about 1 ms of CPU, as measured by `aspen-bench attacks`.
-//! `wit/aspen.wit` and the docs repeat these numbers, and `tests/tests/numbers.rs` checks that they
-//! match. The fuel budget is in `aspen_core::limits`, and instruction costs are in `engine.rs`.
+//! A million units of fuel correspond to at most about 1 ms of CPU time, as measured by
+//! `aspen-bench attacks`. `wit/aspen.wit` and the docs repeat these numbers, and
+//! `tests/tests/numbers.rs` checks that they match. The fuel budget is in `aspen_core::limits`, and
+//! instruction costs are in `engine.rs`.
 
 use aspen_core::limits::KEY_BYTES_MAX;
 

@@ -108,7 +108,7 @@ pub fn add(cases: &mut Vec<Case>) {
         let case = boundary(format!("depth {name}"), typed(&core, r#"(param "n" u32)"#, ""));
         cases.push(Case { ask: Ask::Boundary(70_000), ..case });
     }
-    // Body and locals count too.
+    // Body size and locals also count toward stack usage.
     let wide = format!(
         r#"(func $f (export "run") (param $n i32) (local {}) {} (local.set 1 (i64.const 1))
             (if (local.get $n) (then (call $f (i32.sub (local.get $n) (i32.const 1))))))"#,

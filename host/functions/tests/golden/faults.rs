@@ -105,7 +105,7 @@ const STORE: &[(&str, &str)] = &[
     ),
 ];
 
-/// A function that returns `bytes` and a length in memory as this type.
+/// A function that returns a value of type `ty` with address 0 and length `bytes`.
 fn result(ty: &str, bytes: u32) -> Bytes {
     let length: String = bytes.to_le_bytes().iter().map(|byte| format!("\\{byte:02x}")).collect();
     let body = format!(
@@ -124,7 +124,7 @@ fn garbage(ty: &str, data: &str) -> Bytes {
     typed(&body, &format!("(result {ty})"), r#"(memory (core memory $i "m"))"#)
 }
 
-/// Components that pass the check and break the interface.
+/// Components that pass the upload check but violate the interface at run time.
 fn interfaces(cases: &mut Vec<Case>) {
     let mut add = |name: &str, component| cases.push(Case::new(format!("fault {name}"), component));
     add("text that is no UTF-8", garbage("string", r"\10\00\00\00\02\00\00\00........\ff\ff"));

@@ -1,5 +1,5 @@
-//! Every function of `aspen:function`, found and not found, small and large, before and after the
-//! call's own writes. The results are hashed from the guest's memory.
+//! Tests every function of `aspen:function` with present and absent keys and small and large
+//! values, before and after the call's own writes. The results are hashed from the guest's memory.
 
 use aspen_core::val::Val;
 use bytes::Bytes;
@@ -8,8 +8,9 @@ use crate::Case;
 use crate::guest::{wasm, with_store};
 use crate::operators::mix;
 
-/// `$hash` of memory, and keys: `a` at 0, `absent` at 8, `n/` at 16, `n0` at 24, `v/0` at 32,
-/// `elsewhere` at 40. At 64 the list [`a`, `absent`, `v/0`].
+/// Defines `$hash`, which hashes memory, and stores these keys: `a` at 0, `absent` at 8, `n/` at
+/// 16, `n0` at 24, `v/0` at 32, `elsewhere` at 40. Address 64 holds the list [`a`, `absent`,
+/// `v/0`].
 pub const HELP: &str = r#"
     (data (i32.const 0) "a") (data (i32.const 8) "absent") (data (i32.const 16) "n/")
     (data (i32.const 24) "n0") (data (i32.const 32) "v/0") (data (i32.const 40) "elsewhere")
@@ -27,7 +28,7 @@ pub const HELP: &str = r#"
     (func $delete-a (drop (call $delete (i32.const 0) (i32.const 1))))
     (func $put-n0 (call $put (i32.const 16) (i32.const 3) (i32.const 8) (i32.const 6)))"#;
 
-/// Scans and hashes a page from `n/` to `n0`. The option at 0x80000 is passed flattened.
+/// Generates code that scans from `start` to `end` and hashes the page.
 fn scan(start: &str, end: &str, reverse: u32, limit: u32) -> String {
     format!(
         "(call $scan {start} {end} (i32.const {reverse}) (i32.const {limit}) (i32.const 128))
@@ -36,7 +37,7 @@ fn scan(start: &str, end: &str, reverse: u32, limit: u32) -> String {
     )
 }
 
-/// Keys, each as its address and its length.
+/// Keys, as address and length operands.
 const A: &str = "(i32.const 0) (i32.const 1)";
 const ABSENT: &str = "(i32.const 8) (i32.const 6)";
 const V0: &str = "(i32.const 32) (i32.const 3)";
@@ -121,7 +122,7 @@ fn scans() -> Vec<(&'static str, String)> {
     ]
 }
 
-/// A component with all of `context`; `run` has this body.
+/// Builds a component that imports all of `context` and exports `run` with the given body.
 fn context(body: &str) -> Bytes {
     wasm(&format!(
         r#"(component

@@ -1,4 +1,4 @@
-//! Control, memory, tables and globals: the instructions besides the numeric operators.
+//! Tests the non-numeric instructions: control flow, memory, tables and globals.
 
 use crate::Case;
 use crate::guest::typed;
@@ -15,7 +15,7 @@ const MEMORY: &str = r#"(memory 2 20) (data (i32.const 64) "0123456789abcdef")
     (func $three (type $unary) (i64.shl (local.get 0) (i64.const 3)))
     (func $pair (param i64) (result i64 i64) (local.get 0) (i64.xor (local.get 0) (i64.const 9)))"#;
 
-/// Names and bodies; each leaves an `i64`.
+/// Named function bodies, each of which leaves an `i64` on the stack.
 const BODIES: &[(&str, &str)] = &[
     ("nothing", "(i64.const 0)"),
     ("nop and drop", "nop nop (drop (i32.const 1)) (i64.const 1)"),

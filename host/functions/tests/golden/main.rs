@@ -50,7 +50,7 @@ use guest::Shard;
 
 /// A single call or a series of calls.
 pub struct Case {
-    /// Its name in the file.
+    /// The case's name in the golden file.
     pub name: String,
     pub component: Bytes,
     /// The exported function.
@@ -195,7 +195,7 @@ fn path() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/expected.txt")
 }
 
-/// The version and the lines of the file.
+/// Reads the profile version and the expected results from the golden file.
 fn expected() -> (u32, BTreeMap<String, String>) {
     let text = fs::read_to_string(path()).unwrap_or_default();
     let mut lines = text.lines();
@@ -207,7 +207,7 @@ fn expected() -> (u32, BTreeMap<String, String>) {
     (version.unwrap_or(0), lines.map(split).collect())
 }
 
-/// Returns the differences, at most ten lines of them.
+/// Returns up to ten lines of differences.
 fn differences(old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) -> String {
     let differs = |name: &&String| new.get(*name) != old.get(*name);
     let names: Vec<_> = old.keys().filter(differs).collect();

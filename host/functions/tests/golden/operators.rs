@@ -1,5 +1,5 @@
 //! Every numeric operator on every pair of its interesting operands, and every load and store at
-//! unaligned addresses: one exported function each, which returns a hash of all results.
+//! unaligned addresses. Each has an exported function that returns a hash of all results.
 //!
 //! Operands are loaded from memory to prevent constant folding. Results are hashed bitwise to
 //! expose differences between NaNs.

@@ -75,7 +75,7 @@ impl Rng {
         format!("({ty}.const {text})")
     }
 
-    /// An address of 8 bytes in the first 4 KiB.
+    /// Generates an 8-byte-aligned address in the first 4 KiB.
     fn address(&mut self, depth: usize) -> String {
         format!("(i32.and {} (i32.const 4088))", self.expression("i32", depth))
     }

@@ -8,7 +8,7 @@ use crate::Case;
 use crate::guest::wasm;
 use crate::operators::{bits, mix};
 
-/// Types that must have a name before they can be used, in the order of their use.
+/// Types that must be named before use, in dependency order.
 const TYPES: &str = r#"
     (type $enum' (enum "red" "green" "blue")) (export $enum "color" (type $enum'))
     (type $few' (flags "a" "b" "c")) (export $few "few" (type $few'))
