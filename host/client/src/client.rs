@@ -1,4 +1,4 @@
-//! The client: connecting to a cluster, and the parts that all its requests share.
+//! The client: connects to a cluster and holds the state that all requests share.
 //!
 //! [`Client`] methods are grouped by topic. Requests to shards are in `client/requests.rs`, and
 //! each feature has its own module. Clones share one link and its sessions.
@@ -159,7 +159,7 @@ impl Client {
         &self.inner.router
     }
 
-    /// Returns the shards on which keys of a range may live.
+    /// Returns the shards that may hold keys in a range.
     pub(crate) fn shards_of(&self, range: &KeyRange) -> Vec<ShardId> {
         match self.router().range_shard(range) {
             _ if is_audit_range(range) => vec![ShardId::SYSTEM],

@@ -228,7 +228,7 @@ impl Consumer {
     /// over. After `OutcomeUnknown`, [`Self::recv`] redelivers the changes only if the commit was
     /// not applied.
     pub async fn commit(&mut self, effects: ClientTransaction) -> Result<Commit, Error> {
-        // Take the ownership out, because the cursor's state is unknown after an error.
+        // Move the ownership out of `self`, because the cursor's state is unknown after an error.
         let mut ownership = self.ownership.take().ok_or_else(|| {
             Error::precondition("receive a change before the first commit and after a failed one")
         })?;

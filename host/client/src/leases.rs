@@ -1,4 +1,4 @@
-//! Leases: keys that are removed together when no client keeps the lease alive.
+//! Leases, whose attached keys are deleted together when no client renews the lease.
 
 use std::time::Duration;
 

@@ -161,8 +161,8 @@ impl Link {
         self.attempt
     }
 
-    /// Sends a request to the leader of `shard`, retrying until the timeout. The request may run
-    /// for up to `min_timeout`.
+    /// Sends a request to the leader of `shard`, retrying until the timeout. Timeouts shorter than
+    /// `min_timeout` are raised to it.
     pub async fn send_to_leader(
         self: &Arc<Self>,
         shard: ShardId,
@@ -190,7 +190,7 @@ impl Link {
         self.request(Target::Replica(shard), self.attempt, request).await
     }
 
-    /// Like [`Self::send_to_replica`], for a request that waits this long for new commits.
+    /// Like [`Self::send_to_replica`], for a request that waits up to `wait` for new commits.
     pub async fn long_poll<R: TypedRequest>(
         &self,
         shard: ShardId,
@@ -200,7 +200,7 @@ impl Link {
         self.request(Target::Freshest(shard), self.attempt + wait, request).await
     }
 
-    /// Sends a request that may run for up to `min_timeout` to any node.
+    /// Sends a request to any node. Timeouts shorter than `min_timeout` are raised to it.
     pub async fn send_to_any<R: TypedRequest>(
         &self,
         min_timeout: Duration,

@@ -16,7 +16,7 @@
 //!   commits during the scan may be partially visible.
 //! - **consistent** (`Snapshot`): the scan sees one point in the strict serial order, no earlier
 //!   than the request. Opening it takes three round trips between nodes and pauses apply for about
-//!   one of them. If a node stops, its part of the view is lost.
+//!   one round trip. If a node stops, its part of the view is lost.
 //! - **historical**: the scan sees a past point in time and blocks nothing. Its cost grows
 //!   with the changes since then, which the nodes must read.
 //!
@@ -66,7 +66,7 @@ pub struct Scan {
     client: Client,
     range: KeyRange,
     reverse: bool,
-    /// Entries remaining before the limit.
+    /// The number of entries that can still be returned before the limit is reached.
     left: usize,
     sources: Vec<Source>,
     /// Each shard's next buffered entry, with the shard's index in `sources`.

@@ -19,9 +19,10 @@ pub struct Session {
 }
 
 struct State {
-    /// The lowest number in use, or the next number if none is.
+    /// The lowest sequence number in use, or the next one to assign if none is in use.
     first: u64,
-    /// One flag per number from `first` on, which is true while the number is in use.
+    /// One flag per sequence number, starting at `first`. A flag is true while its number is in
+    /// use.
     in_flight: VecDeque<bool>,
 }
 
@@ -38,7 +39,7 @@ impl Session {
         Arc::new(Self { id, state: Mutex::new(state), space: Notify::new() })
     }
 
-    /// Takes the next number; waits while too many are in flight.
+    /// Allocates the next sequence number, waiting while too many requests are in flight.
     pub async fn slot(self: &Arc<Self>) -> RequestSlot {
         loop {
             let space = self.space.notified();

@@ -2,7 +2,7 @@
 //!
 //! Checks read only this node's copy of the access list, so they need no network messages. A
 //! partitioned node stops serving clients when its copy expires. A revocation is acknowledged only
-//! after each node has either applied it or had its copy expire. The state machine uses only the
+//! when every node either has applied it or holds an expired copy. The state machine uses only the
 //! permissions recorded in the entry, so replicas cannot diverge.
 //!
 //! Guarantees a single enforcement point: `node/serve.rs` checks every client request here, before

@@ -31,21 +31,21 @@ use crate::limits::{
 /// in 0.6 to 1 s, and two consecutive heartbeats may be lost.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// The time between two heartbeats of a leader.
+    /// The interval between a leader's heartbeats.
     pub heartbeat: Duration,
     /// After the leader's lease expires, a follower waits one to two times this long for a leader.
     /// A vote that takes longer to persist and deliver does not count.
     pub election: Duration,
-    /// Entries between two snapshots.
+    /// The number of entries between snapshots.
     pub snapshot_interval: u64,
-    /// Entries kept behind a snapshot.
+    /// The number of entries kept in the log after a snapshot covers them.
     pub log_keep: u64,
     /// The size limit, in bytes, for the logs of all shards combined. Half of the shards' total
     /// state size is added to this limit.
     pub log_bytes: u64,
     /// The interval between checks for reclaimable disk space.
     pub vacuum: Duration,
-    /// The time between two comparisons of digests with the other voters.
+    /// The interval between digest comparisons with the other voters.
     pub digest_check: Duration,
 }
 
@@ -67,7 +67,7 @@ impl Default for Timing {
 pub struct NodeConfig {
     /// The node's identity, from its directory.
     pub identity: Identity,
-    /// Directory of the shards' states.
+    /// The directory that holds each shard's state.
     pub states: PathBuf,
     pub timing: Timing,
     pub clock: Clock,
@@ -122,8 +122,8 @@ impl Clock {
 /// Converts the timing to an openraft configuration.
 pub fn raft_config(timing: &Timing, shards: u16, cluster: u128) -> Result<Config, NodeError> {
     let heartbeat = timing.heartbeat.max(HEARTBEAT_SHARE * u32::from(shards));
-    // A lost or late heartbeat must not cost leadership: a leader goes silent after two election
-    // timeouts without a response from a quorum.
+    // One lost or late heartbeat must not cause a leader change. A leader stops sending heartbeats
+    // after two election timeouts without a response from a quorum.
     let election = timing.election.max(heartbeat * 5 / 4);
     let (heartbeat, election) = (heartbeat.as_millis() as u64, election.as_millis() as u64);
     let config = Config {
@@ -134,9 +134,9 @@ pub fn raft_config(timing: &Timing, shards: u16, cluster: u128) -> Result<Config
         max_payload_entries: APPEND_ENTRIES_MAX,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(timing.snapshot_interval),
         max_in_snapshot_log_to_keep: timing.log_keep,
-        // A restarted leader must not lead its old term without an election.
+        // A restarted leader must not resume leadership in its old term without an election.
         enable_leader_restore: Some(false),
-        // A node that was cut off must not depose a working leader when it comes back.
+        // A partitioned node must not disrupt a working leader when it reconnects.
         enable_pre_vote: Some(true),
         // A leader that loses its quorum stops sending heartbeats for the duration of its last
         // lease plus one election. This lets a voter that can reach both the old leader and a

@@ -5,7 +5,8 @@
 //! ([`open`]) and in the simulator.
 //!
 //! Guarantees that a write is acknowledged only after a quorum has persisted it and the leader has
-//! applied it, that reads are linearizable, and that a failed node only reports its failure.
+//! applied it, that reads are linearizable, and that a failed node does nothing but report its
+//! failure.
 //!
 //! Modules in dependency order; each may import only earlier ones:
 //! - `error`, `limits`, `config`: errors, bounds, startup settings and the data directory

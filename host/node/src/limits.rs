@@ -9,7 +9,8 @@ use std::time::Duration;
 /// still fits in an 8 MiB frame.
 pub const APPEND_BYTES_MAX: usize = 1 << 20;
 
-/// Size of the records read for a batch of gets, after which the remaining gets are deferred.
+/// Limit on the bytes of records read for one batch of gets. Once it is exceeded, the remaining
+/// gets are deferred.
 pub const BATCH_READ_BYTES: usize = 1 << 20;
 
 /// Maximum entries per Raft message.
@@ -90,7 +91,8 @@ pub const HOT_KEYS_MAX: usize = 64;
 /// Maximum events per response, which keeps it under 1 MB.
 pub const AUDIT_PAGE_EVENTS: usize = 1000;
 
-/// How long a cross-shard transaction is attempted before the client is asked to retry.
+/// How long a node keeps trying to commit a cross-shard transaction before the client is asked to
+/// retry.
 pub const CROSS_SHARD_WAIT: Duration = Duration::from_secs(4);
 
 /// Timeout for a shard's vote.
@@ -205,8 +207,9 @@ pub const EXPIRY_CHECK_SHARE: Duration = Duration::from_millis(1);
 
 /// How far past the node's clock an administrator's request may advance a shard's time. Clients
 /// send the latest timestamp that they have seen on other shards, and the shard catches up to it.
-/// The limit allows for nodes that disagree on the cluster's median clock after a restart. It is
-/// also the longest that a request waits for a shard's clock that it may not advance.
+/// The limit allows for nodes that disagree on the cluster's median clock after a restart. If a
+/// request is not allowed to advance the shard's clock, this is also the longest that it waits for
+/// the clock to catch up.
 pub const CLIENT_AHEAD_MAX: Duration = Duration::from_secs(10);
 
 /// How far past the node's clock a tenant's request may advance a shard's time. A tenant can
@@ -230,9 +233,9 @@ pub const CLOCK_RETRY: Duration = Duration::from_millis(100);
 /// A reading is off by at most half the round-trip time.
 pub const CLOCK_WAIT: Duration = Duration::from_millis(250);
 
-/// Controls how much entry time is slowed while it is ahead of the nodes' clocks: its rate is
-/// reduced by one divided by this value. A one-hour lead is eliminated in 16 hours, during which
-/// leases last about one sixteenth longer.
+/// Controls how much entry time is slowed while it is ahead of the nodes' clocks: it loses one
+/// second in every `CLOCK_SLEW_DIVISOR` seconds. A one-hour lead is eliminated in 16 hours, during
+/// which leases last about one sixteenth longer.
 pub const CLOCK_SLEW_DIVISOR: u64 = 16;
 
 /// The shortest outage that counts as a service gap, after which leases receive a grace period.
@@ -248,8 +251,8 @@ pub const SNAPSHOT_CHUNK_WAIT: Duration = Duration::from_secs(10);
 /// How long a leader that is shutting down waits for another node to take over.
 pub const HANDOVER_WAIT: Duration = Duration::from_millis(1500);
 
-/// How often a node compares the number of shards that it leads with its peers. After a node
-/// rejoins, leadership stays unbalanced for about this long. A check takes microseconds.
+/// How often a node compares the number of shards that it leads with its peers' counts. After a
+/// node rejoins, leadership stays unbalanced for about this long. A check takes microseconds.
 pub const BALANCING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Pause between a node's leadership transfers. At this rate, rebalancing 256 shards from one node
@@ -331,8 +334,8 @@ pub const HOST_WAIT: Duration = Duration::from_secs(2);
 /// Entries between snapshots. A batch counts as one entry.
 pub const SNAPSHOT_INTERVAL: u64 = 100_000;
 
-/// Entries or batches retained behind a snapshot, so that a node can catch up from the log after a
-/// brief outage.
+/// Number of entries kept in the log after a snapshot covers them, so that a node can catch up from
+/// the log after a brief outage. A batch counts as one entry.
 pub const LOG_KEEP: u64 = 20_000;
 
 /// Base limit on the total size of a node's Raft logs; half of the node's total state size is added

@@ -27,8 +27,8 @@ use crate::replication::{LocalNode, local_leader};
 
 /// Proposes a client's commands together and returns the result of each.
 ///
-/// A lone write, for which `may_wait` is true, waits for admission and for locks. A write that is
-/// part of a batch is deferred instead.
+/// A write that was sent on its own (`may_wait` is true) waits for admission and for locks. A write
+/// that is part of a batch is deferred instead.
 pub async fn write(
     runner: &FunctionRunner,
     from: &Sender<'_>,
@@ -37,7 +37,7 @@ pub async fn write(
     waits: &mut Waits,
 ) -> Result<Vec<Result<Bytes, ErrorReply>>, ErrorReply> {
     let mut since = Instant::now();
-    // This only avoids needless validation and compilation. Raft decides who may propose.
+    // This check only avoids needless validation and compilation. Raft decides who may propose.
     let replica = local_leader(&runner.node, shard)?;
     let (mut entries, mut rejections) = (EntryBatch::default(), Vec::with_capacity(writes.len()));
     let (caller, mut stamp, mut lone_call) = (from.caller(), None, None);
@@ -58,7 +58,7 @@ pub async fn write(
         rejections.push(rejection.map(|it| it.map(|refusal| encode(&Outcome::Refused(refusal)))));
     }
     add_elapsed(&mut waits.checks, &mut since);
-    // Only a lone write can be this large.
+    // Only a write that was sent on its own can be this large.
     if entries.bytes() > ENTRY_BYTES_MAX {
         let reason = format!("entry is {} bytes; the limit is {ENTRY_BYTES_MAX}", entries.bytes());
         return Err(ErrorReply::Invalid { reason });
@@ -94,7 +94,7 @@ pub async fn write(
     Ok(rejections.into_iter().map(|rejection| rejection.unwrap_or_else(&mut next)).collect())
 }
 
-/// Returns the refusal or error of a write that must not be proposed.
+/// Returns a refusal or an error if the write must not be proposed.
 async fn check(
     runner: &FunctionRunner,
     from: &Sender<'_>,

@@ -27,8 +27,8 @@ impl Admin<'_> {
         Ok(*policy)
     }
 
-    /// Returns the access list and its epoch. Non-administrators see only their own part. Epoch 0
-    /// means that there is no list yet and every ticket has administrator access.
+    /// Returns the access list and its epoch. Non-administrators see only the entries that apply to
+    /// them. Epoch 0 means that there is no list yet and every ticket has administrator access.
     pub async fn access(self) -> Result<(u64, AccessList), Error> {
         let (epoch, list) = self.client.link().send_to_any(Duration::ZERO, request::Access).await?;
         Ok((epoch, *list))
@@ -81,8 +81,8 @@ impl Admin<'_> {
         self.send_to_all_nodes(request::Budgets).await
     }
 
-    /// Returns up to 1,000 audit events of one kind with numbers above `after`. Events are numbered
-    /// consecutively from 1, so a gap indicates events that are no longer retained.
+    /// Returns up to 1,000 audit events of one kind whose numbers are greater than `after`. Events
+    /// are numbered consecutively from 1, so a gap indicates events that are no longer retained.
     pub async fn audit(self, kind: AuditKind, after: u64) -> Result<Vec<(u64, AuditEvent)>, Error> {
         self.client.link().send_to_any(Duration::ZERO, request::Audit { kind, after }).await
     }

@@ -61,8 +61,8 @@ impl Admin<'_> {
         self.place(PlacementChange::RemoveNode { node, force: false }).await.map(|_| ())
     }
 
-    /// Like [`Self::remove_node`], even if it reduces fault tolerance. Each shard must keep a
-    /// quorum.
+    /// Like [`Self::remove_node`], but proceeds even if the removal reduces fault tolerance. Each
+    /// shard must keep a quorum.
     ///
     /// # Errors
     /// `NotFound` if the node does not exist; `FailedPrecondition` if the change is not safe.

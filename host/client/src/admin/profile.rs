@@ -9,7 +9,7 @@ use crate::handles::Admin;
 /// The profiles of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Profiles {
-    /// The profiles reported by shard leaders. There are several during a switch.
+    /// The profiles reported by shard leaders. There can be more than one during a switch.
     pub present: Vec<ProfileId>,
     /// The newest profile that all responding nodes support.
     pub newest: Option<ProfileId>,
@@ -18,7 +18,7 @@ pub struct Profiles {
 }
 
 impl Profiles {
-    /// Collects the profiles from the nodes' own status.
+    /// Collects the profiles from the status that each node reported.
     pub fn of(nodes: &[&NodeStatus]) -> Self {
         let led = |node: &&NodeStatus| {
             let leads = node.shards.iter().filter(|shard| shard.leader == Some(node.node));
@@ -67,8 +67,8 @@ impl Admin<'_> {
                 .map_err(Error::in_reconfiguration)
         });
         switched.await?;
-        // A node can require only a version that it supports, and the newest node might not lead
-        // any shard.
+        // Send the request to every node: a node can raise the cluster only to a version that it
+        // supports, and the node with the newest binary might not lead any shard.
         let again = request::SwitchProfile { shard: ShardId::new(0), profile };
         for (_, answer) in self.send_to_all_nodes(again).await {
             if let Err(error) = answer

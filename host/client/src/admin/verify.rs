@@ -91,7 +91,7 @@ pub struct VerifyProgress {
 
 impl ShardVerification {
     /// Returns the hash shared by a majority of replicas. Replicas without a hash count toward the
-    /// total.
+    /// total number of replicas.
     pub fn majority(&self) -> Option<&StateHash> {
         let hashes = || self.replicas.iter().filter_map(|replica| replica.found.as_ref().ok());
         let count = |hash: &StateHash| hashes().filter(|other| *other == hash).count();
@@ -120,7 +120,7 @@ impl ShardVerification {
 }
 
 impl Admin<'_> {
-    /// Compares the replicas of every shard, one shard after the other.
+    /// Compares the replicas of every shard, one shard at a time.
     pub async fn verify(self) -> Result<Vec<ShardVerification>, Error> {
         let mut all = vec![];
         for shard in self.client.router().all() {
@@ -129,8 +129,8 @@ impl Admin<'_> {
         Ok(all)
     }
 
-    /// Compares one shard's replicas and reports progress. Waits as long as they need, but gives up
-    /// on a replica that makes no progress within the client's timeout.
+    /// Compares one shard's replicas and reports progress. Has no overall timeout, but gives up on
+    /// a replica that makes no progress within the client's timeout.
     pub async fn verify_shard(
         self,
         shard: ShardId,
@@ -239,8 +239,8 @@ mod tests {
         check(&[Some(1), Some(1), Some(1)], Some(1), &[], true);
         check(&[Some(1), Some(2), Some(1)], Some(1), &[2], false);
         check(&[Some(1), Some(1), None], Some(1), &[], false);
-        // A single hash from three replicas is inconclusive, but two different hashes prove
-        // divergence.
+        // If only one of three replicas reports a hash, the result is inconclusive, but two
+        // different hashes prove divergence.
         check(&[Some(1), None, None], None, &[], false);
         check(&[Some(1), None, Some(2)], None, &[1, 3], false);
         check(&[Some(1), Some(2)], None, &[1, 2], false);

@@ -77,7 +77,7 @@ impl Client {
         }
     }
 
-    /// Proposes a command under a request id until its outcome is known.
+    /// Proposes a command, retrying with the same request id until its outcome is known.
     pub(crate) async fn propose(
         &self,
         shard: ShardId,
@@ -170,7 +170,8 @@ impl Client {
         // Without a timeout, the requests to a dead shard would time out one after the other.
         let waited = self.link().timeout();
         let late = |_| Error::timed_out(waited, &format!("could not open a session on {shard}"));
-        // Wait as a reader first, because queued writers would keep new requests off the fast path.
+        // Take the read lock first: tasks queued for the write lock would keep new requests off the
+        // fast path.
         let open = Box::pin(timeout(waited, async {
             let open = slot.read().await.clone();
             match open {

@@ -30,8 +30,8 @@ impl Link {
         }
     }
 
-    /// Sends a batch of `count` requests once. Returns a response for each, or their common
-    /// failure. Abandons a leader that has been replaced.
+    /// Sends a batch of `count` requests once. Returns a response for each, or a failure that
+    /// applies to all of them. Abandons a leader that has been replaced.
     pub(super) async fn round_trip(
         &self,
         target: Target,
@@ -96,7 +96,7 @@ impl Link {
     fn failed(&self, target: Target, node: &PeerAddr, error: &NetError) -> Attempt {
         self.table().record_failure(target, node);
         let text = match error {
-            // A dead peer's connection would have timed out sooner.
+            // The peer is alive; otherwise the connection would have timed out sooner.
             NetError::Deadline { sent: true, after, .. } if *after > IDLE_TIMEOUT => format!(
                 "{} is reachable but returned no result within {after:.1?}; the request is slow \
                  or the shard has no quorum",
@@ -125,7 +125,8 @@ impl Link {
         Attempt::Retry { pause: !is_new, why }
     }
 
-    /// Handles a node without a replica by trying one of the replicas in its map next.
+    /// Handles a response from a node that has no replica of the shard. The next attempt goes to
+    /// one of the replicas in that node's map.
     fn misplaced(&self, target: Target, node: &PeerAddr, refused: ErrorReply) -> Attempt {
         let why = silent(refused.to_string());
         self.table().forget(target, node);

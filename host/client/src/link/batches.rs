@@ -25,13 +25,15 @@ use tokio::time::Instant;
 use super::routing::Target;
 use super::{Attempt, Link, SentAttempt};
 
-/// How often a batch lets other tasks run before it is sent. tokio resumes a task that yields after
-/// polling 61 others (`Builder::event_interval`), so filling a batch takes several yields.
+/// Maximum number of times that a batch's task yields before sending the batch. tokio polls up to
+/// 61 other tasks (`Builder::event_interval`) before resuming a task that yielded, so filling a
+/// batch takes several yields.
 const YIELDS_MAX: usize = 8;
 
 #[derive(Default)]
 pub(super) struct OpenBatches {
-    /// The latest batch of each queue. It is owned by its task, which takes the content to send it.
+    /// The latest batch in each queue. The reference is weak because the task that sends a batch
+    /// owns it.
     latest: Mutex<BTreeMap<Queue, Weak<SharedBatch>>>,
     /// The number of requests added to any batch so far.
     added: AtomicUsize,
@@ -117,7 +119,7 @@ impl Link {
             Attempt::Done(response) => Ok(response),
             result => Err(Box::new(SentAttempt { node, sent, result })),
         };
-        // A caller may have been canceled.
+        // Ignore send errors, because a caller may have been canceled.
         let callers = callers.into_iter().map(|(caller, _)| caller);
         match responses {
             Ok(responses) => callers.zip(responses).for_each(|(caller, response)| {

@@ -183,8 +183,8 @@ mod tests {
         }
     }
 
-    /// Sends a request to the first node. Returns the elapsed time, the number of polls of the
-    /// second, and `repeated`.
+    /// Sends a request to the first node. Returns the elapsed time, the number of times the second
+    /// node was polled, and `repeated`.
     async fn send(is_first_dead: bool, round_trip: Duration) -> (Duration, usize, bool) {
         let (link, transport) = link(is_first_dead, round_trip, Duration::from_secs(5));
         let delivery =

@@ -2,7 +2,7 @@
 //! next.
 //!
 //! Nodes are identified by key, and the latest map gives their addresses. A response may refer to a
-//! leader by the address it originally joined with.
+//! leader by the address that the leader had when it joined.
 //!
 //! Guarantees that an older placement map never replaces a newer one, and that redirects to an
 //! unresponsive node are ignored for [`REDIRECT_COOLDOWN`]. A node without a replica returns
@@ -65,7 +65,7 @@ pub struct RoutingTable {
 }
 
 impl RoutingTable {
-    /// Creates a table that starts at a random one of `nodes`.
+    /// Creates a table whose current node is chosen at random from `nodes`.
     pub fn new(nodes: Vec<PeerAddr>) -> Self {
         assert!(!nodes.is_empty(), "a client requires at least one node");
         let turn = rand::random_range(0..nodes.len());

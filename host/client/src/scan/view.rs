@@ -1,4 +1,4 @@
-//! A view for a consistent scan: opened once, held by the nodes that pinned it, closed at the end.
+//! The view used by a consistent scan. The nodes that pinned it keep it open until the scan ends.
 //!
 //! Guarantees that dropping or closing a view notifies the nodes. If that message is lost, the view
 //! times out. Out of scope: how views are made consistent (`aspen-node`).
@@ -79,7 +79,7 @@ impl OpenView {
             // Nothing is ever sent: dropping the sender is the signal.
             let _: Result<(), _> = over.await;
             for Holder { view, node } in views {
-                // A node that misses this closes the view after an idle timeout.
+                // A node that misses this request closes the view after an idle timeout.
                 let _: Result<(), _> =
                     client.link().send_to_node(&node, request::CloseView { view }).await;
             }

@@ -98,8 +98,8 @@ impl Transaction {
             let wanted = (limit - found.len()).saturating_add(deletes);
             let pages = shards.iter().map(|shard| self.page(*shard, range.clone(), wanted));
             let pages = try_join_all(pages).await?;
-            // Results are complete up to the end of the shortest page. Throttled entries are
-            // reread.
+            // Results are complete only up to the lowest key at which a page was cut off. Entries
+            // after that key are read again.
             let lasts = pages.iter().filter(|page| page.more).filter_map(|page| page.items.last());
             let rest = lasts.map(|last| &last.key).min().map(|last| range.beyond(last, false));
             let end = rest.as_ref().map(|rest: &KeyRange| rest.start.clone());

@@ -1,4 +1,4 @@
-//! A transaction as a closure: run until it commits without a conflict.
+//! Transaction closures, which are retried until they commit without a conflict.
 //!
 //! Guarantees a single commit, and backs off with jitter so that clients contending for a key make
 //! progress. Out of scope: individual attempts (`attempt.rs`).
@@ -107,7 +107,7 @@ impl Attempts {
     }
 
     /// Finishes an attempt with the result of its work. `None` means that its reads were
-    /// invalidated and the caller should retry, whatever the result was.
+    /// invalidated and the caller should retry, regardless of that result.
     pub async fn end<T>(
         &mut self,
         transaction: &Transaction,

@@ -138,7 +138,7 @@ impl<T: FromPayload, E: FromPayload + Debug + 'static> KeyedCall<T, E> {
         self.typed(done.map(reply), false)
     }
 
-    /// Returns the result that the call would have now; nothing changes.
+    /// Returns the result that the call would have now, without applying its writes.
     pub async fn dry_run(self) -> Result<TypedDryRun<T, E>, TypedCallError<E>> {
         let Call { component, function, args, .. } = &self.call;
         let tried = component.client.dry_run(&component.name, function, &self.key, args).await;

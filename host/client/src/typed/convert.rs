@@ -1,4 +1,4 @@
-//! Values of the component model as Rust values.
+//! Conversions from component model values to Rust values.
 //!
 //! Each WIT type maps to one Rust type, the same as for [`IntoVal`](aspen_core::val::IntoVal).
 //! Named WIT types get both conversions from [`crate::wit!`]. Guarantees that

@@ -24,8 +24,8 @@ use crate::watch::WatchOptions;
 /// Maximum replica staleness. The watch abandons a partitioned replica after this time.
 const STALE_MS_MAX: u64 = 3_000;
 
-/// The long-poll duration, as a multiple of the attempt timeout. Connection loss detects a dead
-/// node sooner.
+/// The long-poll duration, as a multiple of the attempt timeout. A dead node is detected sooner,
+/// when its connection is lost.
 const WAIT_ATTEMPTS: u128 = 6;
 
 /// One shard of a watch.

@@ -29,11 +29,12 @@ const STEP_KEYS: usize = 128;
 /// revision.
 const STEP_BYTES: usize = 1 << 20;
 
-/// Keys fetched per request. Request overhead dominates, and reads do not block other clients.
+/// Keys fetched per request. Pages are large because per-request overhead dominates the cost, and
+/// reads do not block other clients.
 const PAGE_KEYS: u32 = 7 * STEP_KEYS as u32;
 
-/// Minimum interval between steps across all shards, since they share CPU cores. A million keys
-/// take a minute.
+/// Minimum interval between steps across all shards, since they share CPU cores. Deleting a million
+/// keys takes a minute.
 const STEP_INTERVAL: Duration = Duration::from_millis(8);
 
 impl Client {

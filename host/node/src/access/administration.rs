@@ -44,7 +44,7 @@ pub async fn before(
         check_proof(node, address, proof)?;
     }
     check_version(node, protocol, request).await?;
-    // A node that only redirects to the leader records nothing.
+    // Check leadership first, so that a node that redirects the request does not audit it.
     match request {
         Request::Write { shard, command, .. } => {
             local_leader(node, *shard)?;
@@ -78,7 +78,8 @@ pub async fn after(
             error.to_string()
         }
         Ok(Response::Outcome(outcome)) => match decode(outcome) {
-            // A multipart upload normally starts with this rejection on every shard.
+            // This refusal is not audited: every shard normally returns it when a multipart upload
+            // starts.
             Ok(Outcome::Refused(Refusal::ComponentUnknown)) => return,
             Ok(Outcome::Refused(refusal)) if !refusal.is_transient() => refusal.to_string(),
             _ => return,

@@ -1,7 +1,7 @@
 //! Budgets: limits on the work per second that a node performs for a client or a key prefix.
 //!
 //! Client budgets are stored in the access list, and prefix budgets in the system group. A request
-//! is charged in full to every prefix in which it specifies a key or range. Guarantees that an
+//! is charged in full to every prefix that contains one of its keys or ranges. Guarantees that an
 //! unauthorized request is never charged to a prefix. Out of scope: the keys that a function
 //! accesses. A call is charged based on its function's key scope and its routing key.
 

@@ -5,7 +5,7 @@
 //!
 //! The initial list revokes nothing: every client that had full access becomes an administrator.
 //! The first change to the list waits until all nodes know that the list exists. Until a node
-//! knows, it still admits the clients configured in its data directory.
+//! learns of the list, it still admits the clients configured in its data directory.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,7 +25,7 @@ use crate::limits::{ACCESS_AGE_MARGIN, ACCESS_AGE_MAX, LEADER_RETRY, PEER_QUERY_
 use crate::placement::reload_map;
 use crate::replication::{LocalNode, system};
 
-/// Returns the access list. Non-administrators see only their own part.
+/// Returns the access list. Non-administrators see only the entries that apply to them.
 pub async fn list(
     node: &LocalNode,
     from: PeerId,
@@ -121,8 +121,8 @@ fn initial_admins(node: &LocalNode, from: PeerId) -> BTreeSet<Caller> {
 async fn wait_for_nodes(access: &AccessControl, epoch: u64, limit: Duration) -> Vec<NodeId> {
     let node = &access.node;
     let until = Instant::now() + limit;
-    // Afterward, the placement map is at least as recent as the access list, so it includes every
-    // node that might still believe there is no list.
+    // After this wait, the placement map is at least as recent as the access list, so it includes
+    // every node that might still believe there is no list.
     while !is_settled(access, epoch).await {
         if Instant::now() >= until {
             return vec![node.id()];

@@ -87,7 +87,8 @@ async fn renew(access: &AccessControl) -> Result<(), ErrorReply> {
     }
     grants.mark_current(as_of);
     if grants.epoch() == 0 {
-        // Without the file, the node just queries the system group again on its next start.
+        // If the marker file cannot be written, the node queries the system group again on its next
+        // start.
         let _ = write_marker(&access.node).inspect_err(|error| tracing::warn!("{error}"));
     }
     Ok(())

@@ -118,7 +118,8 @@ impl Grants {
                 for (key, until) in principal.keys() {
                     let mut grant = list.grant(principal);
                     grant.until = until;
-                    // The first list names the initial clients without disconnecting them.
+                    // The first access list assigns names to the initial clients without
+                    // disconnecting them.
                     let is_same = |client: &KnownClient| {
                         client.grant == grant
                             && client.principal.get().is_none_or(|it| *it == named)

@@ -17,7 +17,7 @@ use crate::limits::{ACCESS_SETTLE_WAIT, POLL_INTERVAL};
 use crate::replication::system::{SystemValue, stored};
 use crate::replication::{LocalNode, system};
 
-/// Initializes the copy from the list on disk, or from the record that no list existed.
+/// Initializes the copy from the list on disk, or from the marker file if there was no list.
 pub fn load_at_startup(access: &AccessControl) {
     if reload_list(access) && access.grants.epoch() == 0 && has_marker(&access.node) {
         access.grants.mark_current(Instant::now());
@@ -52,7 +52,7 @@ pub async fn is_settled(access: &AccessControl, epoch: u64) -> bool {
         reload_list(access);
         let is_settled = access.grants.are_settled(epoch);
         if is_settled && epoch > 0 {
-            // A task that is refreshing the copy may be about to write the file.
+            // A task that is refreshing the copy may be about to write the marker file.
             let renewing = access.grants.renewing.lock();
             let Ok(_renewing) = timeout(ACCESS_SETTLE_WAIT, renewing).await else { return false };
             let removed = remove_marker(&access.node);

@@ -1,9 +1,9 @@
 //! Signed components: stores each alias's signatures and checks them before the alias is assigned.
 //!
-//! Signatures are stored in the system group, so a rollback needs no file. Guarantees that if any
-//! role may sign an alias, assigning a component to it (by upload, alias change or canary) requires
-//! a signature from a currently authorized principal. Out of scope: components already assigned to
-//! the alias, which continue to run.
+//! Signatures are stored in the system group, so a rollback does not need the signature file.
+//! Guarantees that if any role may sign an alias, assigning a component to it (by upload, alias
+//! change or canary) requires a signature from a currently authorized principal. Out of scope:
+//! components already assigned to the alias, which continue to run.
 
 use aspen_core::access::{Permission, Signature};
 use aspen_core::entry::{Command, Upload};
@@ -46,7 +46,7 @@ pub async fn add_signature(
 /// Fails if a command assigns a component to an alias without the required signature.
 pub async fn check_signature(access: &AccessControl, command: &Command) -> Result<(), ErrorReply> {
     let (name, component) = match command {
-        // The guard avoids computing the hash for other aliases.
+        // The match guard avoids hashing the component if no signature is required.
         Command::Upload(Upload { name, bytes }) if requires_signature(access, name) => {
             (name, ComponentHash::of(bytes))
         }

@@ -105,7 +105,8 @@ impl Account {
         OpenConnection(self.clone())
     }
 
-    /// Counts a response until it is sent. Returns `None` if the tenant has too many unsent bytes.
+    /// Counts a response against the tenant's limit until it is sent. Returns `None` if the tenant
+    /// has too many unsent bytes.
     pub fn hold(self: &Arc<Self>, response: Bytes) -> Option<Bytes> {
         if response.len() < LARGE_RESPONSE_BYTES {
             return Some(response);
@@ -140,7 +141,7 @@ impl Meter {
         Meter { budget, line: Default::default(), usage: Mutex::default() }
     }
 
-    /// Waits until the bucket has units, and takes `units` for one request.
+    /// Waits until the bucket's balance is positive, then deducts `units` for one request.
     ///
     /// # Errors
     /// Returns `OverBudget` after [`BUDGET_WAIT`], without charging anything.
@@ -163,7 +164,7 @@ impl Meter {
         })
     }
 
-    /// Takes `units` for one request if the bucket has units and no request is waiting.
+    /// Deducts `units` for one request if the balance is positive and no request is waiting.
     fn try_admit(&self, units: u64) -> bool {
         match self.budget {
             None => self.try_take(units).is_ok(),
@@ -179,7 +180,7 @@ impl Meter {
         self.try_admit(units).then_some(()).ok_or(ErrorReply::Deferred)
     }
 
-    /// Takes `units` for one request, or returns the time until the bucket has units.
+    /// Deducts `units` for one request, or returns the time until the balance is positive.
     fn try_take(&self, units: u64) -> Result<(), Duration> {
         let mut usage = self.usage();
         usage.wait(self.budget).map_or(Ok(()), Err)?;
@@ -232,7 +233,7 @@ impl Usage {
         Some(left)
     }
 
-    /// Returns the time until the bucket has units; `None` if it has some now.
+    /// Returns the time until the balance is positive, or `None` if it already is.
     fn wait(&mut self, budget: Option<NonZeroU32>) -> Option<Duration> {
         let left = self.fill(budget).filter(|left| *left <= 0.0)?;
         let wait = Duration::try_from_secs_f64(-left / f64::from(budget?.get()));
@@ -245,7 +246,7 @@ impl Usage {
     }
 }
 
-/// The epoch of the copy, and the meter of each prefix.
+/// The epoch of this node's copy of the prefix budgets, and the meter for each prefix.
 ///
 /// Guarantees that an unchanged budget keeps its bucket and counters.
 #[derive(Default)]
@@ -266,7 +267,7 @@ impl Budgets {
         *copy = (epoch, budgets.into_iter().map(with_meter).collect());
     }
 
-    /// Returns the meters of the prefixes that `is_wanted` chooses.
+    /// Returns the meters of the prefixes for which `is_wanted` returns true.
     pub fn meters(&self, is_wanted: impl Fn(&Pattern) -> bool) -> Vec<Arc<Meter>> {
         let copy = self.0.read().unwrap_or_else(PoisonError::into_inner);
         copy.1

@@ -194,7 +194,7 @@ impl Directory {
         self.is_kept.store(true, Ordering::Relaxed);
     }
 
-    /// Checks that the directory contains neither a node nor the remains of one.
+    /// Checks that the directory contains neither a node nor files left over from one.
     pub fn ensure_unused(&self) -> Result<(), DirectoryError> {
         let is_half_restored = self.identity().is_ok_and(|identity| identity.is_restoring);
         ensure!(!is_half_restored, HalfRestoredSnafu { path: &self.path });

@@ -1,9 +1,9 @@
 //! Tracks the cross-shard transactions that this node drives, and gates new ones.
 //!
-//! Guarantees that an attempt is tracked from its first message to its last, and that a held shard
-//! coordinates no new attempts. The shards therefore have no locks once in-flight attempts finish.
-//! Holds expire automatically and are best effort: another node that believes it is the leader can
-//! still start an attempt.
+//! Guarantees that an attempt is tracked from its first message to its last, and that a shard
+//! coordinates no new attempts while a view has placed a hold on it. The shards therefore have no
+//! locks once in-flight attempts finish. Holds expire automatically and are best effort: another
+//! node that believes it is the leader can still start an attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -81,7 +81,7 @@ impl Attempts {
         None
     }
 
-    /// Takes the transactions that the coordinator's shard may forget.
+    /// Takes the transactions whose decisions the coordinator's shard may discard.
     pub fn take_done(&self, shard: ShardId) -> Vec<TxnId> {
         self.inner().done.remove(&shard).unwrap_or_default()
     }

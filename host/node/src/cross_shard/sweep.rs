@@ -82,7 +82,7 @@ async fn sweep_shard(
 
 /// The transactions of a shard that are not finished everywhere.
 struct UnfinishedTxns {
-    /// Each prepared transaction, with its prepare_id.
+    /// Each prepared transaction, with its `prepare_id`.
     locks: Vec<(TxnId, u64)>,
     commits: Vec<UnfinishedCommit>,
 }

@@ -57,7 +57,7 @@ pub async fn conclude(
     outcome: Bytes,
 ) -> Result<Bytes, ErrorReply> {
     let nothing_done = match decode(&outcome) {
-        // Such a request can never be applied.
+        // These requests can never be applied, so the refusal need not be recorded.
         Ok(Outcome::Refused(Refusal::SessionUnknown | Refusal::SequenceForgotten)) => None,
         Ok(reported @ (Outcome::Conflict { .. } | Outcome::Refused(_))) => Some(reported),
         _ => None,

@@ -41,7 +41,7 @@ pub async fn compile_everywhere(
     let component = ComponentHash::of(&bytes);
     let begun = Instant::now();
     check(node, bytes.clone()).await?;
-    // Other machines may be busier.
+    // Allow extra time, because the other machines may be busier.
     let wait = COMPILE_AHEAD_WAIT + begun.elapsed();
     let ask = async |(member, (address, _)): (NodeId, (String, bool))| {
         let peer = replica.net.peer(&address);

@@ -15,15 +15,15 @@ use aspen_protocol::{Query, Request, RequestKind};
 use tokio::time::Instant;
 use tracing::Span;
 
-/// A request's wait times, in order. All but the first apply only to writes. The remaining time is
-/// spent in this node or in the peers it contacted.
+/// A request's wait times, by stage. `checks`, `locks` and `log` apply only to writes. The
+/// remaining time is spent in this node or in the peers it contacted.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Waits {
     /// Time spent obtaining the client's permissions.
     pub access: Duration,
     /// Time spent on checks before the proposal, such as compiling an upload on all nodes.
     pub checks: Duration,
-    /// Time spent queued in admission control for heavy calls.
+    /// Time spent waiting for a budget, or in admission control for heavy calls.
     pub turn: Duration,
     /// Time spent waiting for cross-shard transaction locks.
     pub locks: Duration,

@@ -10,7 +10,7 @@ use crate::replica::LogBytes;
 use crate::replication::LocalNode;
 
 /// Returns this node's view of the cluster. A newly joined node whose placement map is missing or
-/// predates its join defers to other nodes.
+/// predates its join returns `Unavailable`, so that the client tries another node.
 pub fn cluster(node: &LocalNode) -> Result<ClusterInfo, ErrorReply> {
     let map = node.map();
     if map.placement.last_node < node.id() {

@@ -36,8 +36,8 @@ impl Features {
     }
 }
 
-/// Executes a batch of requests and returns the result of each, or their common error. `may_wait`
-/// is true if the client sent only one request.
+/// Executes a batch of requests and returns the result of each, or an error that applies to all of
+/// them. `may_wait` is true if the client sent only one request.
 pub async fn dispatch(
     features: &Features,
     sender: &Sender<'_>,
@@ -50,7 +50,7 @@ pub async fn dispatch(
     ) -> Vec<Result<Response, ErrorReply>> {
         replies.into_iter().map(|reply| reply.map(R::response)).collect()
     }
-    // Decoding has checked that a batch holds only gets, only writes, or one other request.
+    // The decoder has verified that a batch holds only gets, only writes, or one other request.
     let (count, mut gets, mut writes) = (requests.len(), vec![], vec![]);
     for request in requests {
         match request.into() {

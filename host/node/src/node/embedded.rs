@@ -50,7 +50,7 @@ pub async fn open_sharded(path: impl AsRef<Path>, shards: u16) -> Result<Embedde
     start(directory).await
 }
 
-/// Starts the node of a directory without a network.
+/// Starts the node stored in a directory, without a network.
 async fn start(directory: Directory) -> Result<Embedded, NodeError> {
     let identity = directory.identity()?;
     let (address, node_id) = (identity.address, identity.node);

@@ -81,7 +81,7 @@ impl Transport for LocalTransport {
 
     fn packets_from(&self, peer: &PeerAddr, purpose: Purpose) -> u64 {
         if peer.id == self.own.id {
-            // The node lives as long as this process.
+            // The local node is always reachable, so report a new packet on every check.
             return self.looks.fetch_add(1, Ordering::Relaxed);
         }
         self.transport.packets_from(peer, purpose)

@@ -48,7 +48,7 @@ struct Batch<'a> {
     shard: Option<ShardId>,
     is_mutation: bool,
     needs_list: bool,
-    /// True for a single request, which delays no other when it waits.
+    /// True if the batch has only one request, so that waiting cannot delay other requests.
     may_wait: bool,
     begun: Instant,
     waits: Waits,
@@ -65,7 +65,7 @@ struct Slot<'a> {
     admitted: Result<Vec<Arc<Meter>>, ErrorReply>,
 }
 
-/// The result of each admitted request, or their common error.
+/// The result of each admitted request, or an error that applies to all of them.
 type Results = Result<Vec<Result<Response, ErrorReply>>, ErrorReply>;
 
 /// Handles a batch of client requests.
@@ -76,7 +76,7 @@ pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
     };
     let (first, begun) = (&requests[0].0, Instant::now());
     let needs_list = !access::is_about_node(first);
-    // The client is held until the response is built; see `access/grants.rs`.
+    // Keep a reference to the client until the response is built; see `access/grants.rs`.
     let client = match identify(features, origin, needs_list).await {
         Ok(client) => client,
         Err(error) => {
@@ -145,7 +145,8 @@ impl<'a> Batch<'a> {
             }
             slots.push(Slot { kind, function, span, redactor, admitted });
         }
-        // Otherwise one budget unit would pay for receiving a whole batch.
+        // Charge for the bytes of deferred requests. Otherwise a client could send a whole batch
+        // for one budget unit.
         if let Some(client) = sender.client
             && !matches!(slots[0].admitted, Err(ErrorReply::OverBudget { .. }))
         {
@@ -167,7 +168,8 @@ impl<'a> Batch<'a> {
         if let Some(KnownClient { grant, account, .. }) = self.sender.client {
             let units = cost::before(request, bytes);
             let meter = if cost::is_upkeep(request) { &account.upkeep } else { &account.meter };
-            // All requests of a batch need this budget, so the first delays none by waiting for it.
+            // Only the first request may wait. This adds no delay, because the rest of the batch
+            // needs the same budget.
             meter.admit_or_defer(units, is_first).await?;
             if let Err(needs) = authorize(grant, request)
                 && (is_first || !is_injected(Bug::SharedPermission))
@@ -176,7 +178,8 @@ impl<'a> Batch<'a> {
                 return Err(ErrorReply::Denied { needs });
             }
             prefixes = budgets::of_request(access, request);
-            // A deferral is immediate, so refunding all requests would allow batches at any rate.
+            // The first request in a batch is not refunded. Deferrals return immediately, so a full
+            // refund would let a client send batches at an unlimited rate.
             let refund = |_: &ErrorReply| {
                 if self.may_wait || !is_first {
                     meter.refund(units);
@@ -241,7 +244,8 @@ impl<'a> Batch<'a> {
     /// Records, redacts, encodes and charges each response.
     fn respond(&self, slots: Vec<Slot<'_>>, results: Results) -> Bytes {
         let (node, took) = (&self.features.node, self.begun.elapsed());
-        // The timestamp must cover every response. The system group's time does not apply.
+        // The timestamp must be at least as recent as every response in the batch. The system
+        // group's time is not reported.
         let shard = self.shard.filter(|shard| *shard != ShardId::SYSTEM);
         let replica = shard.and_then(|shard| node.replica(shard));
         let time = replica.map_or(Timestamp::default(), |replica| replica.reader.entry_time());

@@ -130,7 +130,7 @@ fn run(
 ) -> Result<Vec<ReplayReport>, ReplayError> {
     let after = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index + 1);
     let (first, end) = (after(replay.applied()), after(log.last()));
-    // The log is only purged up to a snapshot, so a gap means that snapshot is corrupt.
+    // The log is only purged up to a snapshot, so a gap means that the snapshot is corrupt.
     let there = if after(log.purged()) <= first { first..end } else { end..end };
     ensure!(there.contains(&index), NotThereSnafu { shard, index, there });
     let functions = WasmFunctions::new(Options::default()).context(ReplayEngineSnafu)?;

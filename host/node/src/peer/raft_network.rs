@@ -142,7 +142,8 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         request.entries.truncate(fitting(&request.entries));
         let last: Option<LogId> = request.entries.last().map(|entry| entry.log_id);
         let partial = request.entries.len() < whole;
-        // Resending a heartbeat is free, but resent entries are written twice.
+        // Use a longer timeout for entries: resending a heartbeat is cheap, but resent entries are
+        // written twice.
         let least = if whole == 0 { Duration::ZERO } else { APPEND_WAIT };
         // Read this before sending. If an entry is acknowledged while the request is in flight, a
         // rejection does not prove that the entry was lost.

@@ -90,7 +90,7 @@ pub async fn clear(node: &LocalNode, shard: ShardId) {
     }
     match delete_replica(node, shard).await {
         Ok(()) => tracing::info!("{shard} has moved to another node"),
-        // Retried at the next startup.
+        // The deletion is retried at the next startup.
         Err(error) => {
             node.set_waiting(
                 shard,

@@ -68,7 +68,7 @@ async fn transfer_one(node: &LocalNode) -> Duration {
 }
 
 /// Chooses the transfer whose target leads the fewest shards. Returns `None` if no candidate leads
-/// at least two fewer than this node.
+/// at least two fewer shards than this node.
 fn choose(
     me: NodeId,
     leads: &BTreeMap<NodeId, usize>,

@@ -76,10 +76,10 @@ enum Step {
 /// other node is available, the replicas are dropped. The drained node is then removed from the map
 /// and finally from the system group; if it is reachable, it is notified first. A node that was
 /// down or partitioned keeps its old map forever, so a client waiting for a change
-/// (`Client::settle`) polls the nodes in turn.
+/// (`Admin::wait_for_placement`) polls the nodes in turn.
 ///
-/// `Bug::DeleteReplicaEarly` violates the rule against deleting based only on the map.
-/// `Bug::ForgetPromise` discards what a deleted replica must retain.
+/// `Bug::DeleteReplicaEarly` deletes a replica based on the map alone. `Bug::ForgetPromise`
+/// discards what a deleted replica must retain.
 pub async fn reconcile(node: Weak<LocalNode>) {
     let mut jobs = ShardJobs::default();
     let Some(mut maps) = node.upgrade().map(|node| node.map_changes()) else { return };
@@ -175,8 +175,8 @@ impl Step {
                 }
             }
             Step::Reconfigure(replica) => {
-                // A leader that is partitioned and then removed never learns the result of its last
-                // membership change.
+                // Stop waiting if leadership is lost. A leader that is partitioned and then removed
+                // never learns the result of its last membership change.
                 let done = tokio::select! {
                     biased;
                     done = reconfigure(node, map, &replica) => done,

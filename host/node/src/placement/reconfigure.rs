@@ -27,8 +27,8 @@ pub async fn reconfigure(
     replica: &Replica,
 ) -> Result<(), String> {
     let wanted = TargetMembers::of(map, replica);
-    // The local map may be older than the membership: a crash rewinds it to an earlier entry, and
-    // the node may be partitioned.
+    // The local map may be older than the membership: a crash can roll the map back to an earlier
+    // entry, and the node may be partitioned.
     caught_up(node).await.map_err(|error| error.to_string())?;
     reload_map(node);
     if TargetMembers::of(&node.map(), replica) != wanted {

@@ -25,8 +25,8 @@ pub async fn get(node: &LocalNode, get: Get) -> GetResult {
     get_batch(node, vec![get], true).await?.swap_remove(0)
 }
 
-/// Serves gets of the same shard and consistency with one read index and one view. A get that a
-/// lock blocks is deferred, unless `may_wait` is true.
+/// Serves gets that have the same shard and consistency level, using one read index and one view. A
+/// get that is blocked by a lock is deferred, unless `may_wait` is true.
 pub async fn get_batch(
     node: &LocalNode,
     gets: Vec<Get>,

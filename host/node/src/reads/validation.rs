@@ -41,8 +41,8 @@ pub async fn read_validated<T: Send + 'static>(
 /// A result, or the cross-shard transaction that blocks it.
 type Unlocked<T> = Result<T, TxnId>;
 
-/// Runs `read` until no lock blocks it. It sees the real memory-resident state if `needs_resident`
-/// is true or the shard has locks, and an empty one otherwise.
+/// Runs `read` until no lock blocks it. `read` receives the actual memory-resident state if
+/// `needs_resident` is true or the shard has locks, and an empty one otherwise.
 pub async fn read_unlocked<T: Send + 'static>(
     node: &LocalNode,
     replica: &Replica,

@@ -40,7 +40,7 @@ struct Queue {
 #[derive(Default)]
 struct Batch {
     entries: EntryBatch,
-    /// Each caller, with the number of its entries.
+    /// Each caller, with the number of entries that it submitted.
     callers: Vec<(OutcomeSender, usize)>,
 }
 
@@ -90,7 +90,8 @@ impl Batches {
 }
 
 impl Queue {
-    /// Adds entries to the last batch, or starts a new batch and returns the number in flight.
+    /// Adds entries to the last batch if they fit. Otherwise starts a new batch and returns the
+    /// number of batches in flight.
     fn add(&mut self, entries: &EntryBatch, caller: OutcomeSender) -> Option<usize> {
         let has_capacity = |batch: &Batch| {
             batch.entries.weight() + entries.weight() <= BATCH_OPERATIONS_MAX
@@ -110,7 +111,7 @@ impl Queue {
 
 /// Yields so that pending requests can add their entries.
 async fn yield_to_requests() {
-    // Work takes no time in the simulator, so requests would never overlap.
+    // Work takes no time in the simulator, so without a sleep, requests would never overlap.
     if cfg!(madsim) {
         tokio::time::sleep(std::time::Duration::from_millis(2)).await
     } else {

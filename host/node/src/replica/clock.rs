@@ -115,8 +115,8 @@ impl ShardClock {
             time.after(passed - passed / CLOCK_SLEW_DIVISOR)
         };
         let mut now = seen.map_or(last, continues);
-        // This clock's own entries are observed after a delay and are never ahead of it, so they do
-        // not reset it.
+        // Entries stamped by this clock are observed after a delay, so they are never ahead of the
+        // clock and do not reset it.
         if seen.is_none() || last > now {
             (*seen, now) = (Some((last, Instant::now())), last);
         }

@@ -17,7 +17,7 @@ pub enum ReplicaError {
     NotLeader(Option<(NodeId, String)>),
     /// No quorum responded in time. Nothing was proposed.
     NoQuorum,
-    /// The replica exceeds the read's staleness bound, and no leader is available to catch up from.
+    /// The replica is staler than the read allows, and there is no leader from which to catch up.
     TooOld { max_age_ms: u64 },
     /// The entry was proposed, but may or may not commit.
     Unknown,

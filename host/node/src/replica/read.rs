@@ -54,7 +54,8 @@ impl Replica {
         self.ready(Consistency::Stale { max_age_ms: 0 }).await.map(|()| now)
     }
 
-    /// Waits up to `limit` for `index` to be applied, then marks the replica current as of `as_of`.
+    /// Waits up to `limit` for `index` to be applied, then marks the replica as up to date as of
+    /// `as_of`.
     pub async fn mark_fresh(&self, index: u64, as_of: Instant, limit: Duration) {
         let wait = self.raft.wait(Some(limit));
         if wait.applied_index_at_least(Some(index), "freshness").await.is_ok() {

@@ -35,7 +35,7 @@ pub struct Watchers {
 
 #[derive(Default)]
 struct Waiting {
-    /// All ranges were compared with the change sets up to this revision.
+    /// All ranges have been checked against the change sets up to this revision.
     through: Revision,
     ranges: BTreeMap<u64, (KeyRange, oneshot::Sender<Revision>)>,
     /// Covers all `ranges`, and possibly some that were removed.

@@ -1,4 +1,4 @@
-//! Reclaims disk space: limits the size of a node's Raft logs and vacuums its states.
+//! Reclaims disk space: limits the size of a node's Raft logs and vacuums each shard's state.
 //!
 //! Raft purges a log by entry count, but 100,000 entries of 1 MiB take 100 GB. The node therefore
 //! also enforces size limits:
@@ -45,7 +45,8 @@ pub async fn limit_log_sizes(node: Weak<LocalNode>) {
                 replica.begin_snapshot().await;
             }
             if cut.keep == 0 {
-                // There is not enough log capacity to wait for voters to confirm the snapshot.
+                // The logs are too large to wait for the voters, so confirm the snapshot without
+                // them.
                 replica.reader.confirm(replica.reader.applied());
             }
             replica.purge_log(cut.keep).await;

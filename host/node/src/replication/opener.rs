@@ -32,7 +32,7 @@ type CallObserver = Arc<dyn Fn(ShardId, &Call, Duration, Option<Fuel>) + Send + 
 pub struct ReplicaOpener {
     pub identity: Identity,
     pub router: ShardRouter,
-    /// Directory of the shards' states.
+    /// The directory that holds each shard's state.
     pub states: PathBuf,
     pub log: Log,
     pub cache: RecordCache,

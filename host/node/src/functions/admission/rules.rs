@@ -11,9 +11,9 @@
 //!                                         then both remain closed for HEAVY_PAUSE_FACTOR * t
 //! ```
 //!
-//! Together, heavy functions therefore use one part in `HEAVY_PAUSE_FACTOR + 1` of a shard's apply
-//! time, leaving the remainder for other work. If no other work has arrived since the last heavy
-//! call began, the gate reopens immediately, and after a longer idle period it admits several heavy
+//! Together, heavy functions therefore use `1 / (HEAVY_PAUSE_FACTOR + 1)` of a shard's apply time,
+//! leaving the remainder for other work. If no other work has arrived since the last heavy call
+//! began, the gate reopens immediately, and after a longer idle period it admits several heavy
 //! calls concurrently. A call's duration is charged wherever it ran, even if it was admitted as
 //! light or its client disconnected.
 //!
@@ -200,7 +200,8 @@ impl Rules {
         self.gate(executor.gate()).running -= 1;
     }
 
-    /// Records work other than a heavy call. Background work also waits for the apply loop.
+    /// Records work other than a heavy call. Background work depends on the shard's apply loop, so
+    /// it is recorded at that gate too.
     pub fn record_other_work(&mut self, now: Instant, executor: Executor) {
         self.node.other = Some(now);
         self.gate(executor.gate()).other = Some(now);

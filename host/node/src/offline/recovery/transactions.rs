@@ -35,7 +35,7 @@ pub struct InDoubtTransaction {
     pub kind: InDoubtKind,
 }
 
-/// The reason why a [`InDoubtTransaction`] is reported.
+/// The reason why an [`InDoubtTransaction`] is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum InDoubtKind {
     /// The transaction committed on another shard.
