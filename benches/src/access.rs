@@ -56,7 +56,7 @@ fn put_under_quota(client: Client, n: u64) -> Done {
 }
 
 /// Prints the median ratio of two rates, measured over 10 x `time`. Runs are short, so a flush
-/// affects few of them.
+/// affects only a few of them.
 async fn alternate(
     what: &str,
     with: (&Client, Work),

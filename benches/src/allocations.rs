@@ -1,8 +1,8 @@
 //! Counts heap allocations per put in three node processes and a client.
 //!
-//! The nodes are copies of this binary that run the server of `aspen node`, so production builds
-//! need no counter. Every allocation and reallocation by Rust code counts, on any thread, including
-//! background work. Out of scope: SQLite's own calls to `malloc`.
+//! The nodes are copies of this binary that run the same server as `aspen node`, so production
+//! builds need no counter. Every allocation and reallocation by Rust code counts, on any thread,
+//! including background work. Out of scope: SQLite's own calls to `malloc`.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::io::{BufRead, BufReader, Write};
@@ -30,7 +30,7 @@ const IN_FLIGHT: u64 = 256;
 #[global_allocator]
 static ALLOCATOR: Counting = Counting { is_on: AtomicBool::new(false), count: AtomicU64::new(0) };
 
-/// Returns the allocations per put of each node and then of the client, on one shard.
+/// Returns the allocations per put on a single shard, for each node followed by the client.
 pub fn per_put(time: Duration) -> Result<Vec<f64>, Failure> {
     let directory = tempfile::tempdir_in("target")?;
     Dev::start(directory.path(), 1)?.stop()?;
@@ -40,7 +40,7 @@ pub fn per_put(time: Duration) -> Result<Vec<f64>, Failure> {
         command.arg("--counted-node").arg(directory.path().join(format!("node-{node}")));
         nodes.0.push(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
     }
-    // A node first responds once it is ready.
+    // Wait for startup: a node does not respond until it is ready.
     counts(&mut nodes)?;
     let runtime = load::client_runtime()?;
     let ticket = std::fs::read_to_string(directory.path().join("ticket"))?;
@@ -74,7 +74,7 @@ pub fn run_node(directory: &Path) -> Result<(), Failure> {
     })
 }
 
-/// Returns the allocations so far of each node and then of this process.
+/// Returns the current allocation count of each node, followed by that of this process.
 fn counts(nodes: &mut Servers) -> Result<Vec<u64>, Failure> {
     let mut counts = vec![];
     for node in &mut nodes.0 {
@@ -87,8 +87,8 @@ fn counts(nodes: &mut Servers) -> Result<Vec<u64>, Failure> {
     Ok(counts)
 }
 
-/// Puts keys while `next_key` maps the number of a put to one, and returns the number of puts.
-/// Unlike [`load::put`], it allocates nothing per put.
+/// Issues puts until `next_key`, which maps a put's sequence number to a key, returns `None`.
+/// Returns the number of puts. Unlike [`load::put`], it allocates nothing per put.
 async fn put_while(
     client: &Client,
     next_key: impl Fn(u64) -> Option<u64> + Copy + Send + 'static,
@@ -109,8 +109,8 @@ async fn put_while(
     tasks.join_all().await.into_iter().sum()
 }
 
-/// The production allocator with a counter, which is off in other benchmarks so that their threads
-/// do not contend for it.
+/// The production allocator with an allocation counter. Counting is disabled in other benchmarks to
+/// avoid contention between threads.
 struct Counting {
     is_on: AtomicBool,
     count: AtomicU64,

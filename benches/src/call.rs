@@ -30,7 +30,8 @@ pub fn measure(bank: &[u8], echo: &[u8]) -> Result<(), Failure> {
 /// The median duration and the fuel consumption of a no-op call and of a transfer.
 pub type Cost = ([Duration; 2], [u64; 2]);
 
-/// Measures calls to a bank written in any language, after a warm-up call that compiles it.
+/// Measures calls to a `bank` component written in any language, after a warm-up call that compiles
+/// it.
 pub fn cost(bank: Vec<u8>, calls: u64) -> Result<Cost, Failure> {
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
     let measure = move || {

@@ -49,7 +49,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
 }
 
 /// Prints the costs with and without the change log. A flush may overlap the other cluster's run
-/// and skew the rates; CPU time attributes every flush correctly.
+/// and skew the rates; CPU time is always attributed to the right cluster.
 async fn compare(clusters: [&Cluster; 2], bank: &[u8], time: Duration) -> Result<(), Failure> {
     let clients = try_join_all(clusters.map(Cluster::client)).await?;
     try_join_all(clients.iter().map(|client| load::open_accounts(client, bank))).await?;
@@ -95,7 +95,7 @@ async fn watch(
     watchers: usize,
     time: Duration,
 ) -> Result<(), Failure> {
-    // Use the median of short runs, since a flush affects few of them.
+    // Use the median of short runs, since a flush affects only a few of them.
     let rate = async || {
         let mut rates = vec![];
         for _ in 0..5 {

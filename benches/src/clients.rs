@@ -74,7 +74,7 @@ fn run(
     what: &str,
 ) -> Result<Option<f64>, Failure> {
     let mut command = Command::new(program);
-    // The Node.js script is in the package directory; the Python script is in this one.
+    // The Node.js script was copied to the package directory; the Python script runs in place.
     let copied = packages.join(script);
     command.arg(if copied.exists() { &copied } else { Path::new(script) });
     command.arg(cluster.directory()).arg(time.as_secs().to_string()).arg(what);

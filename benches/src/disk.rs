@@ -30,7 +30,7 @@ const TAIL: Duration = Duration::from_secs(5);
 /// representative.
 const WARM_UP: Duration = Duration::from_secs(30);
 
-/// Space counts as reclaimed once a node's usage falls to this size, most of which may be logs.
+/// Space counts as reclaimed once a node's usage falls to this size. Most of it may be logs.
 const IDLE_BYTES_MAX: u64 = 400 << 20;
 
 /// Timeout for space reclamation.

@@ -10,7 +10,7 @@ use crate::dev::{Dev, megabytes};
 use crate::failure::Failure;
 use crate::load;
 
-/// The per-shard limit.
+/// The maximum number of keys with a TTL per shard.
 const KEYS: u64 = 1_000_000;
 const KEYS_PER_WRITE: u64 = 500;
 const CONCURRENCY: usize = 8;

@@ -25,7 +25,8 @@ const UPLOADS: u64 = 7;
 /// measurements.
 const EXTRA_FUNCTIONS: usize = 990;
 
-/// Infinite loops the abusive client keeps in flight across all shards, in addition to an upload.
+/// Number of nonterminating calls that the abusive client keeps in flight across all shards, in
+/// addition to one upload.
 const ABUSIVE_CALLS: usize = 16;
 
 /// Measures upload latency, the cost of 1,000 functions, and the impact of an abusive client.
@@ -197,7 +198,7 @@ async fn crowd(client: &Client, dev: &Dev, bank: &[u8], time: Duration) -> Resul
     let (few, before) = (rate().await?, megabytes(dev.id(), "VmRSS").ok_or("no VmRSS")?);
     let begun = Instant::now();
     for n in 0..EXTRA_FUNCTIONS {
-        // Append a four-byte custom section to give the bank a different hash.
+        // Append a four-byte custom section to give the component a different hash.
         let mut component = bank.to_vec();
         component.extend([0, 6, 1, b'n']);
         component.extend((n as u32).to_le_bytes());

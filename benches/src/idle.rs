@@ -8,7 +8,7 @@ use crate::failure::Failure;
 
 const WATCH: Duration = Duration::from_secs(30);
 
-/// Settling time before measurement; each shard adds more.
+/// Settling time before measurement, extended by `SETTLE_SHARD` for each shard.
 const SETTLE: Duration = Duration::from_secs(5);
 const SETTLE_SHARD: Duration = Duration::from_millis(200);
 

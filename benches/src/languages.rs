@@ -27,7 +27,7 @@ const EXAMPLES: [(&str, &str, &str); 3] = [
     ("Python", "examples/bank-py", ".venv/bin/componentize-py"),
 ];
 
-/// Measures the bank in Rust and in every other language that is installed.
+/// Measures the `bank` component in Rust and in every other language that is installed.
 pub fn measure(rust: &[u8]) -> Result<(), Failure> {
     println!("\na function in other languages (state in memory, one thread)");
     show("Rust", rust)?;

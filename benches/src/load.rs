@@ -137,7 +137,7 @@ pub fn print(what: &str, clients: usize, how: &str, measured: &LoadResults) {
     );
 }
 
-/// Uploads the bank, and opens the accounts that [`transfer`] uses.
+/// Uploads the `bank` component and opens the accounts that [`transfer`] uses.
 pub async fn open_accounts(client: &Client, bank: &[u8]) -> Result<(), Failure> {
     client.functions().upload("bank", bank.to_vec()).await?;
     let mut tasks = JoinSet::new();

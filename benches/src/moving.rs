@@ -17,8 +17,8 @@ use crate::throttled::ThrottledWrites;
 const KEYS: u64 = 1_000_000;
 const VALUE: [u8; 1000] = [b'v'; 1000];
 
-/// Produces enough entries to trigger a snapshot. A real shard of this size has a snapshot rather
-/// than a complete log.
+/// Small enough that loading produces enough entries to trigger a snapshot. A real shard of this
+/// size has a snapshot rather than a complete log.
 const KEYS_PER_WRITE: u64 = 9;
 
 /// Time for the three full snapshots to finish after loading.

@@ -11,7 +11,7 @@ use crate::compare::{ROUNDS, median, number_after, output};
 use crate::failure::Failure;
 use crate::{allocations, peers};
 
-/// Identical runs differ by this fraction, so a result this close to its target meets it.
+/// The variation between identical runs. A result within this fraction of its target passes.
 const TOLERANCE: f64 = 0.15;
 
 /// Each closed-loop workload's name, arguments to `aspen-load`, and target ratio for a metric.
@@ -68,7 +68,7 @@ pub fn measure(base: Option<&Path>, time: Duration) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A number in the summary line of `aspen-load`, where it follows `label`.
+/// A number in the summary line of `aspen-load`, identified by the `label` that precedes it.
 #[derive(Clone, Copy)]
 struct Metric {
     label: &'static str,

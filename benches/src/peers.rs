@@ -74,8 +74,8 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     cluster.stop()
 }
 
-/// Returns the milliseconds from a put until one watcher has it, on Aspen and on etcd, or `None` if
-/// etcd is not installed.
+/// Returns the milliseconds from a put until one watcher is notified, on Aspen and on etcd, or
+/// `None` if etcd is not installed.
 pub fn one_watcher(time: Duration) -> Result<Option<[f64; 2]>, Failure> {
     if Command::new("etcd").arg("--version").output().is_err() {
         return Ok(None);
@@ -103,8 +103,8 @@ fn medians(
     Ok(results.map(median))
 }
 
-/// Returns the rate and the p50 in milliseconds. Watch latency runs from a put until all watches
-/// are notified.
+/// Returns the rate and the p50 in milliseconds. Watch latency is measured from a put until all
+/// watches are notified.
 async fn on_aspen(
     cluster: &Cluster,
     (kind, count, connections): (&str, usize, usize),

@@ -27,7 +27,7 @@ use crate::{cpu, load};
 
 const SIZES: [u64; 2] = [10_000, 10_000_000];
 
-/// Entries per batch (the state machine's batch size), and batches per measurement.
+/// Entries per batch (the size of a full apply request), and batches per measurement.
 const BATCH: u64 = 512;
 const BATCHES: u64 = 400;
 const ALL: Range<u64> = 0..BATCHES;
@@ -178,8 +178,8 @@ fn put(n: u64) -> Command {
     Command::Transact(Transact::writes([WriteOp::set(key, value)]))
 }
 
-/// Builds either variant of a command with one check and one write. The key exists and the check
-/// passes.
+/// Builds an optimistic transaction or a compare-and-swap, each with one check and one write. The
+/// key exists and the check passes.
 fn checked(n: u64, keys: u64, optimistic: bool) -> Command {
     let key = key(load::spread(n) % keys).expect("16 bytes");
     let value = Value::new(vec![b'v'; 100]).expect("100 bytes");

@@ -27,7 +27,7 @@ const CONNECTIONS: u32 = 2_000;
 const ROUND_TIME: Duration = Duration::from_secs(10);
 
 /// The authorized client's writes per second. A flush dominates the p99 of any run it falls in, so
-/// use the median.
+/// the median across runs is used.
 const RATE: u64 = 1_000;
 
 /// Measures on three nodes; all unauthenticated clients connect to the leader.

@@ -1,9 +1,9 @@
-//! Runs one workload against three new node processes, started from the `aspen` binary next to
-//! this one. Keys have 16 bytes and values 100, and all keys are written before the measurement.
+//! Runs one workload against three new node processes, started from the `aspen` binary next to this
+//! one. Keys are 16 bytes and values are 100 bytes. All keys are written before the measurement.
 //!
 //! `make bench BASE=REVISION` compiles this file in the other revision too, so that both builds get
-//! the same load. It therefore stands alone, and only connects, puts and gets. It allocates nothing
-//! per operation, and any failed operation fails the run.
+//! the same load. The file is therefore self-contained and uses only connect, put and get. It
+//! allocates nothing per operation, and any failed operation fails the run.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -36,10 +36,10 @@ usage: aspen-load put|get [OPTION NUMBER]...
 /// How long the workload runs before it is measured.
 const WARM_UP: Duration = Duration::from_secs(1);
 
-/// How long nodes get to balance the leadership of several shards after they start.
+/// Time allowed after startup for the nodes to balance shard leadership.
 const BALANCING: Duration = Duration::from_secs(3);
 
-/// Concurrent puts while the keys are first written.
+/// Number of concurrent puts while the keys are preloaded.
 const PRELOAD_IN_FLIGHT: usize = 256;
 
 const VALUE: [u8; 100] = [b'v'; 100];
@@ -171,7 +171,7 @@ fn report(latencies: &Histogram, elapsed: Duration, before: &[Usage], after: &[U
     for ((name, before), after) in names.iter().zip(before).zip(after) {
         let mut threads = BTreeMap::<&str, f64>::new();
         for (id, (thread, us)) in &after.threads {
-            // Add up the numbered threads of a pool.
+            // Combine the threads of a pool, whose names differ only by a number.
             let pool = thread.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-');
             let earlier = before.threads.get(id).map_or(0.0, |(_, us)| *us);
             *threads.entry(pool).or_default() += (us - earlier) / count;
@@ -188,7 +188,7 @@ struct Load {
     options: Options,
     start: Instant,
     next: AtomicU64,
-    /// Of the operations that complete after the warm-up.
+    /// The latencies of operations that complete after the warm-up.
     latencies: Histogram,
 }
 
@@ -243,8 +243,8 @@ fn spread(n: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// Counts latencies by the upper 16 bits of their `f32` seconds. Those bits sort as the values do
-/// and include 7 bits of mantissa, so a bucket is less than 1% wide.
+/// A latency histogram, bucketed by the upper 16 bits of the latency in seconds as an `f32`. Those
+/// bits preserve order and include 7 bits of mantissa, so a bucket is less than 1% wide.
 struct Histogram(Vec<AtomicU64>);
 
 impl Histogram {
@@ -272,7 +272,7 @@ impl Histogram {
 
 /// The resources that a process has used since it started.
 struct Usage {
-    /// Includes threads that have exited.
+    /// Total CPU time in microseconds, including threads that have exited.
     cpu_us: f64,
     /// Each live thread's name and CPU time in microseconds, by its directory in `/proc`.
     threads: BTreeMap<PathBuf, (String, f64)>,

@@ -1,7 +1,7 @@
 //! A backup's catalog: aliases, schedules, settings and the access policy, with their history.
 //!
-//! A listing is never taken at exactly the restore time. Each one therefore includes undo records
-//! for recent changes, which [`Functions::rewind`] uses to roll it back.
+//! The catalog is never listed at exactly the restore time. Each listing therefore includes undo
+//! records for recent changes, which [`Functions::rewind`] uses to roll it back.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +76,7 @@ pub struct ScheduleContent {
     pub runs: u64,
 }
 
-/// How to undo one change.
+/// The information needed to undo one change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Undo {
     /// The commit time of the change, in milliseconds since 1970.
@@ -156,8 +156,8 @@ impl Functions {
 }
 
 impl Undo {
-    /// Converts a change to a shard's catalog. Aliases and retention are identical on every shard,
-    /// so they are taken only from the first.
+    /// Creates the undo record for a catalog change. Aliases and retention are identical on every
+    /// shard, so they are taken only from the first shard.
     pub fn new(shard: ShardId, change: CatalogChange) -> Option<Undo> {
         let before = match change.before {
             CatalogItem::Alias(..) | CatalogItem::Retention(_) if shard.get() > 0 => return None,

@@ -26,7 +26,7 @@ pub struct Segment {
     pub format: u32,
     /// The cluster ID, as 32 hex digits.
     pub cluster: String,
-    /// The public keys for which the backup is encrypted, in order.
+    /// The public keys for which the backup is encrypted, in sorted order.
     pub recipients: Vec<String>,
     pub number: u64,
     /// True if no earlier segment contains changes later than `after`.
@@ -40,9 +40,9 @@ pub struct Segment {
     pub token: String,
     /// The change files, in revision order for each shard.
     pub changes: Vec<Part>,
-    /// The file of leases not saved by an earlier segment in the same run.
+    /// The file that holds the leases not saved by an earlier segment in the same run.
     pub leases: Option<Part>,
-    /// The catalog at the end of the segment, and how to undo its changes since `after`.
+    /// The catalog at the end of the segment, with undo records for changes since `after`.
     #[serde(flatten)]
     pub functions: Functions,
 }

@@ -166,7 +166,8 @@ async fn finish(
         copy_catalog(client, files, &mut manifest, true).await?;
     }
     let left = manifest.missing_shards();
-    // A queued shard has no view yet, and every write makes its historical read more expensive.
+    // Skip the default throttling if some shards must wait their turn. A waiting shard has no view
+    // yet, so every write makes its historical read more expensive.
     let throttle =
         Throttle::new(client, rate.or((left.len() > CONCURRENT_SHARDS).then_some(u64::MAX)));
     let (mut failure, stop) = (None, AtomicBool::new(false));
@@ -197,7 +198,7 @@ async fn finish(
 async fn begin(client: &Client, files: &Files, cluster: u128) -> Result<Manifest, BackupError> {
     Manifest::claim(files)?;
     let router = client.router();
-    // List twice, because a lease may be granted or expire in between.
+    // List leases twice, because one may be granted or expire while the time is being chosen.
     let mut leases: BTreeMap<ShardId, BTreeMap<_, LeaseImage>> = BTreeMap::new();
     let mut time = Timestamp::default();
     for round in 0..2 {
@@ -248,8 +249,8 @@ async fn copy(
         progress(Totals { keys, bytes });
         throttle.wait(bytes).await;
     }
-    // A cross-shard transaction may finish after a later commit, and thus above the view's
-    // revision.
+    // A cross-shard transaction may finish after a commit with a later timestamp, so its records
+    // can have a higher revision than the view.
     let revision = copy.revision.max(scan.revision().unwrap_or_default());
     scan.close().await;
     Ok(Some((shard, ShardContent::of(copy.records, copy.hash, revision.get())?)))

@@ -93,14 +93,14 @@ impl Files {
         !self.keys.recipients.is_empty()
     }
 
-    /// Returns the public keys for which new files are encrypted, in order.
+    /// Returns the public keys for which new files are encrypted, in sorted order.
     pub fn recipients(&self) -> Vec<String> {
         let keys: BTreeSet<String> = self.keys.recipients.iter().map(ToString::to_string).collect();
         keys.into_iter().collect()
     }
 
-    /// Resumes a backup encrypted for `recipients`. Adopts them if none are configured, and fails
-    /// if different ones are.
+    /// Resumes a backup encrypted for `recipients`. Uses those recipients if none are configured,
+    /// and fails if the configured recipients differ.
     pub fn continued(&self, recipients: &[String]) -> Result<Files, BackupError> {
         let path = &self.directory;
         let is_same = !self.encrypts() || self.recipients() == recipients;
@@ -185,8 +185,7 @@ impl Files {
         }
     }
 
-    /// Returns the name with the file's actual extension, since it may have been written with
-    /// different keys.
+    /// Returns the file's name on disk, which depends on whether it was encrypted when written.
     fn present(&self, name: &str) -> String {
         let encrypted = format!("{name}{ENCRYPTED}");
         if self.directory.join(&encrypted).exists() { encrypted } else { name.into() }

@@ -43,7 +43,8 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Timeout for saving the final changes on shutdown.
 const STOP_WAIT: Duration = Duration::from_secs(10);
 
-/// Ratio of pause to file check time, which limits checking to 2% of a core.
+/// The pause after checking the files, as a multiple of the time that the check took. This limits
+/// checking to 2% of a core.
 const CHECK_PAUSE_FACTOR: u32 = 50;
 
 /// Options for a continuous backup.
@@ -112,14 +113,15 @@ pub async fn follow(
     }
 }
 
-/// The state that the two halves of [`follow`] share.
+/// The state shared by the change capture and full backup loops of [`follow`].
 #[derive(Default)]
 struct Progress {
-    /// The time at which change capture started, if it has; 0 if it started in an earlier run.
+    /// The time at which change capture started: `None` if it has not started yet, and 0 if it
+    /// started in an earlier run.
     since: Cell<Option<Timestamp>>,
     /// The time of a full backup from which the chain of changes is unbroken.
     base: Cell<Option<u64>>,
-    /// Files are missing, so the chain must restart.
+    /// True if files are missing, in which case the chain must restart.
     is_broken: Cell<bool>,
 }
 
@@ -206,7 +208,7 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Writes the changes.
+/// Writes the cluster's changes to segments.
 struct Follower<'a> {
     client: &'a Client,
     files: Files,
@@ -222,7 +224,7 @@ struct Follower<'a> {
 }
 
 impl Follower<'_> {
-    /// Resumes after the last segment, or begins a chain if that is corrupt or too old.
+    /// Resumes after the last segment, or starts a new chain if that segment is corrupt or too old.
     async fn begin<'a>(
         client: &'a Client,
         files: &Files,

@@ -38,7 +38,7 @@ impl RecordsHash {
         Ok(hash)
     }
 
-    /// Returns the hash that a manifest states; `None` if it is malformed.
+    /// Returns the hash recorded in a manifest, or `None` if it is malformed.
     pub fn of_manifest(manifest: &Manifest) -> Option<RecordsHash> {
         let mut hash = RecordsHash::default();
         for content in manifest.content.values() {

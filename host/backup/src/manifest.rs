@@ -24,7 +24,7 @@ const PENDING: &str = "begun.json";
 /// Marks a directory whose files are to be discarded by the next backup.
 const ABANDONED: &str = "begun.abandoned";
 
-/// The strings surrounding the 64-digit hex checksum in a manifest's last member.
+/// The strings surrounding the 64-digit hex checksum in a manifest's last JSON field.
 const CHECKSUM: (&str, &str) = (",\n  \"checksum\": \"", "\"\n}\n");
 
 /// The content of a backup.
@@ -39,7 +39,7 @@ pub struct Manifest {
     pub time: u64,
     /// The number of shards of the cluster.
     pub shards: u16,
-    /// The public keys for which the backup is encrypted, in order.
+    /// The public keys for which the backup is encrypted, in sorted order.
     pub recipients: Vec<String>,
     /// The content of each shard, by its number.
     pub content: BTreeMap<u16, ShardContent>,
@@ -68,7 +68,7 @@ pub struct Part {
     pub entries: u64,
     /// Uncompressed size in bytes.
     pub bytes: u64,
-    /// The SHA-256 of these bytes, 64 hex digits.
+    /// The SHA-256 of the uncompressed content, 64 hex digits.
     pub sha256: String,
     /// The size of the file.
     pub file_bytes: u64,
@@ -182,7 +182,7 @@ impl Manifest {
         removed.context(IoSnafu { what: "remove", path })
     }
 
-    /// Returns the shards whose records are not copied. A shard without keys has one empty file.
+    /// Returns the shards that have not been copied yet. A copied shard has a file even if empty.
     pub fn missing_shards(&self) -> Vec<u16> {
         (0..self.shards)
             .filter(|shard| self.content.get(shard).is_none_or(|it| it.records.is_empty()))

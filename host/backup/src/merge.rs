@@ -80,7 +80,7 @@ impl ChangedKeys {
     }
 }
 
-/// The result of reading.
+/// The result of reading a backup.
 #[derive(Debug, Default)]
 pub struct Read {
     pub totals: Totals,
@@ -92,7 +92,7 @@ pub struct Read {
 /// The old cluster kept running after the backup, so clients may hold newer revisions and leases.
 /// These must not be valid in the new cluster, so both counters are bumped, as with etcd's
 /// `--bump-revision`. The new values derive from the clock, so a second restore of the same backup
-/// also skips past the first.
+/// also skips past the values used by the first.
 #[derive(Clone, Copy, Debug)]
 pub struct Floors {
     pub revision: Revision,
@@ -172,7 +172,7 @@ impl Reader {
         }
     }
 
-    /// Reads everything.
+    /// Reads the entire backup.
     pub fn read(mut self) -> Result<Read, BackupError> {
         self.read_leases()?;
         let mut changed = ChangedKeys::default();

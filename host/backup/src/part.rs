@@ -257,7 +257,7 @@ impl PartReader {
         Ok(self.entry()?.map(|bytes| LeaseEntry::from_bytes(&bytes)))
     }
 
-    /// Reads an entry's header. At the end of the file, verifies it against the manifest.
+    /// Reads an entry's header. At the end of the file, verifies the file against the manifest.
     pub fn entry<const N: usize>(&mut self) -> Result<Option<[u8; N]>, BackupError> {
         if self.entries == self.part.entries {
             let more = self.file.read(&mut [0]);

@@ -173,7 +173,8 @@ impl Restorable {
         let (read, proposed) = join(in_background(move || reader.read()), proposed).await;
         // A rejected part also stops the reader, so report the rejection first.
         let read = proposed.and(read)?;
-        // Verify before the last part, which allows TTLs to expire and schedules to write.
+        // Verify before sending the last part, because TTLs can expire and schedules can write once
+        // it is applied.
         let keys = |shard| node.shard_status(shard).map_or(0, |status| status.keys);
         let (found, expected) = (node.router().all().map(keys).sum::<u64>(), read.totals.keys);
         ensure!(found == expected, KeysSnafu { found, expected });

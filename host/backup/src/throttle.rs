@@ -26,7 +26,7 @@ const THROTTLE_TIME_MAX: Duration = Duration::from_secs(300);
 /// backup.
 const BUSY_COMMITS: u64 = 200;
 
-/// A time, and the number of commits up to then.
+/// A timestamp and the number of commits up to that time.
 type Sample = (Timestamp, u64);
 
 /// A throttle shared by all shards in a backup.

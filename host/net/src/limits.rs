@@ -9,21 +9,21 @@ use aspen_core::limits::{BATCH_READERS_MAX, RESULTS_BYTES_MAX};
 
 // Wire limits.
 
-/// Size of a request frame, including the length field. A value is at most 1 MiB and a batch of
-/// Raft entries a few MiB, so 8 MiB is ample. A longer frame closes the connection.
+/// Maximum size of a request frame, including the length field. A value is at most 1 MiB and a
+/// batch of Raft entries a few MiB, so 8 MiB is ample. A longer frame closes the connection.
 pub const FRAME_BYTES_MAX: usize = 8 << 20;
 
 /// Frame header size: length (4), request id (8), kind (1).
 pub const FRAME_HEADER_BYTES: usize = 13;
 
-/// Size of a request. A larger request fails with `TooLarge` before it is sent.
+/// Maximum size of a request. A larger request fails with `TooLarge` before it is sent.
 pub const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - FRAME_HEADER_BYTES;
 
-/// Size of a reply. Large enough for a batch of calls that all return the largest possible result.
-/// A larger reply is reported to the caller as `Unanswered`.
+/// Maximum size of a reply. Large enough for a batch of calls that all return the largest possible
+/// result. A larger reply is reported to the caller as `Unanswered`.
 pub const REPLY_BYTES_MAX: usize = (BATCH_READERS_MAX + 2) * RESULTS_BYTES_MAX;
 
-/// Frame size before a peer is admitted: a header and one purpose byte.
+/// Maximum frame size before a peer is admitted: a header and one purpose byte.
 pub const HELLO_BYTES_MAX: usize = FRAME_HEADER_BYTES + 1;
 
 /// Rejection reasons are truncated to this length, so that they fit in one packet.
@@ -33,8 +33,8 @@ pub const REASON_BYTES_MAX: usize = 256;
 /// the ticket short enough to paste.
 pub const TICKET_NODES_MAX: usize = 16;
 
-/// Ticket length in characters. The largest valid ticket (16 nodes with 253-character names, plus a
-/// secret) has about 7,500.
+/// Maximum ticket length in characters. The largest valid ticket (16 nodes with 253-character
+/// names, plus a secret) has about 7,500.
 pub const TICKET_BYTES_MAX: usize = 8 << 10;
 
 // Per-process limits.
@@ -43,8 +43,9 @@ pub const TICKET_BYTES_MAX: usize = 8 << 10;
 /// until a slot is free or their deadline expires.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 4_096;
 
-/// Body bytes buffered per stream in each direction: unsent requests, requests being handled, and
-/// unsent replies. Enough for five maximum-size requests or one maximum-size reply.
+/// Maximum number of body bytes buffered per stream in each direction: unsent requests, requests
+/// being handled, and unsent replies. Enough for five maximum-size requests or one maximum-size
+/// reply.
 pub const STREAM_BYTES_MAX: usize = 5 * FRAME_BYTES_MAX;
 
 /// Bytes requested per stream read. A body is a slice of its read buffer and keeps that buffer
@@ -71,7 +72,7 @@ const _: () = assert!(RECEIVE_WINDOW_BYTES / 1_200 / 2 < 1_024);
 /// the buffer is full.
 pub const SEND_WINDOW_BYTES: u64 = 4 << 20;
 
-/// Concurrent handshakes. Further connections are refused, and the peers retry.
+/// Maximum number of concurrent handshakes. Further connections are refused, and the peers retry.
 pub const HANDSHAKES_MAX: usize = 256;
 
 /// Maximum number of admitted connections from other nodes (Raft, Snapshot). They are counted
@@ -88,7 +89,8 @@ pub const TENANT_REQUESTS_MAX: usize = 2 * REQUESTS_IN_FLIGHT_MAX;
 /// over-budget tenant can send to a node.
 pub const TENANT_BYTES_MAX: usize = FRAME_BYTES_MAX;
 
-/// Admitted client connections, shared among tenants. Further ones are closed as `Busy`.
+/// Maximum number of admitted client connections, shared among tenants. Further connections are
+/// closed as `Busy`.
 pub const CLIENT_CONNECTIONS_MAX: usize = 1_024;
 
 /// Maximum request deadline. Longer deadlines are clamped.

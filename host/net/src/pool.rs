@@ -40,7 +40,7 @@ impl SharedPool {
         })
     }
 
-    /// Returns the number of slots of each owner.
+    /// Returns the number of slots that each owner holds.
     pub fn held(&self) -> Ledger {
         self.lock().clone()
     }

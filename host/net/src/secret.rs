@@ -1,4 +1,4 @@
-//! The secret half of an identity.
+//! The secret key of a node or client.
 //!
 //! A [`Secret`] is an ed25519 secret key. `Debug` never shows it and it has no `Display`: it leaves
 //! the process only through [`Secret::to_bytes`] or inside a [`Ticket`](crate::Ticket).

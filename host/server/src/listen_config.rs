@@ -16,7 +16,7 @@ use aspen_node::Identity;
 /// 6335), which the kernel could assign to another socket while the node is down.
 const NODE_PORTS: Range<u16> = 20_000..30_000;
 
-/// The first candidate advances by one port per interval, wrapping after 500 s.
+/// The interval at which the first candidate port advances by one. It wraps around after 500 s.
 const PORT_STEP: Duration = Duration::from_millis(50);
 
 /// Returns the ports to try for a new node. `now` is the time since the Unix epoch.

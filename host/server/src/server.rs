@@ -167,7 +167,7 @@ impl BoundServer {
             if is_restoring { directory.open_log_to_restore()? } else { directory.open_log()? };
         let known = directory.identity()?;
         let identity = Identity { address, listen, ..known.clone() };
-        // The key is valid only for this run, not after a restart.
+        // The `rescuer` key is valid only for this run, not after a restart.
         let rescued = Identity { rescuer: None, ..identity.clone() };
         let path = directory.path().to_path_buf();
         let cache = Some(path.join("modules"));

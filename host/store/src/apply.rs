@@ -1,4 +1,4 @@
-//! Changing a shard's state: the apply worker, and the state machine that openraft talks to.
+//! Applies log entries to a shard's state: the apply worker and the openraft state machine.
 //!
 //! ```text
 //! openraft -- StateMachine -- ApplyRequest --> ApplyWorker -- batches --> memtables

@@ -15,7 +15,7 @@ use snafu::Snafu;
 
 use crate::types::LogId;
 
-/// The owner of a file; written at creation and compared at every open.
+/// The owner of a file, recorded when the file is created and checked whenever it is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The cluster id, generated randomly when the cluster was created.
@@ -43,9 +43,9 @@ pub enum StoreError {
     ForeignLog {
         /// Path to the log or to one of its files.
         path: PathBuf,
-        /// The node that opens it.
+        /// The node that is opening the log.
         expected: Identity,
-        /// The node that wrote it.
+        /// The node that wrote the log.
         found: Identity,
     },
     /// The state belongs to another node or another shard: the data directories were mixed up.
@@ -57,11 +57,11 @@ pub enum StoreError {
     ForeignState {
         /// Path to the state file.
         path: PathBuf,
-        /// The node that opens it.
+        /// The node that is opening the state.
         expected: Identity,
         /// The shard that is being opened.
         expected_shard: ShardId,
-        /// The node that wrote it.
+        /// The node that wrote the state.
         found: Identity,
         /// The shard that the state belongs to.
         found_shard: ShardId,
@@ -128,7 +128,7 @@ pub enum StoreError {
         purged.index
     ))]
     StateLost {
-        /// The shard without a state.
+        /// The shard whose state is lost.
         shard: ShardId,
         /// The state's directory.
         dir: PathBuf,

@@ -1,5 +1,5 @@
-//! Node storage: the Raft log for all shards in redb, and each shard's state in SQLite with recent
-//! writes buffered in memory.
+//! Node storage: the Raft log for all shards in redb segments, and each shard's state in SQLite
+//! with recent writes buffered in memory.
 //!
 //! Guarantees that acknowledged writes are durable, that a lost or corrupt state file is either
 //! rebuilt or rejected with a remedy, and that the same code runs in production and in the
@@ -23,7 +23,7 @@
 //! - `error`: storage errors and their remedies
 //! - `throttle`: the rate limiter for background I/O
 //! - `files`: durable file operations
-//! - `log`: the Raft log in redb, with its journal and single writer
+//! - `log`: the Raft log's segments, journal and single writer
 //! - `memtable`: sorted writes in memory
 //! - `state`: a shard's SQLite state file and change log segments
 //! - `buffer`: write buffering and flushes

@@ -32,9 +32,9 @@ pub use change_tail::{ChangeBatches, ChangeTail};
 pub struct Memtable {
     /// A value of `None` marks a deleted key.
     pub records: BTreeMap<Key, Option<Record>>,
-    /// `None`: removed.
+    /// A value of `None` marks a removed component.
     pub components: BTreeMap<ComponentHash, Option<Bytes>>,
-    /// `None`: removed.
+    /// A value of `None` marks a removed alias.
     pub aliases: BTreeMap<Name, Option<Arc<Alias>>>,
 }
 

@@ -48,7 +48,7 @@ pub struct EncodedOutcomes(pub Vec<Bytes>);
 pub type Vote = alias::VoteOf<TypeConfig>;
 /// Term, leader and index of an entry.
 pub type LogId = alias::LogIdOf<TypeConfig>;
-/// A Raft log entry. Its payload may hold an [`aspen_core::entry::Entry`].
+/// A Raft log entry. Its payload may hold one or more [`aspen_core::entry::Entry`] values.
 pub type RaftEntry = alias::EntryOf<TypeConfig>;
 /// The last entry in a snapshot, and the members as of that entry.
 pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;

@@ -92,7 +92,7 @@ impl TestEngine {
     /// # Errors
     /// If a node would refuse the component.
     pub fn new(component: &Bytes) -> Result<Self, Box<dyn std::error::Error>> {
-        // The optimization level changes neither results nor fuel, and this one compiles fastest.
+        // The optimization level affects neither results nor fuel, so use the fastest to compile.
         let functions = WasmFunctions::new(Options { level: Level::None, ..Options::default() })?;
         let manifest = functions.describe(component)?;
         functions.compile(&manifest.component, component, &|| false)?;

@@ -5,7 +5,7 @@
 //! each tenant has a share of the client slots. An unauthorized peer is rejected as soon as its key
 //! is known. Senders with unvalidated addresses get at most half of the handshake slots.
 //!
-//! The handler slot, which is empty before the transport starts serving and after it closes.
+//! Also defines `HandlerSlot`, which holds the handler only while the transport is serving.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -48,7 +48,7 @@ struct Places {
     handshakes: Arc<Semaphore>,
     nodes: SharedPool,
     clients: SharedPool,
-    /// The bounds that all connections of a tenant share.
+    /// The in-flight request limits shared by all of a tenant's connections.
     tenants: Mutex<BTreeMap<Owner, Weak<InFlight>>>,
 }
 
@@ -230,7 +230,7 @@ impl Rejection {
         Self(CloseCode::Refused, reason)
     }
 
-    /// Returns the code for a peer that has already disconnected. It is never delivered.
+    /// Returns the rejection for a peer that has already disconnected and will never receive it.
     fn gone() -> Self {
         Self(CloseCode::Closing, "gone".to_owned())
     }

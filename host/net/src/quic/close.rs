@@ -1,4 +1,4 @@
-//! The reason for closing a connection, as both ends see it.
+//! The reasons for closing a connection, as seen from either end.
 
 use std::sync::Arc;
 
@@ -64,7 +64,7 @@ pub(super) fn is_graceful_close(cause: &Cause) -> bool {
 }
 
 impl CloseCode {
-    /// Returns the code as QUIC carries it.
+    /// Returns the code as a QUIC variable-length integer.
     pub fn to_varint(self) -> VarInt {
         VarInt::from_u32(u32::from(self as u8))
     }

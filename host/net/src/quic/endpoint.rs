@@ -30,7 +30,7 @@ use crate::transport::Purpose;
 pub struct IrohConfig {
     /// The secret key that proves the identity.
     pub secret: Secret,
-    /// Address of the UDP socket; port 0 takes a free one.
+    /// Address of the UDP socket; port 0 selects a free port.
     pub bind: SocketAddr,
 }
 

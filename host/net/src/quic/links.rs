@@ -20,7 +20,7 @@ use crate::transport::Purpose;
 type Outcome = Option<Result<Arc<Link>, NetError>>;
 type Key = (PeerAddr, Purpose);
 
-/// All links, dialing or live.
+/// All links, whether connecting or established.
 #[derive(Debug, Default)]
 pub(super) struct Links {
     entries: Mutex<BTreeMap<Key, watch::Receiver<Outcome>>>,
@@ -29,11 +29,12 @@ pub(super) struct Links {
     pub silent_dials: SilentDials,
 }
 
-/// A request's handle to a dialing or live link.
+/// A request's handle to a connecting or established link.
 #[derive(Debug)]
 pub(super) struct LinkWaiter(watch::Receiver<Outcome>);
 
-/// The link task's handle to a dialing or live link. The entry is freed when the task exits.
+/// The link task's handle to a connecting or established link. The entry is freed when the task
+/// exits.
 #[derive(Debug)]
 pub(super) struct LinkEntry {
     links: Arc<Links>,

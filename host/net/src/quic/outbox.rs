@@ -37,7 +37,7 @@ pub(super) struct QueuedFrame {
 pub(super) struct Outbox {
     queue: Mutex<Vec<QueuedFrame>>,
     filled: Notify,
-    /// The value passed with the most recent frame; see [`Self::push`].
+    /// The `is_alone` argument of the most recent call to [`Self::push`].
     is_alone: AtomicBool,
     space: Arc<Semaphore>,
 }

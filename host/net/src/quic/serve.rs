@@ -37,7 +37,7 @@ pub(super) struct Stream {
     pub send: SendStream,
     pub recv: RecvStream,
     pub decoder: FrameDecoder,
-    /// The bounds that the stream shares with the other streams of its tenant.
+    /// The in-flight request limits shared by all of the tenant's streams.
     pub tenant: Option<Arc<InFlight>>,
 }
 

@@ -27,7 +27,7 @@ pub struct Script {
     pub refuse: Option<(Purpose, String)>,
     /// Connections admitted.
     pub admitted: AtomicUsize,
-    /// Gains one permit each time the handler starts a `HANG` request.
+    /// One permit is added each time the handler starts a `HANG` request.
     pub hanging: Arc<Semaphore>,
 }
 

@@ -90,8 +90,8 @@ impl ApplyWorker {
         Ok(())
     }
 
-    /// Applies an entry. Returns its outcomes if a proposer awaits them, and its index if it
-    /// requests a state hash.
+    /// Applies a Raft entry. Returns its outcomes if a proposer is waiting for them, and its index
+    /// if the entry requests a state hash.
     fn apply_one(
         &mut self,
         entry: RaftEntry,

@@ -123,9 +123,9 @@ impl StateMachine {
     }
 
     /// Builds a snapshot before Raft starts if no existing snapshot covers the last purged entry.
-    /// After a full disk or a power failure, the log may be behind the state, in which case it is
-    /// purged up to the last applied entry. Without a new snapshot, lagging replicas would then be
-    /// unable to catch up.
+    /// After a full disk or a power failure, the log may be behind the state, in which case the log
+    /// is purged up to the last applied entry. Without a new snapshot, lagging replicas would then
+    /// be unable to catch up.
     pub async fn cover(&mut self, purged: Option<LogId>) -> io::Result<()> {
         if self.handle.shared.snapshots.last() < purged {
             self.get_snapshot_builder().await.build_snapshot().await?;

@@ -1,4 +1,4 @@
-//! The worker that changes a shard's state.
+//! The worker that applies log entries to a shard's state.
 //!
 //! Guarantees bounded memory for unflushed writes, because apply stalls when the flusher falls
 //! behind. After the first fault, nothing more is applied or written: the fault is recorded, the
@@ -23,7 +23,7 @@ use crate::recovery;
 use crate::replica::{ApplyRequest, HeldInspection, Inspection, Shared};
 use crate::sync::{CompletionSender, lock};
 
-/// The worker's side of a state machine.
+/// The part of a state machine that the apply worker owns.
 pub struct ApplyWorker {
     pub shared: Arc<Shared>,
     pub state: BufferedState,
@@ -41,7 +41,7 @@ pub struct ApplyWorker {
     pub functions: Arc<dyn Functions>,
     pub router: ShardRouter,
     pub requests: mpsc::Receiver<ApplyRequest>,
-    /// Dropped at the end, when the file is closed: [`crate::StateReader::closed`] waits for it.
+    /// Dropped after the file is closed, which wakes [`crate::StateReader::closed`].
     pub alive: mpsc::Receiver<()>,
 }
 
@@ -88,7 +88,7 @@ impl ApplyWorker {
                 )
                 .await;
                 let applied = self.guarded(|worker| worker.apply(entries, replies));
-                // A full memtable stalls apply, so give the flusher time to finish before that.
+                // A full memtable stalls apply, so stop throttling the flush well before then.
                 if self.state.unwritten_bytes() >= self.memtable_bytes_max / 2 {
                     self.flusher.boost();
                 }
@@ -101,7 +101,7 @@ impl ApplyWorker {
                 (self.guarded(|worker| Ok(worker.install(snapshot)?)), done)
             }
         };
-        // The sender of the request may have been shut down since.
+        // The requester may have shut down in the meantime.
         let _: Result<(), io::Result<()>> = done.send(result);
     }
 
@@ -251,7 +251,7 @@ fn answer(waiters: &mut Vec<CompletionSender>, result: &io::Result<()>) {
             Ok(()) => Ok(()),
             Err(error) => Err(io::Error::other(error.to_string())),
         };
-        // The sender of the request may have been shut down since.
+        // The requester may have shut down in the meantime.
         let _: Result<(), io::Result<()>> = done.send(result);
     }
 }

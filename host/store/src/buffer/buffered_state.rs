@@ -38,7 +38,7 @@ pub struct BufferedState {
     db: Connection,
     is_reading: Cell<bool>,
     batch: Memtable,
-    /// The batch's change sets, split into full rows and a remainder.
+    /// The batch's change sets that fill complete blocks. The rest are in `open_changes`.
     changes: ChangeBatches,
     open_changes: ChangeBatch,
     /// The digest after each entry of the batch.
@@ -47,7 +47,7 @@ pub struct BufferedState {
     below: Memtables,
     /// Must be the same handle as the live state's.
     pub cache: RecordCache,
-    /// The allocation of the previous change set.
+    /// The previous change set's buffer, kept for reuse.
     change_buffer: Vec<Change>,
     /// Aliases as of this batch.
     names: RefCell<BTreeMap<Name, Arc<Alias>>>,
@@ -157,7 +157,7 @@ impl BufferedState {
         }
     }
 
-    /// Returns the read connection. Its transaction starts after the batch began, so it sees
+    /// Returns the read connection. Its transaction starts later than the batch, so it sees
     /// everything that is no longer in the memtables.
     fn file(&self) -> Result<&Connection, HostError> {
         if !self.is_reading.replace(true) {

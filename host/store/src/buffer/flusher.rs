@@ -198,7 +198,8 @@ async fn work(mut tasks: mpsc::Receiver<FileTask>) {
         #[cfg(madsim)]
         task.throttle.drain().await;
         // Whichever thread drops the flushed writes last must free hundreds of thousands of
-        // allocations. Keep them until apply has released them, so that it does not pay that cost.
+        // allocations. Keep them until apply has released them, so that apply does not pay that
+        // cost.
         if let Some((_memtables, _changes, released)) = task.run() {
             let _: Result<(), _> = released.await;
         }

@@ -10,7 +10,8 @@
 //! `flushed`, and the memtables cover everything from there to the applied entry in `status`. The
 //! file may be further ahead just after a flush commits, which is harmless because the immutable
 //! memtables hold the same writes. Memtables do not change while in use, so readers hold no lock.
-//! After a crash, Raft reapplies the unflushed entries: tens of thousands, in about a second.
+//! After a crash, Raft reapplies the unflushed entries. Tens of thousands of entries take about a
+//! second.
 
 use std::sync::Arc;
 

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Guarantees that directory entries are durable after [`LogDirectory::sync`]. Out of scope: file
-//! contents. This is a trait so that tests can simulate a power failure at each step.
+//! contents. The directory is a trait so that tests can simulate a power failure at each step.
 
 use std::fs::{self, File};
 use std::io;

@@ -17,8 +17,8 @@ use crate::error::{StoreError, chain};
 /// The reason the log has failed, if it has.
 pub type Failure = Arc<OnceLock<String>>;
 
-/// Runs `work` unless the log has already failed. Any failure is permanent, including a redb panic
-/// on a corrupt page.
+/// Runs `work` unless the log has already failed. Any failure, including a redb panic on a corrupt
+/// page, is permanent.
 pub fn guarded(
     failure: &Failure,
     work: impl FnOnce() -> Result<(), StoreError>,

@@ -72,8 +72,8 @@ impl JournalMarker {
 }
 
 impl Journal {
-    /// Initializes `file` as an empty journal. Storing [`Self::mark`] in redb invalidates its old
-    /// records.
+    /// Initializes `file` as an empty journal. Storing [`Self::mark`] in redb invalidates the
+    /// file's old records.
     pub fn new(file: JournalFile) -> io::Result<Journal> {
         if file.len()? != JOURNAL_BYTES as u64 {
             // Preallocate: writing into a hole changes metadata, which costs each fsync an extra

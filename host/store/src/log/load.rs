@@ -2,8 +2,8 @@
 //!
 //! Guarantees that a successfully opened log is intact: every segment is present and belongs to
 //! this node, redb has verified every page checksum, no shard has gaps, the journal has been
-//! replayed, and interrupted rolls and purges are finished. No segment is deleted until all those
-//! in use have been verified.
+//! replayed, and any interrupted segment rollover or purge has been completed. No segment is
+//! deleted until all those in use have been verified.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -91,7 +91,8 @@ pub fn load(
     Ok((segments, journal))
 }
 
-/// Opens and verifies a segment. Unless it is the last one, seals it if a crash prevented that.
+/// Opens and verifies a segment. Also seals it if it is not the last segment and a crash left it
+/// unsealed.
 fn open(
     directory: &Arc<dyn LogDirectory>,
     expected: Identity,

@@ -41,8 +41,8 @@ pub struct Extent {
 }
 
 impl ShardManifest {
-    /// Records that the entry at `index` is in `segment`. It must be either a new last entry or the
-    /// first entry of an extent.
+    /// Records that the entry at `index` is in `segment`. The entry must be either newly appended
+    /// or the first entry of an extent.
     pub fn place(&mut self, index: u64, segment: u64, bytes: u64) {
         let at = self.extents.partition_point(|extent| extent.indexes.end <= index);
         if let Some(old) = self.extents.get_mut(at) {

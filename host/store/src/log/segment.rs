@@ -109,7 +109,7 @@ impl Segment {
         })
     }
 
-    /// Passes entries to `visit` for as long as it returns true. Returns its last result.
+    /// Passes entries to `visit` until it returns false. Returns false if `visit` stopped the read.
     pub fn read(
         &self,
         shard: ShardId,
@@ -165,7 +165,8 @@ impl Segment {
         run().map_err(|error| log_error("writing", self.path(), error))
     }
 
-    /// Records that a later segment exists, so that its loss is detected, and closes the file.
+    /// Marks the segment as sealed and closes the file. The flag records that a later segment
+    /// exists, so that the loss of that segment can be detected.
     pub fn seal(&self) -> Result<(), StoreError> {
         self.write(&mut SegmentHeader { is_sealed: true, ..self.header()? }, &[], [])?;
         self.close()

@@ -28,7 +28,7 @@ use crate::error::StoreError;
 use crate::sync::lock;
 use crate::types::RaftEntry;
 
-/// The segments and the changes staged for the next commit. It must not be written after an error.
+/// The segments and the changes staged for the next commit. No writes are allowed after an error.
 pub struct SegmentSet {
     pub directory: Arc<dyn LogDirectory>,
     /// The size at which the active segment is replaced.
@@ -54,7 +54,7 @@ impl SegmentSet {
         self.manifests.entry(shard).or_default()
     }
 
-    /// Stages a new last entry.
+    /// Stages an entry to be appended to the shard's log.
     pub fn append(&mut self, shard: ShardId, entry: RaftEntry) {
         let (manifest, id) = (self.manifest(shard), entry.log_id);
         manifest.promised.take_if(|promised| *promised <= id);

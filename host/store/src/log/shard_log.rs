@@ -82,7 +82,7 @@ impl ShardLog {
         lock(&self.tail.memory).promised.filter(|_| !is_injected(Bug::ForgetPromise))
     }
 
-    /// Returns the last entry, on disk or not.
+    /// Returns the last entry, whether or not it is on disk yet.
     pub fn last(&self) -> Option<LogId> {
         lock(&self.tail.memory).last()
     }
@@ -92,8 +92,8 @@ impl ShardLog {
         lock(&self.tail.memory).sizes.between(after, upto)
     }
 
-    /// Returns the last index to purge so that at most `bytes` remain up to `upto`, or `None` if no
-    /// purge is needed.
+    /// Returns the last index to purge so that the remaining entries through `upto` total at most
+    /// `bytes`, or `None` if no purge is needed.
     pub fn cut(&self, upto: u64, bytes: u64) -> Option<u64> {
         lock(&self.tail.memory).sizes.cut(upto, bytes)
     }
@@ -118,8 +118,8 @@ impl ShardLog {
         Ok(if last < applied { applied } else { purged })
     }
 
-    /// Records durably that this replica once acknowledged `acknowledged`: see [`Self::promised`].
-    /// Does nothing if the log has reached it.
+    /// Durably records that this replica previously acknowledged the given entry; see
+    /// [`Self::promised`]. Does nothing if the log already extends to that entry.
     pub async fn promise(&self, acknowledged: LogId) -> io::Result<()> {
         let tail = self.tail.clone();
         self.log.request(|done| LogRequest::Promise { tail, acknowledged, done }).await

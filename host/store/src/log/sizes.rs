@@ -57,8 +57,8 @@ impl LogSizes {
         self.upto(upto).saturating_sub(self.upto(after))
     }
 
-    /// Returns the last index to purge so that at most `bytes` remain up to `upto`, or `None` if no
-    /// purge is needed.
+    /// Returns the last index to purge so that the remaining entries through `upto` total at most
+    /// `bytes`, or `None` if no purge is needed.
     pub fn cut(&self, upto: u64, bytes: u64) -> Option<u64> {
         let excess = self.upto(upto).checked_sub(bytes).filter(|excess| *excess > self.deleted)?;
         let at = self.marks.partition_point(|(_, marked)| *marked < excess);

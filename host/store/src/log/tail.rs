@@ -48,13 +48,13 @@ pub struct Tail {
     pub committed: Option<LogId>,
     /// True if `committed` has not been saved yet.
     pub committed_unsaved: bool,
-    /// Everything up to here is deleted.
+    /// The last purged entry.
     pub purged: Option<LogId>,
     /// The log's size, including pending writes.
     pub sizes: LogSizes,
     /// The segment that holds each range of indexes, as of the last commit.
     pub extents: Vec<(Range<u64>, Arc<Segment>)>,
-    /// The number of truncations, after which stored entries may be overwritten.
+    /// The number of truncations so far. After a truncation, stored entries may be overwritten.
     pub truncations: u64,
     last: Option<LogId>,
     cached: BTreeMap<u64, CachedEntry>,

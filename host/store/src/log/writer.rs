@@ -10,8 +10,8 @@
 //!
 //! Guarantees that each shard's requests take effect in order and are acknowledged only once
 //! durable. After the first failure all requests are rejected, because the disk contents are
-//! unknown. Segments are rolled and rewritten between requests. A second worker, the cleaner, seals
-//! and deletes them.
+//! unknown. Segments are rolled over and rewritten between requests. A second worker, the cleaner,
+//! seals and deletes them.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -39,7 +39,7 @@ use crate::sync::lock;
 use crate::throttle::{IoThrottle, Reservation};
 use crate::types::LogId;
 
-/// The writer's side of a log.
+/// The part of a log that the writer owns.
 pub struct LogWriter {
     // Drop order matters: dropping the segments stops the cleaner, which is then joined.
     pub segments: SegmentSet,
@@ -51,7 +51,7 @@ pub struct LogWriter {
     /// Write latencies in microseconds.
     pub commits: Arc<Mutex<Histogram>>,
     pub throttle: IoThrottle,
-    /// The charge for the previous rewrite step, which must be granted before the next one runs.
+    /// The throttle reservation for the last rewrite step. The next step waits until it is granted.
     pub reservation: Reservation,
     #[cfg(madsim)]
     pub delay: crate::runtime::Delay,
@@ -112,8 +112,8 @@ impl LogWriter {
         receive.now_or_never().is_none_or(|received| received > 0)
     }
 
-    /// Performs a rewrite step and a roll, if they are due. A step moves at least as many bytes as
-    /// were just appended, so that it keeps up with any write rate.
+    /// Performs a rewrite step and a segment rollover, if they are due. A step moves at least as
+    /// many bytes as were just appended, so that rewriting keeps up with any write rate.
     fn maintain(&mut self, appended: u64) -> Result<(), StoreError> {
         if let Some(sparse) = self.segments.sparse
             && self.throttle.is_granted(self.reservation)
@@ -174,7 +174,7 @@ impl LogWriter {
         shards.get(&ShardId::SYSTEM).is_some_and(|tail| lock(&tail.memory).committed_unsaved)
     }
 
-    /// Writes the requests to the journal, if they are appends that fit. Returns true if so.
+    /// Journals the requests if they are all appends and fit. Returns true if they were written.
     fn write_to_journal(&mut self, requests: &[LogRequest]) -> Result<bool, StoreError> {
         let appends: Option<Vec<_>> = requests.iter().map(LogRequest::for_journal).collect();
         let Some(appends) = appends.filter(|appends| !appends.is_empty()) else { return Ok(false) };

@@ -128,7 +128,7 @@ impl StateReader {
     }
 
     /// Runs `read` on the change log on disk. A transaction does not prevent the deletion of
-    /// segments, so a failed read is repeated in a new one.
+    /// segments, so a failed read is repeated in a new transaction.
     fn read_flushed<T>(
         &self,
         mut read: impl FnMut(&Connection, &Path) -> Result<T, StateFileError>,
@@ -149,8 +149,8 @@ impl StateReader {
         }
     }
 
-    /// Waits for the shard to advance past `revision`, which it must have reached. Only one task
-    /// may wait at a time, and it must use a timeout because a stopped replica never advances.
+    /// Waits for the shard to advance past `revision`, which it must already have reached. Only one
+    /// task may wait at a time, and it must use a timeout because a stopped replica never advances.
     pub async fn beyond(&self, revision: Revision) {
         while lock(&self.shared.live).status.header.revision <= revision {
             self.shared.changed.notified().await;

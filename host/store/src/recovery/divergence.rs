@@ -87,8 +87,8 @@ pub fn recorded_divergence(dir: &Path) -> Result<Option<Divergence>, StoreError>
     Ok(read(dir)?.map(|mark| mark.divergence))
 }
 
-/// Retires the tainted files: the state, using `quarantine`, and any snapshot newer than the last
-/// known good entry.
+/// Discards the tainted files. The state is moved aside with `quarantine`, and any snapshot newer
+/// than the last known good entry is deleted.
 pub fn discard_diverged(
     dir: &Path,
     shard: ShardId,

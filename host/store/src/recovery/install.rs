@@ -29,7 +29,7 @@ pub fn install(
     files::remove_database(&new)?;
     let newest = segments::list(file.dir())?.pop();
     if let Err(error) = unpack(snapshot, owner, &new) {
-        // Otherwise each failed attempt would leave more segments on a disk that may be full.
+        // Delete the new segments, so that failed attempts do not accumulate on a nearly full disk.
         for segment in segments::list(file.dir())?.into_iter().filter(|it| Some(*it) > newest) {
             files::remove(&segments::path(file.dir(), segment))?;
         }

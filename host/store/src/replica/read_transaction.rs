@@ -39,7 +39,7 @@ impl ReadTransaction {
         // deleted, and the transaction would see stale data.
         let (file, db) = match begun {
             Ok((db, reached)) if live.file == file && reached >= live.flushed() => (file, db),
-            // Retry with concurrent changes blocked.
+            // Retry while holding the lock, which blocks concurrent changes.
             _ => {
                 let file = live.file.clone();
                 let begun = begin_on(&file, kept(&file));

@@ -39,7 +39,8 @@ pub struct Shared {
     /// Idle read connections, each with its file number.
     idle: Mutex<Vec<(u64, Connection)>>,
     pub calls: CallRecorder,
-    /// The number of entries applied since startup, excluding the first entry of each batch.
+    /// The number of entries applied since startup, excluding the first in each Raft entry. Adding
+    /// it to the applied index gives a counter that includes batched entries.
     pub batched: AtomicU64,
     /// Flush durations, in microseconds.
     pub flush_times: Mutex<Histogram>,

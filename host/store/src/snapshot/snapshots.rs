@@ -12,7 +12,7 @@
 //! most one snapshot is current and it is complete. Out of scope: snapshot scheduling (openraft's
 //! policy and `due.rs`) and rebuilding lost state (`recovery`).
 //!
-//! Receives a snapshot from a peer before Raft starts, for a replica that has no state.
+//! `SnapshotInbox` receives a peer's snapshot before Raft starts, for a replica that has no state.
 //!
 //! Guarantees that a fetched snapshot is used only once it is complete and durable. The state
 //! machine then restores from it on open, as it would from a local snapshot. Out of scope: the

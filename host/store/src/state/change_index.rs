@@ -30,7 +30,7 @@ use crate::limits::CHANGE_ROW_BYTES;
 use crate::memtable::ChangeBatch;
 use crate::throttle::IoThrottle;
 
-/// Size of the length that begins a block.
+/// Size of a block's length prefix.
 pub const BLOCK_HEADER_BYTES: usize = size_of::<u32>();
 
 const OLDEST: &str = "SELECT * FROM changes ORDER BY last LIMIT 1";

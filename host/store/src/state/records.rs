@@ -24,8 +24,8 @@ const SET: &str =
 const SET_LARGE: &str = "INSERT INTO large VALUES (?1, ?2)
     ON CONFLICT (key) DO UPDATE SET value = excluded.value";
 
-/// Stores records, and removes the keys that have none. Each key may appear only once. A removed
-/// key is absent from the file if it was both created and deleted since the last flush.
+/// Stores records, and removes each key whose record is `None`. Each key may appear only once. A
+/// key to be removed may not be in the file, if it was created since the last flush.
 pub fn write<'a>(
     db: &Connection,
     records: impl Iterator<Item = (&'a Key, &'a Option<Record>)>,

@@ -172,7 +172,7 @@ fn load_leases(db: &Connection) -> Result<Leases, StateFileError> {
     Ok(leases)
 }
 
-/// Writes an attempt's rows to both cross-shard transaction tables.
+/// Writes the rows for one cross-shard transaction attempt to both transaction tables.
 fn store_lock(db: &Connection, change: &LockChange) -> Result<(), rusqlite::Error> {
     let LockChange { txn, prepared, decision } = change;
     let txn = encode(txn);

@@ -1,8 +1,8 @@
 //! The append-only files that hold a shard's change log, named `changes-1.log` and so on.
 //!
-//! Guarantees that no byte is ever overwritten, so a state and its snapshots can share a segment.
-//! A writer appends only to a segment that it created, which makes a tail left by a crash harmless.
-//! Out of scope: the contents, which are located and verified through `change_index.rs`.
+//! Guarantees that no byte is ever overwritten, so a state and its snapshots can share a segment. A
+//! writer appends only to a segment that it created, so a partial write left by a crash is
+//! harmless. Out of scope: the contents, which are located and verified through `change_index.rs`.
 
 use std::fs::File;
 use std::ops::Range;

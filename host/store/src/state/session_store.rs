@@ -30,7 +30,7 @@ type RetainedOutcome = (SessionId, u64, Bytes);
 pub struct SessionStore {
     /// For each open session, the sequence number up to which outcomes are discarded.
     floors: BTreeMap<SessionId, u64>,
-    /// The outcomes above a floor that an empty one has superseded.
+    /// Outcomes above their session's floor that have been replaced with an empty outcome.
     superseded: BTreeSet<(SessionId, u64)>,
     /// Total size of the outcome rows.
     bytes: usize,

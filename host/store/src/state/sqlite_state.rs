@@ -146,7 +146,7 @@ impl SqliteState {
         change_index::check(&self.db, directory_of(&self.path))
     }
 
-    /// Protects the segments of the directory's snapshots. Call before the first write.
+    /// Protects the segments that snapshots need from deletion. Call before the first write.
     pub fn set_pins(&mut self, pins: SegmentPins) {
         self.pins = pins;
     }
@@ -197,17 +197,17 @@ impl SqliteState {
         self.progress.applied
     }
 
-    /// Returns the members as of that entry.
+    /// Returns the members as of the last applied entry in the file.
     pub fn membership(&self) -> &StoredMembership {
         &self.membership
     }
 
-    /// Returns the time of the next lease expiry or scheduled call, as read on open.
+    /// Returns the time of the next lease expiry or scheduled call, as of when the file was opened.
     pub fn next_due(&self) -> Option<Timestamp> {
         self.resident.next_due()
     }
 
-    /// Returns the extent of the change log, as read on open.
+    /// Returns the extent of the change log, as of when the file was opened.
     pub fn change_log(&self) -> ChangeLogStatus {
         self.resident.change_log.status()
     }

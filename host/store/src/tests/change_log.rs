@@ -91,7 +91,7 @@ fn storage_changes_written_before_an_uncommitted_flush_are_ignored() {
         for end in [committed, committed + 1, all.len() - 1, all.len()] {
             let crashed = crashed_copy(before.path());
             fs::write(segment(crashed.path(), 1), &all[..end]).unwrap();
-            // A segment that a flush or the installation of a snapshot had just created.
+            // Simulate a segment created by a flush or snapshot install just before the crash.
             fs::write(segment(crashed.path(), 2), &all[committed..end]).unwrap();
             let (mut machine, reader) = open_state(crashed.path());
             assert_eq!(list(crashed.path()), [1]);

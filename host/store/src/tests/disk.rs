@@ -27,7 +27,7 @@ pub struct Disk {
     durable: Vec<u8>,
     view: Vec<u8>,
     unsynced: Vec<Change>,
-    /// Operations until the power fails, or the disk is full.
+    /// The number of operations left before the power fails or the disk fills up.
     pub budget: Option<u32>,
     powered: u32,
     pub syncs: u32,
@@ -53,7 +53,8 @@ pub struct Disks {
     names: Arc<Mutex<Names>>,
 }
 
-/// Makes all writes fail once the cleaner, or the other threads, have performed `steps` more.
+/// Makes all writes fail after `steps` more operations. `in_cleaner` selects whether the cleaner's
+/// operations or those of the other threads are counted.
 #[derive(Debug)]
 pub struct Outage {
     pub steps: i32,

@@ -301,7 +301,7 @@ fn storage_log_reset_keeps_only_its_promises() {
         let log = open_log(dir.path()).unwrap();
         let mut gone = log.shard(SHARD);
         assert_eq!((all(&mut gone).await.len(), gone.promised()), (2, None));
-        // A snapshot that covers the position also counts.
+        // A snapshot that covers the position also counts as catching up.
         gone.forget().await.unwrap();
         gone.purge(log_id(8, 1)).await.unwrap();
         append(&mut gone, vec![]).await.await.unwrap().unwrap();

@@ -1,5 +1,5 @@
-//! Tests that segments are rolled, rewritten and deleted without losing data, even if the power
-//! fails or the disk fills at any step, and that an invalid set of segments is refused.
+//! Tests that segments are rolled over, rewritten and deleted without losing data, even if the
+//! power fails or the disk fills at any step, and that an invalid set of segments is refused.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -32,7 +32,8 @@ enum Step {
     Forget,
 }
 
-/// Rolls three times, truncates across segments, and leaves two segments to an idle shard.
+/// Rolls over three times, truncates across segments, and leaves two segments that only an idle
+/// shard still uses.
 const SCRIPT: [(ShardId, Step); 16] = [
     (GONE, Step::Append(10)),
     (GONE, Step::Vote),
@@ -106,7 +107,7 @@ fn open(disks: &Disks) -> Result<Log, StoreError> {
     Log::open_in(Arc::new(disks.clone()), ME, SEGMENT_BYTES)
 }
 
-/// Runs steps until one fails. Returns the contents without and with the failed step.
+/// Runs steps until one fails. Returns the expected contents before and after the failed step.
 async fn play(disks: &Disks, start: Vec<Model>, steps: &[(ShardId, Step)]) -> [Vec<Model>; 2] {
     let (mut before, mut after) = (start.clone(), start);
     if let Ok(log) = open(disks) {
@@ -184,7 +185,7 @@ fn storage_log_loses_nothing_when_the_repair_of_a_torn_seal_is_interrupted() {
     }
 }
 
-/// The failures also interrupt the recovery from earlier ones.
+/// A failure can also interrupt recovery from an earlier failure.
 #[test]
 fn storage_log_matches_a_model_through_repeated_failures() {
     let step = |rng: &mut SmallRng| match rng.random_range(0..40) {
@@ -227,7 +228,7 @@ fn storage_idle_shard_does_not_pin_old_segments() {
     assert_eq!(run(recover(&disks, allowed, "idle"))[1].entries.len(), 30);
 }
 
-/// Writes one entry to each of `count` segments, which an empty active segment follows.
+/// Writes one entry to each of `count` segments, leaving an empty active segment after them.
 async fn filled(dir: &Path, identity: Identity, count: u64) {
     let log = Log::open_in(Arc::new(LogFiles(dir.into())), identity, SEGMENT_BYTES).unwrap();
     let mut models = [Model::default()];

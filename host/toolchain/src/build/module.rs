@@ -150,7 +150,7 @@ fn check_world(module: &[u8]) -> Result<(), ModuleError> {
     Ok(())
 }
 
-/// The parts of a core module that decide if it can become a component.
+/// The parts of a core module that determine whether it can become a component.
 #[derive(Default)]
 struct Facts<'a> {
     imports: Vec<(&'a str, &'a str)>,

@@ -15,7 +15,7 @@ use crate::client_gen::{uploaded, wit};
 pub struct Interface(Module);
 
 impl Interface {
-    /// Reads type names from `component`. Without it, types are named after their first use.
+    /// Reads type names from `component`. If it is `None`, types are named after their first use.
     pub fn new(manifest: &Manifest, component: Option<&[u8]>) -> Result<Self, ClientGenError> {
         let name = "unnamed-client";
         let named = component.and_then(|it| wit::from_component(it, manifest, name.into()).ok());

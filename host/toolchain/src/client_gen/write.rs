@@ -238,7 +238,7 @@ impl Writer<'_> {
         self.line(indent, &format!("{line}\","));
     }
 
-    /// Returns an owned type.
+    /// Returns the owned Rust type for `shape`.
     fn owned(&self, shape: &Shape) -> String {
         let payload = |shape: &Option<Box<Shape>>| {
             shape.as_ref().map_or("()".into(), |shape| self.owned(shape))
