@@ -88,7 +88,7 @@ impl Hostile {
         Timed { time, message }
     }
 
-    /// Learns the time, sessions, leases and views from a response.
+    /// Records the timestamp, sessions, leases and views found in a response.
     pub fn observe(&mut self, request: &Request, response: &Timed<Response>) {
         self.latest = self.latest.max(response.time);
         match (&response.message, request.shard()) {

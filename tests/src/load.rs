@@ -27,7 +27,7 @@ enum Temper {
     Patient,
     /// Times out before a new leader is elected.
     Impatient,
-    /// Is canceled after the other clients complete a few more steps.
+    /// The operation is canceled after the other clients complete a few more steps.
     Stopped,
 }
 

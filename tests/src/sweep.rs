@@ -60,7 +60,7 @@ pub struct SweepReport {
 /// The configuration of a sweep.
 #[derive(Clone, Debug)]
 pub struct Sweep {
-    /// The program that runs one seed; the seed becomes its last argument.
+    /// The binary that runs one seed; the seed becomes its last argument.
     pub program: PathBuf,
     /// Its arguments before the seed.
     pub args: Vec<String>,
@@ -81,7 +81,7 @@ struct State {
 }
 
 impl Sweep {
-    /// Runs all seeds, or until the first failure.
+    /// Runs all seeds, optionally stopping at the first failure.
     pub fn run(&self) -> SweepReport {
         let started = Instant::now();
         let report = SweepReport::default();

@@ -379,7 +379,7 @@ fn starts(text: &str, phrase: &str) -> Vec<usize> {
     text.match_indices(words).map(start).collect()
 }
 
-/// Compares all occurrences of a phrase. Returns the numbers found, and the errors.
+/// Checks every occurrence of a phrase. Returns how many numbers were found, and any errors.
 fn compare(path: &str, text: &str, (phrase, right): &Phrase) -> (usize, Vec<String>) {
     let (mut found, mut errors) = (0, vec![]);
     for at in starts(text, phrase) {

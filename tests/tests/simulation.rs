@@ -161,7 +161,7 @@ fn simulation_regression_scenarios_pass() {
         // and 4% of seeds had a request exceed 20 s.
         ("votes of a first election get lost", "--nodes 3 --shards 1 --loss 0.3 --fault clockjump"),
         // A replica's directory is deleted while another node pauses. The replica fetches a
-        // snapshot from another replica, keeps its vote, and votes for nobody meanwhile.
+        // snapshot from another replica, keeps its vote, and grants no votes in the meantime.
         ("a replica is lost", "--fault replicalost --fault pause"),
         // Seed 3132. The peer allowlist came from the replica's own log. A node that had been
         // offline, or had just installed an older snapshot, did not know newer members. If one was
@@ -314,8 +314,8 @@ fn conditions(bug: Bug) -> &'static str {
         | Bug::ReorderedWatermark => POINTS_IN_TIME,
         // Requires a read of old history on a rebuilt replica.
         Bug::SnapshotGap => "--workload pointintime --shards 3 --fault replicalost",
-        // A single replica that loses its segments is repaired from another one.
-        // All replicas must lose their files at once, or they repair each other.
+        // All replicas must lose their change log segments at once. Otherwise, they are repaired
+        // from an intact replica.
         Bug::UnsyncedChanges => {
             "--workload watches --workload counters --nodes 3 --shards 1 --fault blackout"
         }

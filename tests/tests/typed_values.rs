@@ -102,7 +102,7 @@ fn typed_values_are_exact_at_the_boundaries() {
         let back = f64::from_val(float.into_val()).unwrap();
         assert_eq!(back.to_bits(), float.to_bits());
     }
-    // Borrowed arguments are the same values.
+    // Borrowed and owned arguments convert to the same values.
     assert_eq!("text".into_val(), String::from("text").into_val());
     assert_eq!([1u8, 2].as_slice().into_val(), vec![1u8, 2].into_val());
     assert_eq!(vec![1u8, 2].into_val(), Val::Bytes(vec![1, 2].into()));

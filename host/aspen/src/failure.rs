@@ -17,7 +17,7 @@ pub struct Failure {
     pub message: String,
 }
 
-/// The exit codes, for the help of `aspen`.
+/// The list of exit codes shown in the help text.
 pub const EXIT_CODES: &str = "\
 Exit codes:
   0  success               4  not found        8  write outcome unknown

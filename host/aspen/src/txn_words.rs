@@ -12,7 +12,7 @@ use snafu::Snafu;
 /// One word of a line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Word {
-    /// Its bytes, without quotes and with escapes replaced.
+    /// The word's bytes, with quotes removed and escape sequences decoded.
     pub bytes: Vec<u8>,
     /// True if any part was quoted, in which case the word is not a keyword.
     pub is_quoted: bool,
@@ -35,7 +35,7 @@ pub enum Problem {
     /// An invalid escape sequence.
     #[snafu(display("{source}"), context(false))]
     Escape { source: EscapeError },
-    /// A key or a value outside its limits.
+    /// A key or value violates a size limit.
     #[snafu(display("{source}"), context(false))]
     Limit { source: BuildError },
 }
@@ -91,7 +91,7 @@ fn read_quoted<'a>(mut rest: &'a [u8], bytes: &mut Vec<u8>) -> Result<&'a [u8], 
     }
 }
 
-/// Fails because another word is expected.
+/// Returns an error stating that a different word was expected.
 pub fn expected<T>(expected: &'static str, found: &str) -> Result<T, Problem> {
     ExpectedSnafu { expected, found }.fail()
 }
@@ -103,7 +103,7 @@ pub fn word(bytes: &[u8]) -> String {
     if is_bare { text } else { quoted(bytes) }
 }
 
-/// Returns bytes in quotes.
+/// Formats bytes as a quoted string.
 pub fn quoted(bytes: &[u8]) -> String {
     format!("\"{}\"", escape(bytes))
 }

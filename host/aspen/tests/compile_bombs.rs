@@ -138,7 +138,7 @@ fn abandoned_upload_leaves_no_process() {
     let (start, most) = (Instant::now(), Cell::new(0));
     let is_given_up = || {
         most.set(most.get().max(ours()));
-        // Wait until the process exists.
+        // Do not cancel until the compiler process has started.
         most.get() > 0 && start.elapsed() > Duration::from_millis(300)
     };
     let error = run(apart, Level::None, &hard(24), &is_given_up).unwrap_err();
@@ -179,7 +179,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // It has usually exited already.
+        // The process has usually exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

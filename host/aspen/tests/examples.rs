@@ -31,7 +31,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // It has usually exited already.
+        // The process has usually exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -99,7 +99,7 @@ fn run_in(directory: &Path, program: &str, args: &[&str]) -> (Option<i32>, Strin
     (output.status.code(), text(output.stdout), text(output.stderr))
 }
 
-/// Adds the functions and tests of `languages/typescript` to a project that `aspen new` wrote. They
+/// Adds the functions and tests of `languages/typescript` to a project created by `aspen new`. They
 /// share one component, because a component takes a minute to build and compile.
 fn add_typescript_tests(project: &Path) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

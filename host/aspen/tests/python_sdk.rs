@@ -1,7 +1,7 @@
 //! The Python SDK, tested inside one built component by `aspen test`.
 //!
-//! The test adds the exports and the unit tests of `languages/python/` to the project that
-//! `aspen new` writes. They share one component because building and compiling it takes a minute.
+//! The test adds the exports and the unit tests of `languages/python/` to the project created by
+//! `aspen new`. They share one component because building and compiling it takes a minute.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by a panic, also in its helper functions")]
 

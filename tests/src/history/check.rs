@@ -19,7 +19,7 @@ pub struct Report {
     pub committed: usize,
     /// Transactions that aborted.
     pub aborted: usize,
-    /// Transactions of unknown outcome that are proven to have happened.
+    /// Transactions of unknown outcome that are proven to have been applied.
     pub proven: usize,
     /// Other transactions of unknown outcome.
     pub unknown: usize,

@@ -23,7 +23,7 @@ pub struct Evidence<'a> {
     reported: HashSet<(Kind, u32, u64)>,
 }
 
-/// The claim that a key got a new state at a revision.
+/// Evidence that a key entered a new state at a revision.
 #[derive(Clone, Copy)]
 pub struct Claim<'a> {
     pub key: u32,
@@ -40,7 +40,7 @@ pub struct Sighting<'a> {
     pub record: &'a Record,
 }
 
-/// Every record that a transaction read and had not written itself.
+/// Returns every record that a transaction read, excluding its own writes.
 pub fn sightings<'a>(index: &Index<'a>, transaction: usize) -> Vec<Sighting<'a>> {
     let operations = &index.transaction(transaction).operations;
     let mut own: Vec<&str> = vec![];

@@ -55,7 +55,7 @@ struct Visit {
 }
 
 impl Graph {
-    /// Sorts the edges by their origin.
+    /// Builds the graph, sorting the edges by source node.
     pub fn new(nodes: usize, transactions: usize, all: &[Edge]) -> Graph {
         let mut first_edge = vec![0u32; nodes + 1];
         for edge in all {

@@ -41,7 +41,7 @@ pub struct Effect<'a> {
     /// The number of set operations after the last delete.
     pub tail_sets: u64,
     pub deletes: bool,
-    /// The value it left; `None` if it left the key absent.
+    /// The key's value after the transaction, or `None` if the key is absent.
     pub value: Option<&'a str>,
     /// The key's version before the transaction, if reported.
     pub before: Option<u64>,

@@ -20,7 +20,7 @@ pub struct Timeline<'a> {
     pub maybe: Vec<usize>,
     /// Positions at which the key was absent, or may have been for a while.
     absences: Vec<usize>,
-    /// The state that each writer left.
+    /// The state that each writer produced.
     own: HashMap<usize, usize>,
     /// Per state, the earliest completion time among its writer and later writers.
     first_end: Vec<u64>,

@@ -40,9 +40,10 @@ pub enum Outcome {
         /// Each shard's revision after the transaction. Some shards may be omitted.
         revisions: BTreeMap<u16, u64>,
     },
-    /// It definitely changed nothing. Its reads are individually valid but may not form a snapshot.
+    /// The transaction definitely had no effect. Its reads are individually valid but may not form
+    /// a snapshot.
     Aborted,
-    /// It may have happened, or may still happen.
+    /// The transaction may have been applied, or may be applied later.
     Unknown,
 }
 
@@ -98,7 +99,7 @@ impl Transaction {
         Self { process: 0, invoked, completed, outcome, operations: vec![] }
     }
 
-    /// The tick after which it can have no further effect.
+    /// Returns the tick after which the transaction can have no further effect.
     pub fn end(&self) -> u64 {
         if self.outcome == Outcome::Unknown { u64::MAX } else { self.completed }
     }

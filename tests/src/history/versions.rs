@@ -124,7 +124,7 @@ impl Walk<'_, '_> {
             Some(record) => Some(record.create_revision),
             None if !state.is_present => None,
             None if effect.deletes || before == Some(0) => Some(new),
-            // This does not hold if the key may have been deleted and recreated unobserved.
+            // The create revision is unknown if an unobserved delete may have occurred.
             None => self.created.filter(|_| is_exact && self.possible.deletes == 0),
         };
     }

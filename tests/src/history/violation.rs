@@ -25,9 +25,9 @@ impl fmt::Display for Violation {
 pub enum Kind {
     /// A value written by an aborted transaction was read (Adya's G1a).
     AbortedRead,
-    /// A value was read that nobody wrote to that key.
+    /// A read returned a value that was never written to that key.
     UnwrittenRead,
-    /// A value was read that its writer later overwrote in the same transaction (G1b).
+    /// A read returned a value that its writer later overwrote in the same transaction (G1b).
     IntermediateRead,
     /// A transaction did not see its own write.
     InternalRead,
@@ -39,7 +39,7 @@ pub enum Kind {
     TornTransaction,
     /// Two transactions wrote a key at one revision.
     TwoWriters,
-    /// The same state of a key was described in two ways.
+    /// Two observations of the same state of a key disagree.
     RecordsDisagree,
     /// A key's versions or revisions decreased or are inconsistent.
     NonMonotonicVersions,

@@ -115,7 +115,7 @@ fn node(word: &str) -> NodeId {
     NodeId::new(numbered(word, 'n', "a node such as n3"))
 }
 
-/// Key and address of a node.
+/// Returns a node's key and address.
 fn address(node: u64) -> String {
     format!("{node:064x}@127.0.0.1:{}", 4000 + node)
 }

@@ -69,7 +69,7 @@ impl Boot {
         let sockets: Arc<dyn Transport> = transport.clone();
         let node =
             ShardedRaftNode::start(config, log.clone(), sockets, functions).await.map_err(text)?;
-        // Replicas with a large, a small and no record cache must compute the same digests.
+        // Replicas must compute the same digests with a large, small or disabled record cache.
         node.set_cache_size([0, 1 << 20, 32 << 10][usize::from(self.number % 3)]);
         let placed = node.map().placement.address(id).and_then(|placed| placed.parse().ok());
         let before = placed.or(joined_at).filter(|before| *before != address);

@@ -71,7 +71,7 @@ pub struct SimCluster {
     drifter: JoinHandle<()>,
 }
 
-/// The milliseconds that a clock gains in [`DRIFT_STEP`]; it loses them if negative.
+/// The drift of a clock in milliseconds per [`DRIFT_STEP`]; negative if the clock is slow.
 type Drift = Arc<AtomicI64>;
 
 struct Machine {
@@ -207,7 +207,7 @@ impl SimCluster {
         running.nodes.iter().find(leads).map(|(number, _)| *number)
     }
 
-    /// Returns true once every shard commits. Before, only the bootstrap node may have a log.
+    /// Returns true once every shard has committed. Until then, some nodes may have no log.
     pub fn is_founded(&self) -> bool {
         let all = self.running.status();
         let has_committed = |shard: u16| {
@@ -216,7 +216,7 @@ impl SimCluster {
         (0..self.shards).all(has_committed)
     }
 
-    /// Returns the reasons why nodes do not start, by machine.
+    /// Returns the reason that each halted node failed to start, by machine.
     pub fn halted(&self) -> BTreeMap<u8, String> {
         self.running.lock().halted.clone()
     }
@@ -238,7 +238,7 @@ impl SimCluster {
         is_ended
     }
 
-    /// Cuts a machine's power after `operations` more log disk operations, and waits for it.
+    /// Cuts a machine's power after `operations` more log disk operations, and waits until then.
     pub async fn fail_power(&self, number: u8, operations: u32) {
         let Machine { handle, states, disk, .. } = &self.machines[&number];
         disk.fail_power(handle.id(), operations, PARTITION_WAIT).await;
@@ -325,7 +325,7 @@ impl SimCluster {
         self.machines[&number].disk.rot(sectors);
     }
 
-    /// The directory with the states of a machine.
+    /// Returns the directory that holds a machine's state files.
     pub fn states(&self, number: u8) -> &Path {
         &self.machines[&number].states
     }
@@ -356,7 +356,7 @@ impl SimCluster {
         lock(&self.watch).parted(shard)
     }
 
-    /// The node of a machine.
+    /// Returns the ID of the node on a machine.
     pub fn node_id(&self, number: u8) -> Option<NodeId> {
         lock(&self.machines[&number].seat).as_ref().map(|identity| identity.node)
     }
@@ -381,7 +381,7 @@ impl SimCluster {
         *lock(&self.machines[&number].seat) = None;
     }
 
-    /// Copies the key, log and states of the stopped machine `from` to machine `to`.
+    /// Copies the key, log and state files of the stopped machine `from` to machine `to`.
     pub fn copy_directory(&self, from: u8, to: u8) {
         let (original, copy) = (&self.machines[&from], &self.machines[&to]);
         copy.disk.copy_from(&original.disk);
@@ -390,7 +390,7 @@ impl SimCluster {
         self.set_port(to, socket_of(&node_address(to)).port());
     }
 
-    /// Returns a copy of the log of a machine that is down, with its states.
+    /// Returns a copy of a stopped machine's log, along with its state files.
     pub fn recovery_source(&self, number: u8) -> aspen_node::RecoverySource {
         let Machine { disk, seat, states, .. } = &self.machines[&number];
         let identity = lock(seat).clone().expect("the machine has a node");
@@ -408,7 +408,7 @@ impl SimCluster {
         identity.address
     }
 
-    /// Returns the newest placement map that a running node knows.
+    /// Returns the newest placement map known to any running node.
     pub fn map(&self) -> Arc<aspen_node::PlacementMap> {
         let maps = self.nodes().into_iter().map(|node| node.map());
         maps.max_by_key(|map| map.epoch).unwrap_or_default()

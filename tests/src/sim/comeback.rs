@@ -72,8 +72,8 @@ pub async fn come_back_empty(cluster: &SimCluster, client: &Client, trace: &Trac
     apart(lags, &all, false);
 }
 
-/// Chooses a shard that has a leader and no replica on the system group's leader, which must notify
-/// the other nodes of the moves.
+/// Chooses a shard that has a leader and no replica on the system group's leader, because that node
+/// must notify the other nodes of the moves.
 async fn cast(cluster: &SimCluster) -> Cast {
     loop {
         let map = cluster.map();
@@ -104,7 +104,7 @@ async fn cast(cluster: &SimCluster) -> Cast {
     }
 }
 
-/// Moves a replica, and waits until the members have changed.
+/// Moves a replica, and waits until the membership change is complete.
 async fn go(cluster: &SimCluster, client: &Client, shard: ShardId, from: u8, to: u8) {
     begin_move(cluster, client, shard, from, to).await;
     let is_settled = || cluster.map().placement.replicas(shard).is_some_and(|it| it.is_settled());

@@ -124,7 +124,7 @@ impl SimDisk {
 
     /// Cuts power to `machine` after `operations` more operations or after `patience`, whichever
     /// comes first, and waits for the failure. Unless `operations` is zero, half of the failures
-    /// instead interrupt the next roll or purge, which a random time would rarely hit.
+    /// instead interrupt the next segment rollover or purge, which random timing would rarely hit.
     pub async fn fail_power(&self, machine: NodeId, operations: u32, patience: Duration) {
         let is_deferred = operations > 0 && rand::random_bool(0.5);
         let (operations_left, patience) = if is_deferred {

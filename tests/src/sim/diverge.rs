@@ -17,7 +17,7 @@ use super::trace::Trace;
 /// Long enough for several comparison rounds.
 const FOUND_WAIT: Duration = Duration::from_secs(20);
 
-/// Time allowed for all replicas to apply the last call and for the run to observe that.
+/// Time allowed for all replicas to apply the last call and for the harness to observe it.
 const APPLIED_WAIT: Duration = Duration::from_secs(3);
 
 /// Time allowed after the last call to detect every divergent shard: ten comparisons. One in five
@@ -67,8 +67,8 @@ pub async fn diverge(
 }
 
 /// Checks that the reported entry follows the last one seen to match. (An earlier mismatch is
-/// possible if a snapshot then repaired the replica.) A replica that has differed since startup
-/// knows no matching entry and reports "at or before".
+/// possible if a snapshot then repaired the replica.) A replica that has differed since startup has
+/// no known matching entry and reports "at or before".
 fn check_named(reason: &str, equal: LogIndex) {
     let exact = reason.strip_prefix("diverged at entry ");
     let named = exact.or_else(|| reason.strip_prefix("diverged at or before entry "));

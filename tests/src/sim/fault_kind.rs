@@ -40,9 +40,9 @@ pub enum FaultKind {
     /// A shard's state and snapshot are both missing when its machine starts, so it must recover
     /// from another replica.
     ReplicaLost,
-    /// The compiled functions are gone when a machine starts.
+    /// The compiled functions are missing when a machine starts.
     ModulesLost,
-    /// A node joins under load, and leaves again.
+    /// A node joins under load, and later leaves.
     Members,
     /// A replica moves to another node, or the cluster is rebalanced.
     Move,

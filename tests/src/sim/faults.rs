@@ -383,7 +383,7 @@ fn lose_states(cluster: &SimCluster, number: u8) {
         match rand::random_bool(0.5) {
             true => {
                 fs::remove_file(&file).expect("the file can be deleted");
-                // A later power failure must not bring it back without its change log.
+                // A later power failure must not restore the file without its change log.
                 sim_files::removed(&file);
             }
             false => {

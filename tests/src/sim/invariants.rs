@@ -3,7 +3,7 @@
 //! | file | invariant | checked |
 //! |---|---|---|
 //! | `replicas` | equal indexes have equal digests; stored data matches | every 20 ms; at the end |
-//! | `terms` | terms never decrease, one leader per term | every 20 ms |
+//! | `terms` | leaders are totally ordered by term and node | every 20 ms |
 //! | `order` | revisions follow the log, log and state agree | every 20 ms |
 //! | `acknowledged` | every acknowledged write is applied exactly once | at the end |
 //! | `money` | transfers preserve the total balance | mid-run and at the end |

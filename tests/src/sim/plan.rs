@@ -1,8 +1,8 @@
 //! The plan of a run: the cluster, its network, the clients' work and the faults.
 //!
 //! Guarantees that the plan depends only on the seed. Each run enables only a few kinds of faults
-//! and workloads, which explores deeper than enabling all of them ("swarm testing": Groce et al.,
-//! ISSTA 2012).
+//! and workloads, which reaches deeper states than enabling all of them ("swarm testing": Groce et
+//! al., ISSTA 2012).
 
 use std::time::Duration;
 
@@ -211,7 +211,7 @@ impl Plan {
         if is_bounded { LOG_DISK_BYTES } else { usize::MAX }
     }
 
-    /// Returns the size of a log segment, which is small so that rolls and deletions are frequent.
+    /// Returns the log segment size, which is small so that segments are often created and deleted.
     pub fn segment_bytes(&self) -> u64 {
         self.timing.log_bytes / if self.has_large_values() { 2 } else { 256 }
     }

@@ -2,9 +2,9 @@
 //! production recovery code then runs on the disks of a random subset of them.
 //!
 //! Each transaction writes its own pair of keys. The recovered state must contain every
-//! acknowledged transaction that the recovery report does not exclude. Wherever the report claims
-//! completeness, the state must contain either both keys of a pair or neither. Recovery operates on
-//! copies, so the cluster can be restarted afterward.
+//! acknowledged transaction that the recovery report does not exclude. Wherever the report says
+//! that recovery is complete, the state must contain either both keys of a pair or neither.
+//! Recovery operates on copies, so the cluster can be restarted afterward.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

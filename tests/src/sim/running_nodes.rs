@@ -21,7 +21,7 @@ pub struct Nodes {
     pub logs: BTreeMap<u8, aspen_store::Log>,
     /// The reason why each halted node refused to start.
     pub halted: BTreeMap<u8, String>,
-    /// The node whose clock leaks into its results, if any: it diverges on purpose.
+    /// The node, if any, that is made to diverge by leaking its clock into function results.
     pub diverging: Option<NodeId>,
 }
 

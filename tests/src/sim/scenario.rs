@@ -15,7 +15,7 @@ pub enum Scenario {
     Removal,
     /// Nodes start from copied, removed or incomplete directories, and change their addresses.
     Directories,
-    /// A node is lost, and its replacement is lost in the middle of the change.
+    /// A node is lost, and its replacement is lost in the middle of the membership change.
     Replace,
     /// A node is restored from an older copy of its directory.
     Rollback,

@@ -35,7 +35,7 @@ pub async fn upgrade(cluster: &SimCluster, machines: u8, client: &Client, trace:
     replace(cluster, 1, false, trace).await;
     // Write entries to every shard.
     liveness::check(client, cluster.shards).await;
-    // The node fails either at startup or when it reaches the entry.
+    // The node fails either at startup or when it reaches an entry that it cannot apply.
     let gives_up = || {
         let replicas = cluster.replicas(1).into_iter().filter_map(|replica| replica.failed);
         let mut reported = replicas.chain(cluster.halted().remove(&1));

@@ -56,7 +56,7 @@ impl Loops {
         self.ended.load(Ordering::SeqCst)
     }
 
-    /// Waits until more than `than` have finished.
+    /// Waits until more than `than` loops have finished.
     async fn more(&self, than: u64) {
         while self.ended() <= than {
             pause().await;

@@ -27,7 +27,7 @@ const SHARD: ShardId = ShardId::new(0);
 struct Setup {
     cluster: Cluster,
     admin: Client,
-    /// May read and write the keys under `t/`.
+    /// A tenant that may read and write the keys under `t/`.
     tenant: Tenant,
     session: SessionId,
 }
@@ -170,7 +170,8 @@ async fn cluster_concurrent_puts_share_log_entries() {
     it.cluster.stop().await;
 }
 
-/// The results together exceed both a request frame and the outcomes that a session retains.
+/// The combined results exceed both the request frame limit and the session's limit on retained
+/// outcomes.
 #[tokio::test]
 async fn cluster_batch_returns_the_largest_results() {
     let it = Setup::start().await;

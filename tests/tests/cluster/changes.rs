@@ -157,7 +157,7 @@ async fn cluster_history_is_readable_until_compacted() {
 
 const ACCOUNTS: u64 = 6;
 
-/// Payments by each of the three payers.
+/// The number of payments made by each of the three payers.
 const PAYMENTS: u64 = 15;
 
 fn account(number: u64) -> String {
@@ -291,7 +291,7 @@ async fn cluster_historical_read_fails_if_values_are_not_retained_or_exceed_the_
     for key in many.clone().chain(["two/a".into(), "two/b".into()]) {
         at = Some(ReadAt::Revision(client.put(key, vec![7; 1 << 20]).await.unwrap().revision));
     }
-    // One transaction removes both.
+    // One transaction deletes both keys.
     client.transaction().delete("two/a").delete("two/b").commit().await.unwrap();
     for key in many {
         client.delete(key).await.unwrap();

@@ -114,7 +114,7 @@ async fn cluster_stalled_consumer_commits_nothing() {
     next.commit(other.transaction().put("seen", "x")).await.unwrap();
     next.close().await;
 
-    // The cursor remembers its range.
+    // The key range is stored with the cursor.
     let mut narrow =
         again.consumer("orders", KeyRange::prefix("order/"), options(Duration::from_secs(1)));
     let error = narrow.as_mut().unwrap().recv().await.unwrap_err();

@@ -53,7 +53,7 @@ fn file(cluster: &Cluster, node: usize, name: impl Fn(&str) -> bool) -> Option<P
     paths.find(|path| name(path.file_name().unwrap().to_str().unwrap()))
 }
 
-/// The key that the states disagree on.
+/// The key whose stored version differs between replicas.
 const KEY: &[u8] = b"odd";
 
 /// Changes [`KEY`] in one node's state.
@@ -69,7 +69,7 @@ async fn tamper(cluster: &mut Cluster, node: usize) {
     };
     let (value, mut numbers) = state.query_row(&sql, [KEY], row).unwrap();
     numbers[0] += 5;
-    // The row needs a valid checksum, or the replica would detect it locally.
+    // The row needs a valid checksum, or the replica would detect the corruption locally.
     let mut sum = seahash::SeaHasher::default();
     for blob in [KEY, &value] {
         sum.write_u64(blob.len() as u64);
@@ -118,7 +118,7 @@ async fn diverges_and_is_repaired(leads: bool, has_snapshot: bool) {
     client.put("odd", "1").await.unwrap();
     fill(&client, 200).await;
     cluster.equal_digests().await;
-    // Use a fresh snapshot, so that the next is taken after the divergence is detected.
+    // Wait for a recent snapshot, so that the next one is due after the divergence is detected.
     let age = |status: ReplicaStatus| status.last.get() - status.snapshot.get();
     while age(status(&cluster, 0)) > 15 {
         fill(&client, 1).await;
@@ -207,7 +207,7 @@ async fn cluster_divergence_of_a_leader_does_not_spread_to_a_restarted_follower(
     for node in [0, 1] {
         assert!(status(&cluster, node).snapshot <= before, "a suspect state is not snapshotted");
     }
-    // Stop the correct replica too; the returning one still computes its own state.
+    // Stop the correct replica too. The restarted replica still computes its own state.
     cluster.stop_node(1).await;
     cluster.start_node(2).await;
     until("the two differ", || [0, 2].iter().all(|n| status(&cluster, *n).warning.is_some())).await;
@@ -249,8 +249,8 @@ async fn cluster_divergence_stops_one_shard_of_a_node_and_no_other() {
     cluster.stop().await;
 }
 
-/// No comparison ran at the time, and a restart discards the digests. The divergence is still
-/// detected, but its entry is unknown.
+/// No comparison ran when the replica diverged, and a restart discards the digests. The divergence
+/// is still detected, but its entry is unknown.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_divergence_in_an_old_entry_is_detected_and_repaired_from_the_log() {
     let never = Duration::from_secs(3600);

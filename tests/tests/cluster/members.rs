@@ -146,8 +146,8 @@ async fn cluster_lagging_follower_catches_up_by_snapshot() {
     client.put("before", "1").await.unwrap();
     let away = (cluster.leader().await + 1) % 3;
     cluster.stop_node(away).await;
-    // Write until the others have purged the entries that it missed. The leader retains them while
-    // waiting for the stopped node, and snapshots need ongoing writes.
+    // Write until the others have purged the entries that the stopped node missed. The leader
+    // retains them while it waits for that node, and only further writes trigger snapshots.
     let status = |server: &Server| server.node().shard_status(Default::default()).unwrap();
     let mut n = 0;
     while cluster.servers.iter().flatten().any(|server| status(server).first.get() <= 300) {
@@ -396,7 +396,8 @@ async fn cluster_node_joins_votes_and_leaves() {
     }
 }
 
-/// A node that was offline does not know the members that joined since, including the leader.
+/// A node that was offline does not know about members that joined in the meantime, including the
+/// leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_restarted_node_follows_a_newly_joined_leader() {
     // A restarted node must not regain leadership.

@@ -107,7 +107,7 @@ async fn cluster_canary_gets_its_share_of_tags_and_the_same_ones_after_a_restart
     assert_eq!(places(&client).await, places_before);
     let listed = client.functions().list().await.unwrap();
     assert_eq!((listed[0].component, listed[0].canary), (first, Some((second, 25))));
-    // After the alias is removed, the canary still holds the component.
+    // After the alias is removed, the canary still references the component.
     client.functions().remove_alias("it-next").await.unwrap();
     client.functions().canary("it", Some((second, 100))).await.unwrap();
     assert!(places(&client).await.iter().all(|is_second| *is_second));

@@ -11,7 +11,7 @@ use aspen_tests::guests::component;
 
 const SHARDS: u16 = 4;
 
-/// The key of every call.
+/// The routing key used by every call.
 const HOME: &str = "{home}/";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

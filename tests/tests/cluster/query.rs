@@ -133,8 +133,8 @@ async fn cluster_query_never_misses_an_acknowledged_cross_shard_transaction() {
     let [a, b] = [0, 1].map(account);
     let args = [Val::from(a.as_str()), b.as_str().into(), 1u64.into()];
     for moved in 1..=60u64 {
-        // The call returns once it is decided, so one shard's locked keys still have their old
-        // values.
+        // The call returns as soon as the commit is decided, so the locked keys on one shard still
+        // have their old values.
         client.call_cross_shard("bank", "transfer", home(&a), &args).await.unwrap();
         let linearizable = ReadAt::Latest;
         let both = (balance(&client, &a, linearizable), balance(&client, &b, linearizable));

@@ -18,14 +18,14 @@ async fn transfer(client: &Client, cents: u64) -> Result<(), Error> {
     client.call("bank", "transfer", "account/ada", &args).await.map(|_| ())
 }
 
-/// The content of all files of a directory.
+/// Returns the contents of every file in a directory.
 fn files(directory: &Path) -> BTreeMap<String, Vec<u8>> {
     let entries = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let files = entries.filter(|path| path.is_file());
     files.map(|path| (path.display().to_string(), std::fs::read(path).unwrap())).collect()
 }
 
-/// The last entry of the log of node 0.
+/// Returns the index of the last entry in node 0's log.
 fn last(cluster: &Cluster) -> LogIndex {
     cluster.servers[0].as_ref().unwrap().node().shard_status(SHARD).unwrap().last
 }
@@ -52,7 +52,7 @@ async fn replay_reports_what_a_call_did_on_every_node_and_changes_no_file() {
         let data = cluster.directory(node);
         let before = files(&data.join("shard-0"));
         let at = |index| replay(&data, SHARD, index);
-        // Raft's own entries, one per leader, are interleaved with them.
+        // Skip the internal entry that Raft appends for each new leader.
         let ours = (0..=last).filter_map(|index| match at(index) {
             Err(ReplayError::NotOurs { .. }) => None,
             replayed => Some(replayed.unwrap()),
@@ -145,7 +145,7 @@ async fn replay_of_a_batch_reports_each_call_with_its_own_reads() {
         let args = [Val::from(name), 1_000_000_000u64.into()];
         client.call("bank", "open", "account/ada", &args).await.unwrap();
     }
-    // Repeat until the leader has learned that batching is enabled and that the function is cheap.
+    // Repeat until the leader has learned that the function is fast enough to batch.
     let indexes = loop {
         let before = last(&cluster).get();
         futures::future::try_join_all((0..200).map(|_| transfer(&client, 1))).await.unwrap();

@@ -273,7 +273,7 @@ async fn cluster_scan_consistent_sees_atomic_transfers_during_failover() {
             found.into_iter().partition(|item| item.key.as_bytes().starts_with(b"account/"));
         assert_eq!(accounts.len(), ACCOUNTS);
         assert_eq!(sum(&accounts), ACCOUNTS as u64 * EACH, "round {round}");
-        // It contains all acknowledged writes and is never older than an earlier view.
+        // The view contains all acknowledged writes and is never older than an earlier view.
         assert_eq!(others[0].record.mod_revision, mine.revision);
         let revisions: Vec<_> = accounts.iter().map(|item| item.record.mod_revision).collect();
         if let Some(last) = last.replace(revisions.clone()) {

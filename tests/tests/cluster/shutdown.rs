@@ -19,7 +19,7 @@ const ELECTION: Duration = Duration::from_secs(10);
 /// client's 3 s dial timeout. A leadership transfer takes a few milliseconds.
 const STALL_MAX: Duration = Duration::from_millis(2_500);
 
-/// Returns a key of each shard.
+/// Returns one key per shard.
 fn keys() -> Vec<String> {
     let router = ShardRouter::new(SHARDS).unwrap();
     let of = |shard| {

@@ -50,7 +50,8 @@ async fn storage_space_is_reclaimed_after_deletes() {
     loop {
         let disk = look(&client, 200 * MIB).await;
         let DiskUse { log, log_file, states, state_files, snapshots, .. } = disk;
-        // Allow 64 MiB of free space in the log file, and 4 MiB in the state file and its snapshot.
+        // Allow 64 MiB of free space in the log segments, and 4 MiB in the state file and its
+        // snapshot.
         let is_small = log <= LOG_BYTES && log_file < 96 * MIB;
         if is_small && states < MIB && state_files.max(snapshots) < 12 * MIB {
             break;

@@ -28,7 +28,7 @@ async fn filled(nodes: u16) -> Cluster {
     cluster
 }
 
-/// The file of a stopped node's state.
+/// Returns the path of a stopped node's state file.
 fn state_file(cluster: &Cluster) -> PathBuf {
     let directory = cluster.directory(0).join("shard-0");
     let files = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
@@ -85,7 +85,7 @@ async fn storage_lost_state_is_rebuilt_from_the_log() {
     cluster.stop().await;
 }
 
-/// The log is purged up to its snapshot, which was lost with the state.
+/// The log has been purged up to the snapshot, and both the snapshot and the state are lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn storage_lost_state_without_a_complete_log_is_fetched_from_another_replica() {
     let timing = Timing { snapshot_interval: 60, log_keep: 5, ..Timing::default() };

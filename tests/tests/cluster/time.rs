@@ -46,7 +46,7 @@ async fn cluster_lease_can_be_kept_alive_after_an_outage() {
     let due = store.client.leases().keep_alive(lease).await.unwrap();
     assert!(due >= Timestamp::new(now + HOUR_MS + 60_000), "{due}");
 
-    // While the shard is available, time counts even if the clock jumps.
+    // While the shard is available, even a clock jump counts toward the TTL.
     store.set_clock(now + 2 * HOUR_MS);
     until("the lease ends", async || !is_there(&store, "lock").await).await;
     store.close().await;

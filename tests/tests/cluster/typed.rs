@@ -55,7 +55,7 @@ async fn cluster_typed_client_calls_the_bank() {
     let nameless = nameless.call_if(unchanged()).await.unwrap_err();
     assert_eq!(nameless.kind(), ErrorKind::InvalidArgument);
 
-    // The function's own error, and those of the system.
+    // Check an error returned by the function, and then errors returned by the system.
     let lean = bank.transfer("{t}ada", "{t}ben", 41).key("{t}").await.unwrap_err();
     assert_eq!(lean.to_string(), r#"the function returned an error: "account {t}ada has only 40""#);
     let TypedCallError::Returned { error, .. } = lean else { panic!("{lean}") };
@@ -104,7 +104,7 @@ async fn cluster_typed_call_reports_a_changed_signature() {
     assert_eq!(missing.matches(": func(").count(), 4);
     assert!(missing.contains("and touch: func();"), "{missing}");
 
-    // The same functions as an older client might know them.
+    // Call the same functions with the outdated signatures that an older client might use.
     client.functions().upload("bank", component("bank")).await.unwrap();
     let old = Component::new(client.clone(), "bank");
     let mut open = old.call::<(), String>("open");

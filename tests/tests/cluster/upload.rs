@@ -38,7 +38,7 @@ async fn cluster_large_component_uploads_in_parts_and_runs_on_every_node() {
     }
     let described = client.functions().describe("bank").await.unwrap();
     assert_eq!((described.component, described.bytes), (hash, bank.len() as u64));
-    // Uploading it again, even under another alias, sends no parts.
+    // Uploading the component again, even under another alias, sends no parts.
     let seen = RefCell::new(vec![]);
     let note = |progress: UploadProgress| seen.borrow_mut().push(progress.sent);
     client.functions().upload_with("other", bank.clone(), note).await.unwrap();

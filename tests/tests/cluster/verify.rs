@@ -29,7 +29,7 @@ async fn verify(client: &Client) -> ShardVerification {
     client.admin().verify_shard(ShardId::new(0), |_| {}).await.unwrap()
 }
 
-/// Changes the state of a stopped node in its file.
+/// Modifies a stopped node's state file.
 fn change(cluster: &Cluster, node: usize, sql: &str, of: impl rusqlite::Params) {
     let directory = cluster.directory(node).join("shard-0");
     let mut paths = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
@@ -77,7 +77,7 @@ async fn cluster_verify_reports_the_diverged_replica_and_its_remedy_works() {
     cluster.stop_node(1).await;
     tamper(&cluster, 1);
     cluster.start_node(1).await;
-    // Its digests still match those of the other replicas.
+    // The modified replica's digests still match those of the other replicas.
     client.put("other", "1").await.unwrap();
     cluster.equal_digests().await;
     let found = verify(&client).await;

@@ -1,4 +1,4 @@
-//! Fuzzes batches: each decodes to the announced number of entries or a typed error.
+//! Fuzzes batches: each decodes to the declared number of entries or a typed error.
 
 use aspen_core::entry::{Entry, EntryBatch, decode_batch, entry_count};
 use aspen_tests::fuzz::{allocated, mutated};

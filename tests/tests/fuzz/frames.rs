@@ -1,7 +1,7 @@
 //! Wire frames from malicious streams: random, mutated, truncated, or with huge declared lengths.
 //!
 //! Each stream yields frames or a typed error however it is split, without panicking or allocating
-//! for announced data that never arrives.
+//! for declared data that never arrives.
 
 use aspen_net::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX, READ_BYTES};
 use aspen_net::{Frame, FrameDecoder, FrameError, FrameKind, encode_frames};

@@ -1,4 +1,5 @@
-//! Tests the history checker with handwritten and random histories, and against the definition.
+//! Tests the history checker with handwritten and random histories, and against an exhaustive
+//! search.
 
 #![cfg(not(madsim))]
 

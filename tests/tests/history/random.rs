@@ -85,7 +85,7 @@ fn random(seed: u64, transactions: usize, with_deletes: bool) -> History {
 /// One way to break a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Change {
-    /// A read gets a record that was replaced before it began.
+    /// A read returns a record that was overwritten before the read began.
     ReadStale,
     /// A read returns a record from a transaction that started after the read completed.
     ReadFuture,

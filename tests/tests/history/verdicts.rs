@@ -166,7 +166,8 @@ const STALE_READ: &str = r#"stale read: each before the next: T1, T2, T1
   T1 before T2: T1 ended at 4, T2 began at 5
   T2 before T1: T2 saw x from before T1 wrote it at s0:r2"#;
 
-/// With repeated creates and deletes, an absent read is ambiguous unless timing resolves it.
+/// With repeated creates and deletes, a read of an absent key is ambiguous unless timing resolves
+/// it.
 #[test]
 fn history_stale_absence_is_found_only_if_certain() {
     let common = [
@@ -224,7 +225,8 @@ fn history_duplicate_write_is_found() {
     finds(Kind::DuplicateWrite, &common, &[bad], &[good]);
 }
 
-/// A write is applied twice. No read observes the first time, but the key's version reveals it.
+/// A write is applied twice. No read observes the first application, but the key's version reveals
+/// it.
 #[test]
 fn history_version_gap_is_found() {
     let common = [t(1, 2).set("x", "a", 1).at(1)];
@@ -233,7 +235,7 @@ fn history_version_gap_is_found() {
     let may = t(2, 3).set("x", "c", 0).unknown();
     let proven = passes(&[common[0].clone(), may, next(3, 3)]);
     assert_eq!(proven.proven, 1, "only it can have written in between");
-    // It cannot have written a value that existed before it started.
+    // A transaction cannot have written a value that existed before it started.
     let late = |from| t(from, from + 1).set("x", "c", 0).unknown();
     finds(Kind::WriteOrder, &[&common[..], &[next(3, 3)]].concat(), &[late(5)], &[late(4)]);
 }
@@ -309,7 +311,7 @@ fn history_read_skew_is_found() {
     let read = |y| t(4, 8).get("x", ("a", 2, 1, 2)).get("y", y);
     let (bad, good) = (read(("0", 1, 1, 1)), read(("a", 2, 1, 2)));
     finds(Kind::ReadSkew, &common, &[write.clone(), bad.clone()], &[write.clone(), good.clone()]);
-    // Its outcome is unknown, but half of it was observed, so all of it must have committed.
+    // The write's outcome is unknown, but part of it was read, so all of it must have committed.
     let write = write.unknown();
     finds(Kind::ReadSkew, &common, &[write.clone(), bad.clone()], &[write, good]);
     // One transaction reads a key twice.

@@ -20,7 +20,7 @@ pub struct Module {
     pub file: String,
     /// `mod` declarations in order, with line numbers. Excludes tests.
     pub children: Vec<(String, usize)>,
-    /// Names that it declares itself.
+    /// The names declared directly in this module.
     items: BTreeSet<String>,
     pub imports: Imports,
 }

@@ -24,7 +24,7 @@ use aspen_core::placement::ShardRouter;
 use aspen_tests::lone_node::{SESSION, Store, until};
 use bytes::Bytes;
 
-/// Shards of the store.
+/// The number of shards in the store.
 pub const SHARDS: u16 = 2;
 
 /// The generator's start time on its node's clock: January 1, 2026.

@@ -1,4 +1,4 @@
-//! `aspen auth audit`: cluster changes and denied requests, and who made them.
+//! `aspen auth audit`: lists cluster changes and denied requests, with the principal behind each.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -192,14 +192,14 @@ async fn stream(client: &Client, options: &Backup) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Removes the spool directory. Each backup thread may still create one more file in it during the
-/// removal.
+/// Removes the spool directory. Each backup thread may create one more file while the directory is
+/// being removed.
 pub fn remove_spool(directory: &Path) {
     let is_filled = |error: std::io::Error| error.kind() == std::io::ErrorKind::DirectoryNotEmpty;
     while std::fs::remove_dir_all(directory).is_err_and(is_filled) {}
 }
 
-/// Returns the failure for an interrupted command that left nothing behind.
+/// Returns the failure for a command that was interrupted and left no files behind.
 pub fn interrupted() -> Failure {
     Failure::other("interrupted: no backup was created".into())
 }

@@ -260,8 +260,8 @@ pub async fn retention(client: &Client, options: &Retain) -> Result<(), Failure>
         (None, None) => logs,
         (time, size) => {
             let ms = time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-            // Setting either limit enables the change log, so the other limit is reset to its
-            // default if it is 0.
+            // Setting either limit enables the change log, so if the other limit is 0, reset it to
+            // its default.
             let or_default = |present, usual| if present == 0 { usual } else { present };
             let usual = Retention::default();
             let ms = ms.unwrap_or_else(|| or_default(present.ms, usual.ms));

@@ -49,7 +49,7 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
         problems.extend(bad_backup(&files, info.cluster));
     }
     let mut advice: Vec<String> = few_nodes(info.placement.nodes.len()).into_iter().collect();
-    // Without a leader, these requests would time out.
+    // These requests would time out if a shard had no leader.
     if diagnosis.without_leader().is_empty() {
         let (epoch, access) = client.admin().access().await?;
         advice.extend(principals(epoch, &access, now()));

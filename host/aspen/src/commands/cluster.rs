@@ -308,7 +308,7 @@ fn shard_json(shard: ShardId, replicas: &Replicas) -> Json {
     })
 }
 
-/// Waits until the placement map satisfies `is_there`, and prints the progress meanwhile.
+/// Waits until the placement map satisfies `is_there`, and prints progress while waiting.
 async fn wait(
     client: &Client,
     no_wait: bool,
@@ -338,8 +338,8 @@ async fn wait(
     }
 }
 
-/// Returns a line for each shard with a move in progress, listing its replicas and the new ones'
-/// progress.
+/// Returns a line for each shard with a move in progress, listing its replicas and the progress of
+/// the new ones.
 async fn progress(client: &Client, info: &ClusterInfo) -> Vec<String> {
     let placed = (0..).map(ShardId::new).zip(&info.placement.shards);
     let moving: BTreeMap<ShardId, &Replicas> =

@@ -1,8 +1,8 @@
-//! Checks for breaking changes when an alias is pointed to another component.
+//! Checks for breaking changes when an alias is changed to point to another component.
 //!
-//! Guarantees that the alias keeps every function and signature unless the user allows the break.
-//! Out of scope: rollbacks, which return to a component that callers already know, and concurrent
-//! updates to one alias.
+//! Guarantees that the alias keeps every function and signature unless the user allows breaking
+//! changes. Out of scope: rollbacks, which return to a component that callers have already used,
+//! and concurrent updates to one alias.
 
 use aspen_client::{Client, ErrorKind, Manifest};
 use aspen_core::access::Permission;

@@ -127,7 +127,7 @@ pub struct Describe {
 pub async fn upload(client: &Client, options: &Upload) -> Result<(), Failure> {
     let Upload { file, name, compatibility, signature, json } = options;
     let bytes = read_file(file)?;
-    // The nodes also check the component, but checking here fails before megabytes are sent.
+    // The nodes also validate the component, but checking here avoids uploading an invalid one.
     let manifest =
         check(&bytes).map_err(|error| Failure::usage(format!("{}: {error}", file.display())))?;
     warn(&bytes, &manifest);

@@ -38,8 +38,8 @@ pub struct Doctor {
 /// writes.
 const FREE_MIN: u64 = 256 * 1024 * 1024;
 
-/// Maximum time by which entry timestamps may be ahead of a correct clock, in milliseconds. Clients
-/// and other nodes can advance them by a few seconds.
+/// How far entry timestamps may be ahead of a correct clock, in milliseconds. Clients and other
+/// nodes can advance them by a few seconds.
 const AHEAD_MAX_MS: u64 = 60_000;
 
 /// Open files per replica: two for each of the three state database connections, one shared file

@@ -76,14 +76,14 @@ pub async fn run(options: &FromNode) -> Result<(), Failure> {
         made = result => made.unwrap_or_else(|_| Err(interrupted())),
         () = stop_signal() => Err(interrupted()),
     };
-    // A file system root cannot be removed. Rerunning the command discards what is left in it.
+    // A file system root cannot be removed. Rerunning the command discards its contents.
     let failed =
         files.as_ref().filter(|it| made.is_err() && !it.directory().join("lost+found").exists());
     remove_spool(failed.map_or(&scratch, Files::directory));
     made
 }
 
-/// Prepares and locks the directory of the backup.
+/// Prepares and locks the backup directory.
 fn claim(options: &FromNode) -> Result<(Files, std::fs::File), Failure> {
     let (backup, data) =
         options.directories.split_last().filter(|(_, data)| !data.is_empty()).ok_or_else(|| {
@@ -237,8 +237,8 @@ fn unreadable(data: &Path, error: &(dyn std::error::Error + 'static)) -> Failure
     Failure::other(message)
 }
 
-/// Strips the suggested fix from a storage error. It advises removing the replica, which here may
-/// be the last copy.
+/// Strips the suggested fix from a storage error. The suggestion is to remove the replica, but
+/// during recovery that may be the last copy.
 fn without_remedy(error: &str) -> &str {
     error.split_once(" remove th").map_or(error, |(cause, _)| cause.trim_end_matches([':', ';']))
 }

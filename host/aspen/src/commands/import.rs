@@ -261,7 +261,7 @@ fn bytes(json: &Json) -> Option<Vec<u8>> {
     }
 }
 
-/// Writes keys of one shard. Returns the number of keys that were written.
+/// Writes keys that belong to one shard, and returns how many were written.
 async fn write(
     client: &Client,
     mut keys: BTreeMap<Key, Value>,

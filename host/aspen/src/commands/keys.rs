@@ -230,7 +230,7 @@ pub async fn delete(client: &Client, options: &Delete) -> Result<(), Failure> {
     report_written(*json, "deleted ", key, &written)
 }
 
-/// The last line of an export that has failed.
+/// The line printed at the end of a failed export.
 pub const INCOMPLETE_EXPORT: &str = "incomplete export";
 
 /// Parses the maximum staleness of a read: a duration, or `any`.

@@ -55,8 +55,8 @@ pub async fn logs(client: &Client, options: &Logs) -> Result<(), Failure> {
     };
     loop {
         let notes = client.functions().logs(named.as_deref(), &mut position).await?;
-        // A removed alias may still have log records, so check that the alias exists only if none
-        // were found.
+        // A removed alias may still have log records, so look up the alias only if no records were
+        // found.
         if let (Some(name), true, true) = (name, notes.is_empty(), most == *calls) {
             names::hash_of(client, name).await?;
         }
@@ -74,7 +74,7 @@ pub async fn logs(client: &Client, options: &Logs) -> Result<(), Failure> {
     }
 }
 
-/// Returns a line for each log line, and one for a fault.
+/// Formats a call's log messages and its fault, if any, one per line.
 fn call_text(record: &CallRecord) -> String {
     let CallRecord { shard, index, time, named, function, ended, lines, .. } = record;
     let before = format!("{} {shard}/{} {named} {function}", print_time(*time), index.get());
@@ -151,7 +151,7 @@ fn add_row(table: &mut Table, of: &FunctionStatistics, names: &[Name]) -> Vec<St
     ]);
     let mut faults = vec![];
     for (fault, count) in &of.faulted {
-        // Faults are counted by kind, and only the first of a kind is kept.
+        // Faults are counted by kind, and only the first fault of each kind is kept.
         let has_key = matches!(
             fault,
             GuestFault::WrongShard { .. }

@@ -66,7 +66,7 @@ async fn remove(node: NodeId, ticket: &Ticket) -> Result<bool, Box<dyn std::erro
             .wait_for_placement(|info| !info.placement.nodes.contains_key(&node))
             .await
         {
-            // The ticket was that of the replaced node.
+            // The ticket belonged to the replaced node.
             Err(error) if error.to_string().contains(&aspen_node::removal_notice(node)) => {}
             settled => drop(settled?),
         }

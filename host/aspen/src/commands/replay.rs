@@ -83,12 +83,12 @@ fn print_replayed(replayed: &ReplayReport, shard: ShardId, index: u64) -> Result
     })
 }
 
-/// Returns the log lines of the call that the entry made.
+/// Returns the log lines of the entry's function call.
 fn log(replayed: &ReplayReport) -> &[String] {
     replayed.call.as_ref().map_or(&[], |(_, did, _)| &did.log)
 }
 
-/// Returns the call that the entry made, if it made one.
+/// Returns the entry's function call, if any.
 fn made(replayed: &ReplayReport) -> Option<&Call> {
     match (&replayed.scheduled, &replayed.entry.command) {
         (Some((call, _)), _) | (None, Command::Call(call)) => Some(call),

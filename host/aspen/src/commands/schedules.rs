@@ -122,7 +122,7 @@ fn row(name: &Name, schedule: &aspen_client::Schedule) -> String {
     )
 }
 
-/// Formats the arguments of a call. A node removes those that the client may not see.
+/// Formats a call's arguments. The node redacts them if the client is not allowed to see them.
 fn arguments(encoded: &bytes::Bytes) -> String {
     if encoded.is_empty() { "<hidden>".into() } else { vals(encoded) }
 }

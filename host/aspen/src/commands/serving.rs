@@ -21,8 +21,8 @@ pub fn compile_in_subprocess() {
     }
 }
 
-/// Restricts files created by this process to their owner, because logs and states contain all the
-/// data.
+/// Restricts files created by this process to their owner, because the log and state files contain
+/// all the data.
 pub fn keep_files_private() {
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
 }

@@ -182,8 +182,8 @@ fn print(diagnosis: &Diagnosis<'_>, all_shards: bool) -> Result<(), Failure> {
     old_profiles(&Profiles::of(nodes)).map_or(Ok(()), |line| print_line(&format!("\n{line}")))
 }
 
-/// Queries the leaders for the extent of their change logs. Returns nothing if there is a problem
-/// or a leader has since failed, because status does not wait for leaders.
+/// Asks the leaders how much history their change logs retain. Returns an empty list if the cluster
+/// is unhealthy or a leader has just failed, because `aspen status` does not wait for an election.
 async fn change_logs(
     client: &Client,
     diagnosis: &Diagnosis<'_>,

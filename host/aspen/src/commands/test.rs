@@ -38,7 +38,7 @@ pub struct Test {
     pub args: Vec<OsString>,
 }
 
-/// A file that identifies the language of a project, its test runner, and the runner's arguments.
+/// For each language: the file that identifies a project, the test runner, and its arguments.
 const RUNNERS: [(&str, &str, &[&str]); 3] = [
     ("aspen_guest/build.py", ".venv/bin/python", &["-m", "unittest"]),
     ("aspen-guest/build.mjs", "node", &["aspen-guest/test.mjs"]),

@@ -68,7 +68,7 @@ async fn sample(client: &Client) -> Result<Sample, Failure> {
     Ok(Sample { at: Instant::now(), info, nodes, notes: vec![] })
 }
 
-/// The latest calls that logged or faulted.
+/// The most recent calls that wrote log lines or faulted.
 #[derive(Default)]
 struct CallLog {
     notes: Vec<CallRecord>,

@@ -97,13 +97,13 @@ pub fn at(text: &str) -> Result<ReadAt, String> {
     }
 }
 
-/// Reads the number of a node, written `3` or `n3`.
+/// Parses a node number, written as `3` or `n3`.
 pub fn node_number(text: &str) -> Result<u64, String> {
     let number = text.strip_prefix('n').unwrap_or(text).parse();
     number.map_err(|_| format!("{text:?} is not a node ID such as 3 or n3"))
 }
 
-/// Reads the number of a shard, written `3` or `s3`.
+/// Parses a shard number, written as `3` or `s3`.
 pub fn shard_number(text: &str) -> Result<u16, String> {
     let number = text.strip_prefix('s').unwrap_or(text).parse();
     number.map_err(|_| format!("{text:?} is not a shard ID such as 3 or s3"))
@@ -126,7 +126,7 @@ pub fn limit<T, E: ToString>(
     Ok(Limit(Some(limit)))
 }
 
-/// Reads a name.
+/// Parses a name.
 pub fn name(text: &str) -> Result<Name, String> {
     Name::new(text).map_err(|error| error.to_string())
 }

@@ -1,4 +1,4 @@
-//! `aspen cluster verify`: comparing the whole state of all replicas.
+//! `aspen cluster verify`: compares the full state of all replicas.
 //!
 //! ```text
 //! shard   entry       keys       size  hash              replicas

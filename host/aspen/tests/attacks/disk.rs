@@ -56,7 +56,7 @@ async fn process_cluster_node_halts_on_a_full_disk_and_catches_up_once_space_is_
         .expect("the other nodes have disk space");
     let reason = write_until_halted(&client).await;
     println!("the node says: {reason}");
-    // The log, the change log or the state may fail first.
+    // The Raft log, the change log or the state database may be the first to fail.
     let log = "writing failed: I/O error: No space left";
     let causes = [log, ".log failed: No space left", "database or disk is full"];
     assert!(causes.iter().any(|cause| reason.contains(cause)), "{reason}");
@@ -66,7 +66,7 @@ async fn process_cluster_node_halts_on_a_full_disk_and_catches_up_once_space_is_
     let others: Vec<usize> = (0..NODES).filter(|node| *node != VICTIM).collect();
     nodes.leader_among(&client, &others).await;
     load.acknowledged(4 * ACKNOWLEDGED).await;
-    // Starting on a full disk may fail or halt, but must not corrupt anything.
+    // A node started on a full disk may exit or halt, but must not corrupt anything.
     nodes.interrupt(VICTIM);
     nodes.restart(VICTIM);
     load.acknowledged(ACKNOWLEDGED).await;

@@ -5,9 +5,9 @@
 //! relay on 198.18.X.253   veth ════ veth  198.18.X.(4N+2), a route to .253 and none elsewhere
 //! ```
 //!
-//! Needed because iroh advertises its socket address and connects directly when it can. On loopback
-//! that always works, so a relay would see only the first packets. Guarantees cleanup on drop.
-//! Requires root and iproute2, and returns an error without them.
+//! Namespaces are needed because iroh advertises its socket address and connects directly when it
+//! can. On loopback that always works, so a relay would see only the first packets. Guarantees
+//! cleanup on drop. Requires root and iproute2, and returns an error without them.
 
 use std::net::Ipv4Addr;
 use std::process::Command;

@@ -219,7 +219,7 @@ impl Nodes {
         }
     }
 
-    /// Waits until one of these nodes reports being leader in the latest term they know.
+    /// Waits until one of these nodes reports that it is the leader in the highest term among them.
     pub async fn leader_among(&self, client: &Client, nodes: &[usize]) -> usize {
         let end = Instant::now() + PATIENCE;
         loop {
@@ -273,7 +273,7 @@ impl Nodes {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It has usually exited already. SIGKILL also terminates a paused process.
+        // The process has usually exited already. SIGKILL also terminates a paused process.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

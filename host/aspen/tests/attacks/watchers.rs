@@ -1,5 +1,5 @@
-//! Tests watchers of a hot key when they are killed along with nodes, stall, or fall behind the
-//! retention window.
+//! Tests watchers of a hot key that stall, fall behind the retention window, or are killed together
+//! with nodes.
 
 use std::io::{BufRead, BufReader, Read};
 use std::ops::RangeInclusive;
@@ -38,8 +38,8 @@ impl Watcher {
         (self, bytes)
     }
 
-    /// Expects these versions of the key; `read` is the output already consumed. Returns the last
-    /// token.
+    /// Checks that the watcher delivers these versions of the key; `read` is the output already
+    /// consumed. Returns the last token.
     fn delivers(&mut self, read: &[u8], versions: RangeInclusive<u64>) -> String {
         let lines =
             read.chain(&mut self.1).lines().map(|line| line.unwrap().parse::<Json>().unwrap());
@@ -64,7 +64,7 @@ impl Drop for Watcher {
 fn heat(client: &Client) -> JoinSet<()> {
     let write = |client: Client| async move {
         loop {
-            // The versions show whether the write was applied.
+            // The key's version shows whether the write was applied.
             let _ = client.put("hot", [b'x'; 500]).await;
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

@@ -211,7 +211,7 @@ fn process_backup_corruption_is_reported_and_fails_the_restore() {
             run(&bad, &["backup", "restore", path(&bad), "--data", path(&data)]);
         assert!(code == 1 && errors.contains(file), "{name}: {errors}");
         let started = Server::try_start(&["node", "--data", path(&data)]).err().unwrap();
-        // A file of the wrong size is found before the restore begins.
+        // A file of the wrong size is detected before the restore begins.
         let has_size = bad.join(file).metadata().map(|it| it.len()).ok()
             == Some(first.join(file).metadata().unwrap().len());
         let refusal = if has_size {

@@ -13,7 +13,7 @@ fn aspen_in(dir: &Path, args: &[&str]) -> (i32, String, String) {
     reported(aspen.args(args).current_dir(dir).env("ASPEN_TARGET_DIR", guests()).output().unwrap())
 }
 
-/// Functions named after the compiler's routines for `%`, rounding and copying, and one that gets
+/// Functions named after the compiler's routines for `%`, rounding and copying, plus one that gets
 /// randomness from other crates.
 const WIT: &str = "package example:numbers;
 world numbers {
@@ -189,7 +189,7 @@ fn process_build_says_why_there_is_nothing_to_build() {
     check("text.rs", "file is not a WebAssembly module");
 }
 
-/// The function's script names a component that exists already, so nothing is compiled.
+/// The function's script refers to an existing component, so nothing is compiled.
 #[test]
 fn process_build_warns_of_names_that_differ_by_hyphens() {
     if !is_here(Command::new("python3").arg("-V").output().is_ok(), "python3") {

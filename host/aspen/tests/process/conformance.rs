@@ -152,7 +152,7 @@ fn json_of(bytes: &[u8]) -> Json {
     String::from_utf8(bytes.to_vec()).unwrap().into()
 }
 
-/// Converts a value to the notation of the cases: strings and integers.
+/// Converts a value to the notation used by the test cases: strings and integers.
 fn val_json(val: Option<Val>) -> Json {
     match val {
         None => Json::Null,

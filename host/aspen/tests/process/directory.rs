@@ -35,7 +35,7 @@ fn process_directory_of_a_removed_node_is_refused() {
         let again = ["--data", path(dir), "--join", path(&first)];
         assert_eq!(refused(&again), (1, expect.into()));
     }
-    // The node runs until a member responds. Then it exits, unless the leader notifies it first.
+    // The node runs until a member responds or the leader notifies it of its removal.
     member.interrupt();
     let server = Server::start(&["node", "--data", path(&old)]);
     let _member = Server::start(&["node", "--data", path(&first)]);

@@ -86,7 +86,7 @@ aspen put important data
 until aspen status; do sleep 0.2; done
 "#;
 
-/// Returns a script that starts one process per node, then causes a disaster.
+/// Returns a script that starts one process per node, then runs the `disaster` commands.
 fn nodes(count: u8, disaster: &str) -> String {
     format!("nodes={count}\n{DRILL}{disaster}\n")
 }

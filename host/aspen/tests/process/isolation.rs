@@ -161,7 +161,7 @@ fn process_schedule_from_before_the_access_list_pauses_with_its_author() {
     let runs = wait_until_paused(&ada, "early");
     assert_eq!(with(&ada, "cluster unpause").0, 0);
     assert_eq!(wait_until_paused(&ada, "early"), runs);
-    // A restore creates a principal named founder again.
+    // The restored cluster has a new principal that is also named `founder`.
     assert_eq!(with(&ada, &format!("backup {}", node.file("backup"))).0, 0);
     let restored = Node::restore(&node.file("backup"));
     assert_eq!(schedule(restored.dir.to_str().unwrap(), "late")["paused"], true);

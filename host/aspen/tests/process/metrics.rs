@@ -97,7 +97,7 @@ fn process_metrics_are_accepted_by_production_tools() {
     assert!(!file.exists(), "a stopped node exports no metrics");
 }
 
-/// Has node_exporter collect the files in a directory, as it would in production.
+/// Runs node_exporter to collect the files in a directory, as it would in production.
 fn collect(directory: &Path) {
     // Pick a port that is currently free.
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();

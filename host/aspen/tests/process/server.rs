@@ -44,7 +44,7 @@ impl Server {
         let mut child = command.spawn().unwrap();
         let (said, errors) = mpsc::channel();
         let stderr = BufReader::new(child.stderr.take().unwrap());
-        // The thread ends with the process; a test need not listen.
+        // The thread exits with the process. Tests are free to ignore its output.
         std::thread::spawn(move || {
             stderr.lines().map_while(Result::ok).try_for_each(|line| said.send(line))
         });
@@ -86,7 +86,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It has usually exited already.
+        // The process has usually exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -120,7 +120,7 @@ pub fn is_here(found: bool, tool: &str) -> bool {
     found
 }
 
-/// A path as an argument.
+/// Converts a path to a command-line argument.
 pub fn path(dir: &Path) -> &str {
     dir.to_str().unwrap()
 }

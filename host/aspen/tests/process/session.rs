@@ -36,7 +36,7 @@ fn process_readme_session_works() {
     assert_eq!(run(&dir, &["put", "other", "x"]).0, 0);
     assert_eq!(run(&dir, &["scan"]), ok("greeting\thello\nother\tx"));
     assert_eq!(run(&dir, &["scan", "gr", "--keys-only"]), ok("greeting"));
-    // Each shard counts its own revisions: these keys live on two of the eight.
+    // Revisions are per shard, and these two keys are on different shards.
     assert_eq!(run(&dir, &["delete", "other"]), ok("deleted version 1 at revision 2"));
     assert_eq!(run(&dir, &["function", "list"]), ok(""));
     assert_eq!(
@@ -254,7 +254,7 @@ fn process_delete_removes_all_keys_with_a_prefix() {
     assert_eq!(node.ok(&["delete", "--prefix", "old/"]), "2500 keys removed");
     assert_eq!(node.ok(&["delete", "--prefix", "old/", "--json"]), r#"{"removed":0}"#);
 
-    // A removal that is interrupted after its first step resumes.
+    // A range deletion that is interrupted after its first step can be resumed.
     node.ok(&["data", "import", path(&file)]);
     node.with_client(async |client| {
         let (handle, registration) = AbortHandle::new_pair();

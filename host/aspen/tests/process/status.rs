@@ -1,4 +1,4 @@
-//! `aspen status` of a cluster that loses its nodes, and the error output of commands.
+//! Tests `aspen status` while nodes fail, and the error output of commands.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -78,7 +78,7 @@ fn each_log_has_its_bound(dir: &Path, text: &str) {
 fn process_errors_are_plain_lines_and_logging_is_opt_in() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
-    // The socket is bound already when the number of shards is refused.
+    // The socket is already bound by the time the shard count is rejected.
     let mut refused = Command::new(ASPEN);
     refused.args(["node", "--init", "--shards", "0", "--data", path(&dir)]);
     let (code, _, errors) = reported(refused.output().unwrap());

@@ -15,7 +15,7 @@ serde_json = "1"
 
 [workspace]"#;
 
-/// Returns `aspen test` for a project, without the settings that an outer cargo gives its tests.
+/// Returns an `aspen test` command for a project, without the settings inherited from Cargo.
 pub fn aspen_test(project: &Path) -> Command {
     let mut aspen = Command::new(ASPEN);
     for (name, _) in std::env::vars_os() {

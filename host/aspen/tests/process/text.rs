@@ -101,7 +101,7 @@ fn process_exit_code_reports_the_kind_of_failure() {
     panic_is_reported_again(node);
 }
 
-/// The message and location of echo's panic appear in the logs and when the logged entry is
+/// The message and location of the panic in `echo` appear in the logs and when the logged entry is
 /// replayed.
 fn panic_is_reported_again(node: Node) {
     let logs = node.ok(&["function", "logs", "echo"]);

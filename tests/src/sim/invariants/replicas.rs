@@ -35,8 +35,8 @@ impl Replicas {
         self.others.insert((status.shard, status.applied), status.digest);
     }
 
-    /// Returns where that replica diverged: the last entry seen to match, and the first later entry
-    /// seen to differ. (Installing a snapshot may have made it match again.)
+    /// Returns where the deliberately divergent replica diverged: the last entry seen to match, and
+    /// the first later entry seen to differ. (Installing a snapshot may have made it match again.)
     pub fn parted(&self, shard: ShardId) -> (LogIndex, Option<LogIndex>) {
         let (mut equal, mut first) = (LogIndex::default(), None);
         for ((of, index), digest) in &self.others {
@@ -54,7 +54,7 @@ impl Replicas {
 /// responses, and a lagging replica may skip the entry by installing a snapshot.
 const ASKED_MAX: usize = 10;
 
-/// Has every replica read and hash its entire state.
+/// Asks every replica to read and hash its entire state.
 ///
 /// # Panics
 /// Panics if a replica has different or corrupt rows, or never responds.

@@ -12,7 +12,7 @@ use aspen_protocol::ReplicaStatus;
 
 use crate::sim::trace::Trace;
 
-/// Terms and leaders seen.
+/// The terms and leaders observed so far.
 pub struct Terms {
     trace: Trace,
     seen: BTreeMap<(NodeId, ShardId), (u64, Option<NodeId>)>,

@@ -17,7 +17,7 @@ use crate::sim::workloads::backups;
 
 const ACCOUNTS: u64 = 8;
 const CENTS: u64 = 1_000;
-/// Number of scans that run while notes are being written.
+/// Number of scans that run while `notes` is writing its keys.
 const CHECKS: usize = 4;
 
 /// Account names have no tag, so the accounts are spread across all shards.

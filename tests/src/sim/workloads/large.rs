@@ -68,7 +68,7 @@ fn key(slot: usize) -> String {
 }
 
 pub fn start(site: &Site<'_>) -> RunningWorkload {
-    // Retaining such large changes would bloat the states and logs, but watchers need every change.
+    // Retaining such large changes would inflate disk usage, but watchers need every change.
     let retention = match site.plan.keeps_changes() {
         true => Retention { ms: u64::MAX, bytes: u64::MAX },
         false => Retention::NONE,

@@ -33,7 +33,8 @@ const POINTS_IN_TIME: usize = 6;
 pub fn start(site: &Site<'_>) -> RunningWorkload {
     let files = Files::new(&site.cluster.states(1).with_file_name("backup"), Keys::default());
     let mut clients: Vec<_> = (0..3).map(|_| site.client(write)).collect();
-    // Other workloads count the cluster's aliases, schedules and quotas.
+    // Change the catalog only when running alone, because other workloads count the cluster's
+    // aliases, schedules and quotas.
     if site.plan.workloads == [Workload::Restores] {
         let bank = site.components["bank"].clone();
         clients.push(site.client(move |worker| change_catalog(worker, bank)));
@@ -132,7 +133,7 @@ async fn follow(client: &Client, files: &Files, for_ms: u64) -> bool {
     .await;
     match backup::check(files, drop) {
         Ok(_) => true,
-        // The chain restarted and was killed before its full backup completed.
+        // A new backup chain was started, and was killed before its full backup completed.
         Err(BackupError::Incomplete { .. } | BackupError::NoRestorePoint { .. }) => false,
         Err(_) if !files.directory().exists() => false,
         Err(error) => panic!("backup: after a kill {error}"),

@@ -314,7 +314,7 @@ async fn placement_request_with_a_stale_map_gets_the_new_map() {
     cluster.stop().await;
 }
 
-/// Sends requests to the one node of a new cluster, as an administrator.
+/// Sends requests to a new single-node cluster, as an administrator.
 async fn answers(requests: impl IntoIterator<Item = Request>) -> Vec<Response> {
     let directory = tempfile::tempdir().unwrap();
     let store = aspen_node::open(directory.path()).await.unwrap();
@@ -399,7 +399,7 @@ async fn placement_duplicate_node_identity_is_rejected() {
     std::fs::write(&path, identity.to_string()).unwrap();
     let refused = start().await.unwrap_err().to_string();
     assert!(refused.contains("another process is running as node n3"), "{refused}");
-    // Changing the node ID in the identity file cannot impersonate another node.
+    // A node cannot impersonate another by changing the node ID in its identity file.
     identity["node"] = 2.into();
     std::fs::write(&path, identity.to_string()).unwrap();
     let refused = start().await.unwrap_err().to_string();

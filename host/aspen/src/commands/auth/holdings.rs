@@ -1,4 +1,4 @@
-//! `aspen auth holdings` and `aspen auth release`: the shared resources of each principal.
+//! `aspen auth holdings` and `aspen auth release`: the shared resources held by each principal.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

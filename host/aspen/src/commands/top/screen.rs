@@ -100,7 +100,7 @@ impl Screen {
         frame.render_stateful_widget(self.table(table), parts[5], &mut chosen);
     }
 
-    /// Returns the rows that are shown, in their order.
+    /// Returns the visible rows in display order.
     fn rows<'a>(&self, table: &'a Table) -> Vec<&'a Vec<Cell>> {
         let mut rows: Vec<&Vec<Cell>> = table.rows.iter().collect();
         if let Some(only) = &self.only {

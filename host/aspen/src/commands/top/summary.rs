@@ -20,7 +20,7 @@ pub struct Sample {
     pub at: Instant,
     pub info: ClusterInfo,
     pub nodes: Vec<NodeMetrics>,
-    /// The latest calls that logged or faulted, the oldest first.
+    /// The most recent calls that wrote log lines or faulted, oldest first.
     pub notes: Vec<CallRecord>,
 }
 
@@ -84,7 +84,7 @@ pub fn short(number: f64) -> String {
     }
 }
 
-/// Returns microseconds as milliseconds; `-` if there was nothing to measure.
+/// Formats microseconds as milliseconds, or as `-` if there are no samples.
 pub fn short_ms(micros: u64) -> String {
     match micros {
         0 => "-".into(),
@@ -150,7 +150,7 @@ fn replicas(sample: &Sample) -> Table {
     Table { name: "replicas", columns, rows: rows.collect() }
 }
 
-/// Returns the log lines and faults of calls, the latest first.
+/// Returns the log lines and faults of calls, newest first.
 fn log(sample: &Sample) -> Table {
     let mut rows = vec![];
     for record in &sample.notes {
@@ -349,7 +349,7 @@ impl Change<'_> {
         }
     }
 
-    /// Returns the keys with conflicts, the hottest first.
+    /// Returns the keys with conflicts, most contended first.
     fn conflicts(&self) -> Table {
         let mut all: BTreeMap<_, (f64, u64)> = BTreeMap::new();
         for node in &self.now.nodes {

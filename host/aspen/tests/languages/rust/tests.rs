@@ -1,5 +1,5 @@
-//! The Rust rows of `docs/reference/guest-differences.md`, the test vectors, and the harness, all
-//! against the component.
+//! Tests the harness, the test vectors and the Rust rows of `docs/reference/guest-differences.md`
+//! against the built component.
 
 use std::fmt::Debug;
 
@@ -163,7 +163,7 @@ fn bytes(case: &Json) -> Vec<u8> {
     case["text"].as_str().map_or_else(|| unhex(&case["hex"]), Vec::from)
 }
 
-/// Reads the notation of the vectors.
+/// Parses a value in the notation used by the test vectors.
 fn value(json: &Json) -> Value {
     match json {
         Json::Null => Value::Null,
