@@ -15,6 +15,9 @@ pub const SCAN_BUFFER_BYTES: usize = 16 << 20;
 #[non_exhaustive]
 pub struct Options {
     /// Timeout for an operation, including retries: 30 s. Finishing a large upload may take longer.
+    ///
+    /// A client has at most 1,024 writes in flight per shard, counted from the oldest unfinished
+    /// one. Further writes wait (backpressure), and their timeout starts when they are sent.
     pub timeout: Duration,
     /// Timeout of the first attempt at one node: 5 s. It doubles after each attempt that times out.
     /// An upload, which is compiled first, gets at least 45 s.

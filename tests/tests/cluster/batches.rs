@@ -1,6 +1,6 @@
 //! Requests that share a batch stay independent of each other.
 //!
-//! The tests use a single-threaded runtime, in which requests that are polled together always share
+//! Most tests use a single-threaded runtime, in which requests that are polled together always share
 //! a batch.
 
 use std::num::NonZeroU32;
@@ -8,12 +8,14 @@ use std::num::NonZeroU32;
 use aspen_client::{Client, ErrorKind};
 use aspen_core::codec::{append, decode};
 use aspen_core::entry::{Command, Outcome};
-use aspen_core::ids::{RequestId, SessionId, ShardId, Timestamp};
+use aspen_core::function::{Call, CallScope};
+use aspen_core::ids::{ComponentRef, RequestId, SessionId, ShardId, Timestamp};
 use aspen_core::key::{Key, Value};
 use aspen_core::limits::{
     BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, BATCH_READERS_MAX, VALUE_BYTES_MAX,
 };
 use aspen_core::transaction::{Expiry, Operation, Transact, WriteOp};
+use aspen_node::Timing;
 use aspen_protocol::batch::{begin, decode_responses};
 use aspen_protocol::{Consistency, ErrorReply, Request, Response};
 use aspen_tests::cluster::Cluster;
@@ -27,7 +29,7 @@ const SHARD: ShardId = ShardId::new(0);
 struct Setup {
     cluster: Cluster,
     admin: Client,
-    /// A tenant that may read and write the keys under `t/`.
+    /// A tenant that may read and write the keys under `t/`, and call the component `t`.
     tenant: Tenant,
     session: SessionId,
 }
@@ -37,7 +39,7 @@ impl Setup {
         let cluster = Cluster::start(1).await;
         let admin = cluster.client().await;
         admin.put("secret", "").await.unwrap();
-        let tenant = tenant(&cluster, &admin, "t", &["read:t/*", "write:t/*"]).await;
+        let tenant = tenant(&cluster, &admin, "t", &["read:t/*", "write:t/*", "call:t"]).await;
         tenant.client.put("t/", "").await.unwrap();
         let open = Request::Write { shard: SHARD, request: None, command: Command::OpenSession };
         let Response::Outcome(opened) = tenant.ask(&open).await else { panic!() };
@@ -147,6 +149,50 @@ async fn cluster_request_over_a_prefix_budget_does_not_delay_its_batch() {
     assert!(matches!(responses[..], [Response::Error(ErrorReply::Deferred), Response::Outcome(_)]));
     assert_eq!(it.version("t/a").await, 1);
     it.cluster.stop().await;
+}
+
+#[tokio::test]
+async fn cluster_call_of_unknown_cost_does_not_delay_its_batch() {
+    let it = Setup::start().await;
+    let Request::Write { shard, request, .. } = it.put(1, "t/a") else { panic!() };
+    let command = Command::Call(Call {
+        key: Key::new("t/a").unwrap(),
+        component: ComponentRef::Name("t".parse().unwrap()),
+        function: "never-called".into(),
+        args: vec![0].into(),
+        reads: vec![],
+        scope: CallScope::default(),
+    });
+    let call = Request::Write { shard, request, command };
+    let responses = it.send(batch(&[call, it.put(2, "t/a")])).await;
+    assert!(matches!(responses[..], [Response::Error(ErrorReply::Deferred), Response::Outcome(_)]));
+    it.cluster.stop().await;
+}
+
+/// Each burst has a cross-shard transaction, which locks the keys that the batched puts write.
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_batches_are_applied_once_despite_locks_and_a_leader_change() {
+    const BURSTS: u64 = 10;
+    let mut cluster = Cluster::with_replicas(5, 3, 3, Timing::default()).await;
+    let client = cluster.client().await;
+    let keys = Vec::from_iter((0..24).map(|number| format!("k{number}")));
+    let bursts = async || {
+        for _ in 0..BURSTS {
+            let all = keys.iter().fold(client.transaction(), |all, key| all.put(key, ""));
+            let puts = keys.iter().map(async |key| {
+                client.put(key, "").await.unwrap();
+                client.put(key, "").await.unwrap();
+            });
+            tokio::join!(all.commit(), join_all(puts)).0.unwrap();
+        }
+    };
+    bursts().await;
+    let leader = cluster.leader().await;
+    tokio::join!(bursts(), cluster.stop_node(leader));
+    for record in join_all(keys.iter().map(|key| client.get(key))).await {
+        assert_eq!(record.unwrap().unwrap().version.get(), 2 * 3 * BURSTS);
+    }
+    cluster.stop().await;
 }
 
 #[tokio::test]
