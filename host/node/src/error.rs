@@ -3,11 +3,10 @@
 //! As with client errors, `Debug` prints the message. Out of scope: rejected requests
 //! (`replica/error.rs`).
 
-use std::fmt;
 use std::path::PathBuf;
 
 use aspen_core::codec::FORMAT_REMEDY;
-use aspen_core::error_text::text_of;
+use aspen_core::error_text::debug_is_text;
 use aspen_store::StoreError;
 use snafu::Snafu;
 
@@ -109,14 +108,4 @@ pub enum NodeError {
     Placement { source: aspen_core::placement::PlacementError },
 }
 
-impl fmt::Debug for DirectoryError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&text_of(self))
-    }
-}
-
-impl fmt::Debug for NodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&text_of(self))
-    }
-}
+debug_is_text!(DirectoryError, NodeError);

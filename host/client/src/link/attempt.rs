@@ -65,31 +65,25 @@ impl Link {
 
     /// Decides how to proceed after a response, and updates the routing table.
     pub(super) fn classify(&self, target: Target, node: &PeerAddr, response: Response) -> Attempt {
-        match response {
-            Response::Error(deferred @ ErrorReply::Deferred) => {
-                Attempt::Retry { pause: false, why: silent(deferred.to_string()) }
+        let Response::Error(refused) = response else { return Attempt::Done(response) };
+        match refused {
+            ErrorReply::Deferred => {
+                Attempt::Retry { pause: false, why: silent(refused.to_string()) }
             }
-            Response::Error(ErrorReply::NotLeader { leader }) => {
-                self.redirected(target, node, leader)
-            }
-            Response::Error(refused @ ErrorReply::NotHere { .. }) => {
-                self.misplaced(target, node, refused)
-            }
-            Response::Error(ErrorReply::OutcomeUnknown) => {
+            ErrorReply::NotLeader { leader } => self.redirected(target, node, leader),
+            ErrorReply::NotHere { .. } => self.misplaced(target, node, refused),
+            ErrorReply::OutcomeUnknown => {
                 self.table().forget(target, node);
                 Attempt::Ambiguous { why: reported(&ErrorReply::OutcomeUnknown) }
             }
-            Response::Error(
-                refused @ (ErrorReply::Unavailable { .. } | ErrorReply::Failed { .. }),
-            ) => {
+            ErrorReply::Unavailable { .. } | ErrorReply::Failed { .. } => {
                 self.table().forget(target, node);
                 Attempt::Retry { pause: true, why: reported(&refused) }
             }
-            Response::Error(refused @ ErrorReply::OverBudget { wait_ms }) => {
+            ErrorReply::OverBudget { wait_ms } => {
                 Attempt::Throttled { wait: Duration::from_millis(wait_ms), refused }
             }
-            Response::Error(refused) => Attempt::Fail(refused.into()),
-            response => Attempt::Done(response),
+            _ => Attempt::Fail(refused.into()),
         }
     }
 

@@ -50,7 +50,7 @@ use crate::{access, cross_shard, functions, monitoring, placement, replication};
 /// them concurrently at shutdown.
 pub struct ShardedRaftNode {
     pub(super) features: Arc<Features>,
-    own_client: OnceCell<Client>,
+    pub(super) own_client: OnceCell<Client>,
 }
 
 impl ShardedRaftNode {
@@ -261,10 +261,6 @@ impl ShardedRaftNode {
 
     pub(crate) fn local(&self) -> &Arc<LocalNode> {
         &self.features.node
-    }
-
-    pub(crate) fn own_client(&self) -> &OnceCell<Client> {
-        &self.own_client
     }
 }
 

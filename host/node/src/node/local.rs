@@ -32,7 +32,7 @@ impl ShardedRaftNode {
             // can serve.
             Client::with_transport(Arc::new(local), vec![own], Options::default()).await
         };
-        self.own_client().get_or_try_init(|| make).await.cloned()
+        self.own_client.get_or_try_init(|| make).await.cloned()
     }
 }
 

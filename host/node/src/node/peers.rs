@@ -55,7 +55,7 @@ async fn dispatch(features: &Features, from: PeerId, body: Bytes) -> Result<Byte
         PeerMessage::Reverted { acknowledged } => {
             reply_or_stopped(replica?.handle_log_reversion(acknowledged).await)
         }
-        PeerMessage::ReadIndex => reply(ReadIndex(replica?.read_index().await.ok())),
+        PeerMessage::ReadIndex => reply(ReadIndex(replica?.leads().await.ok().map(|at| at.index))),
         PeerMessage::Digests(at) => reply(digests(replica?, at)?),
         PeerMessage::Compile { component, source } => {
             reply(Box::pin(functions::compile(node, replica?, component, source)).await)

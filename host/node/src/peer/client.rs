@@ -144,10 +144,8 @@ impl PeerReplica {
         let ShardNetwork { cluster, shard, .. } = self.network;
         let node = self.node.ok_or(SendError::Address)?;
         let body = encode(&Envelope { cluster, shard, message });
-        let reply = self.network.transport.request(&node, purpose, body, deadline).await;
-        let reply = reply.map_err(|source| SendError::Net { source })?;
-        let response = decode::<Result<T, PeerError>>(&reply);
-        response.map_err(|_| SendError::Decode)?.map_err(|source| SendError::Peer { source })
+        let reply = self.network.transport.request(&node, purpose, body, deadline).await?;
+        Ok(decode::<Result<T, PeerError>>(&reply).map_err(|_| SendError::Decode)??)
     }
 }
 
@@ -156,10 +154,10 @@ impl PeerReplica {
 pub enum SendError {
     #[snafu(display("invalid member address"))]
     Address,
-    #[snafu(display("{source}"))]
+    #[snafu(display("{source}"), context(false))]
     Net { source: NetError },
     #[snafu(display("the response was not understood"))]
     Decode,
-    #[snafu(display("{source}"))]
+    #[snafu(display("{source}"), context(false))]
     Peer { source: PeerError },
 }

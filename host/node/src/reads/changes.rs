@@ -165,7 +165,7 @@ fn page(
     Ok(ChangesPage { sets, after, through, more })
 }
 
-fn compacted(log: ChangeLogStatus) -> ErrorReply {
+pub fn compacted(log: ChangeLogStatus) -> ErrorReply {
     ErrorReply::Compacted { horizon: log.retention.is_on().then_some(log.horizon) }
 }
 

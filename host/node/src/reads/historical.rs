@@ -26,6 +26,7 @@ use tokio::time::{Instant, sleep};
 use crate::cross_shard::unlocked;
 use crate::limits::{CLOCK_SKEW_MAX, LOCKED_WAIT};
 use crate::peer::Viewer;
+use crate::reads::changes::compacted;
 use crate::reads::views::too_many_views;
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, local_leader};
@@ -117,9 +118,7 @@ async fn wait_until_applied(
 
 fn refuse(refusal: HistoryRefusal) -> ErrorReply {
     let reason = match refusal {
-        HistoryRefusal::Compacted(log) => {
-            return ErrorReply::Compacted { horizon: log.retention.is_on().then_some(log.horizon) };
-        }
+        HistoryRefusal::Compacted(log) => return compacted(log),
         HistoryRefusal::TooManyChanges => {
             let mib = UNDO_BYTES_MAX >> 20;
             format!(

@@ -120,10 +120,8 @@ impl OpenViews {
         let now = Instant::now();
         let mut inner = self.inner();
         inner.over.retain(|_, since| now < *since + VIEW_UNREAD_MAX);
-        let over = inner.views.iter().filter(|(_, open)| open.is_over(now)).map(|(view, _)| *view);
-        let over: Vec<ViewId> = over.collect();
-        inner.over.extend(over.iter().map(|view| (*view, now)));
-        let over: Vec<_> = over.iter().filter_map(|view| inner.views.remove(view)).collect();
+        let over: Vec<_> = inner.views.extract_if(.., |_, open| open.is_over(now)).collect();
+        inner.over.extend(over.iter().map(|(view, _)| (*view, now)));
         drop(inner);
         drop(over);
     }

@@ -35,19 +35,15 @@ impl Replica {
         now
     }
 
-    /// Creates an entry for this node to propose now.
-    pub fn entry(&self, caller: Caller, request: Option<RequestId>, command: Command) -> Entry {
-        Entry { stamp: self.now(), seed: rand::random(), caller, tenant: None, request, command }
-    }
-
-    /// Like [`Self::entry`], but encoded.
+    /// Encodes an entry for this node to propose now.
     pub fn encoded_entry(
         &self,
         caller: Caller,
         request: Option<RequestId>,
         command: Command,
     ) -> Bytes {
-        encode(&self.entry(caller, request, command))
+        let (stamp, seed) = (self.now(), rand::random());
+        encode(&Entry { stamp, seed, caller, tenant: None, request, command })
     }
 
     /// Proposes an encoded entry and waits for its encoded outcome.

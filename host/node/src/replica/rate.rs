@@ -20,10 +20,7 @@ impl Rate {
     /// Records a sample of the applied index.
     pub fn record(&self, now: Instant, applied: u64) {
         let mut samples = self.0.lock().expect("lock poisoned");
-        let is_old = |(at, _): &(Instant, u64)| now.duration_since(*at) > RATE_WINDOW;
-        while samples.front().is_some_and(is_old) {
-            samples.pop_front();
-        }
+        while samples.pop_front_if(|(at, _)| now.duration_since(*at) > RATE_WINDOW).is_some() {}
         samples.push_back((now, applied));
     }
 

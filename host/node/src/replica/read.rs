@@ -117,11 +117,6 @@ impl Replica {
         Ok(self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await?)
     }
 
-    /// Returns an index that covers every write acknowledged before this call. Leader only.
-    pub async fn read_index(&self) -> Result<u64, ReplicaError> {
-        Ok(self.leads().await?.index)
-    }
-
     /// Confirms that this replica was the leader at some point during the call. Returns an entry
     /// from its term that covers every write acknowledged before the call.
     pub async fn leads(&self) -> Result<LogId, ReplicaError> {
