@@ -66,9 +66,8 @@ impl Verifier {
 
     /// Stops the worker. The caller must cancel its work first (`Verifications::abort`).
     pub async fn stop(self) {
-        let Self { wake, worker } = self;
-        drop(wake);
-        if let Some(worker) = worker {
+        drop(self.wake);
+        if let Some(worker) = self.worker {
             worker.join().await;
         }
     }

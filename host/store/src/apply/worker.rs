@@ -119,14 +119,9 @@ impl ApplyWorker {
     /// Runs an inspection, then pauses apply until the caller releases it. The caller must limit
     /// the length of the pause.
     async fn hold(&mut self, inspection: HeldInspection) {
-        let mut opened = None;
-        let result = self.guarded(|worker| {
-            opened = inspection(&worker.state);
-            Ok(())
-        });
-        // Fails only if the replica has already failed.
-        let _: io::Result<()> = result;
-        if let Some(opened) = opened {
+        if self.shared.failed().is_none()
+            && let Some(opened) = inspection(&self.state)
+        {
             // Nothing is ever sent; dropping the gate is the signal.
             let _: Result<(), _> = opened.await;
         }
@@ -247,10 +242,7 @@ impl ApplyWorker {
 /// Sends the result to all waiters.
 fn answer(waiters: &mut Vec<CompletionSender>, result: &io::Result<()>) {
     for done in waiters.drain(..) {
-        let result = match result {
-            Ok(()) => Ok(()),
-            Err(error) => Err(io::Error::other(error.to_string())),
-        };
+        let result = result.as_ref().copied().map_err(|error| io::Error::other(error.to_string()));
         // The requester may have shut down in the meantime.
         let _: Result<(), io::Result<()>> = done.send(result);
     }

@@ -184,12 +184,11 @@ impl Flusher {
 
     /// Stops the worker and returns the file. The flusher must be idle.
     pub async fn stop(self) -> Option<SqliteState> {
-        let Self { file, tasks, worker, .. } = self;
-        drop(tasks);
-        if let Some(worker) = worker {
+        drop(self.tasks);
+        if let Some(worker) = self.worker {
             worker.join().await;
         }
-        file
+        self.file
     }
 }
 

@@ -11,7 +11,7 @@
 //! copying. The golden vectors below pin the format; if one fails, existing logs are no longer
 //! readable.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use openraft::EntryPayload;
 use openraft::impls::leader_id_adv::LeaderId;
 use snafu::{ResultExt, Snafu, ensure};
@@ -78,11 +78,7 @@ pub fn decode_entry(bytes: &Bytes) -> Result<RaftEntry, EntryError> {
     ensure!(bytes.len() >= HEAD_BYTES, LengthSnafu { bytes: bytes.len() });
     let (format, kind) = (bytes[0], bytes[1]);
     ensure!(format == FORMAT && kind <= MEMBERS, FormatSnafu { format, kind });
-    let number = |at: usize| {
-        let mut number = [0; 8];
-        number.copy_from_slice(&bytes[at..at + 8]);
-        u64::from_le_bytes(number)
-    };
+    let number = |at: usize| (&bytes[at..]).get_u64_le();
     let leader_id = LeaderId { term: number(2), node_id: number(10) };
     let payload = bytes.slice(HEAD_BYTES..);
     let payload = match kind {

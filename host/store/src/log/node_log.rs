@@ -105,7 +105,7 @@ impl Log {
 
     /// Returns the log of `shard`, empty if it has none yet.
     pub fn shard(&self, shard: ShardId) -> ShardLog {
-        ShardLog::new(self.handle.clone(), tail_of(&self.handle.shards, shard))
+        ShardLog { log: self.handle.clone(), tail: tail_of(&self.handle.shards, shard) }
     }
 
     /// Returns the node's I/O throttle, which the log shares with every state machine.

@@ -20,8 +20,6 @@ use crate::types::{RaftEntry, TypeConfig, Vote};
 
 type LeaderId = alias::LeaderIdOf<TypeConfig>;
 type LeaderReadError = LeaderBoundedStreamError<TypeConfig>;
-/// A chunk of entries, and the range that follows.
-type Chunk = (Vec<RaftEntry>, Range<u64>);
 
 impl RaftLogReader<TypeConfig> for ShardLog {
     async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<RaftEntry>>
@@ -46,7 +44,7 @@ impl RaftLogReader<TypeConfig> for ShardLog {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        self.stream(half_open(&range)).boxed()
+        self.stream(half_open(&range), |_| Ok(()))
     }
 
     async fn leader_bounded_stream<RB>(
@@ -57,15 +55,7 @@ impl RaftLogReader<TypeConfig> for ShardLog {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let reader = self.clone();
-        let chunks = stream::try_unfold(half_open(&range), move |range| {
-            let chunk = reader.read_as_leader(leader, range);
-            std::future::ready(chunk.map(|chunk| {
-                let (chunk, rest) = chunk?;
-                Some((stream::iter(chunk.into_iter().map(Ok)), rest))
-            }))
-        });
-        chunks.try_flatten().boxed()
+        self.stream(half_open(&range), move |log| log.check_leader(leader))
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -118,21 +108,6 @@ impl ShardLog {
         Err(io::Error::other("the log is closed"))
     }
 
-    /// Returns a chunk of `range` and the remaining range, provided that `leader` is the leader
-    /// both before and after the read.
-    fn read_as_leader(
-        &self,
-        leader: LeaderId,
-        range: Range<u64>,
-    ) -> Result<Option<Chunk>, LeaderReadError> {
-        self.check_leader(leader)?;
-        let chunk = self.read(range.clone(), LOG_CHUNK_ENTRIES_MAX, LOG_CHUNK_BYTES_MAX)?;
-        self.check_leader(leader)?;
-        let Some(last) = chunk.last() else { return Ok(None) };
-        let rest = last.log_id.index + 1..range.end;
-        Ok(Some((chunk, rest)))
-    }
-
     fn check_leader(&self, leader: LeaderId) -> Result<(), LeaderReadError> {
         let vote = lock(&self.tail.memory).vote;
         if vote.is_some_and(|vote| vote.leader_id == leader && vote.committed) {
@@ -142,20 +117,23 @@ impl ShardLog {
         }
     }
 
-    /// Streams the entries of `range`, reading a bounded chunk at a time.
-    fn stream(
+    /// Streams `range` a chunk at a time. `check` must pass both before and after each read.
+    fn stream<E: From<io::Error> + Send + 'static>(
         &self,
         range: Range<u64>,
-    ) -> impl Stream<Item = io::Result<RaftEntry>> + Send + use<> {
+        check: impl Fn(&Self) -> Result<(), E> + Send + 'static,
+    ) -> stream::BoxStream<'static, Result<RaftEntry, E>> {
         let log = self.clone();
-        let chunks = stream::try_unfold(range, move |range| {
-            let chunk = log.read(range.clone(), LOG_CHUNK_ENTRIES_MAX, LOG_CHUNK_BYTES_MAX);
-            std::future::ready(chunk.map(|chunk| {
-                let next = chunk.last()?.log_id.index + 1;
-                Some((stream::iter(chunk.into_iter().map(Ok)), next..range.end))
-            }))
-        });
-        chunks.try_flatten()
+        let read = move |range: Range<u64>| -> Result<_, E> {
+            check(&log)?;
+            let chunk = log.read(range.clone(), LOG_CHUNK_ENTRIES_MAX, LOG_CHUNK_BYTES_MAX)?;
+            check(&log)?;
+            let rest = chunk.last().map(|last| last.log_id.index + 1..range.end);
+            Ok(rest.map(|rest| (stream::iter(chunk.into_iter().map(Ok)), rest)))
+        };
+        stream::try_unfold(range, move |range| std::future::ready(read(range)))
+            .try_flatten()
+            .boxed()
     }
 }
 

@@ -65,11 +65,6 @@ impl LogHandle {
 }
 
 impl ShardLog {
-    /// Creates a handle to the log for `tail`'s shard.
-    pub(super) fn new(log: Arc<LogHandle>, tail: ShardTail) -> Self {
-        Self { log, tail }
-    }
-
     /// Returns the last purged entry.
     pub fn purged(&self) -> Option<LogId> {
         lock(&self.tail.memory).purged

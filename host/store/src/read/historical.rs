@@ -101,11 +101,7 @@ impl StateReader {
             return Ok(Err(HistoryRefusal::Compacted(log)));
         }
         let header = Header { revision: after, clock: time, prepared: 0, ..present };
-        let historical = |refusal: Option<HistoryRefusal>, records| match refusal {
-            Some(refusal) => Err(refusal),
-            None => Ok(view.with(records, header)),
-        };
-        Ok(historical(undone.refusal, undone.records))
+        Ok(undone.refusal.map_or_else(|| Ok(view.with(undone.records, header)), Err))
     }
 
     /// Returns a revision's timestamp. The inner error reports the horizon if it was compacted.

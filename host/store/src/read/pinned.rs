@@ -17,7 +17,7 @@ use std::sync::Mutex;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::state::{Header, Resident, State};
 use aspen_core::view::{HostError, View};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use super::reader::StateReader;
 use crate::buffer::OverlayView;
@@ -67,7 +67,6 @@ impl StateReader {
         &self,
         refuse: impl FnOnce(&Resident) -> Option<E> + Send + 'static,
     ) -> Result<Result<(PinnedView, Gate), E>, HostError> {
-        let stopped = || HostError::new("pinning a view", "the replica has stopped");
         let (done, answer) = oneshot::channel();
         let reader = self.clone();
         let inspection: HeldInspection = Box::new(move |state| {
@@ -80,10 +79,8 @@ impl StateReader {
             let _ = done.send(pinned);
             (!is_injected(Bug::OpenGate)).then_some(opened)
         });
-        let requests: mpsc::Sender<_> = self.requests.upgrade().ok_or_else(stopped)?;
-        requests.send(ApplyRequest::Hold(inspection)).await.map_err(|_| stopped())?;
-        drop(requests);
-        answer.await.map_err(|_| stopped())?
+        self.send(ApplyRequest::Hold(inspection)).await;
+        answer.await.map_err(|_| HostError::new("pinning a view", "the replica has stopped"))?
     }
 
     pub(super) fn pin_now(&self) -> Result<PinnedView, HostError> {

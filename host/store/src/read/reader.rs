@@ -67,16 +67,23 @@ impl StateReader {
         &self,
         read: impl FnOnce(&dyn View, &Resident, Header) -> Result<R, HostError> + Send + 'static,
     ) -> Result<R, HostError> {
-        let stopped = || HostError::new("inspecting the state", "the replica has stopped");
         let (done, answer) = oneshot::channel();
         let inspection = Box::new(move |state: &BufferedState| {
             // The caller may have given up waiting.
             let _ = done.send(read(state, state.resident(), state.header()));
         });
-        let requests = self.requests.upgrade().ok_or_else(stopped)?;
-        requests.send(ApplyRequest::Inspect(inspection)).await.map_err(|_| stopped())?;
-        drop(requests);
-        answer.await.map_err(|_| stopped())?
+        self.send(ApplyRequest::Inspect(inspection)).await;
+        answer
+            .await
+            .map_err(|_| HostError::new("inspecting the state", "the replica has stopped"))?
+    }
+
+    /// Sends a request to the apply worker. If the worker has stopped, the request is dropped,
+    /// which closes its reply channel.
+    pub(super) async fn send(&self, request: ApplyRequest) {
+        if let Some(requests) = self.requests.upgrade() {
+            let _ = requests.send(request).await;
+        }
     }
 
     /// Notifies `observer` of every subsequent call. Only the first observer is registered.
@@ -139,10 +146,8 @@ impl StateReader {
             [|done| ApplyRequest::Flush { done }, |done| ApplyRequest::Vacuum { done }];
         for request in requests {
             let (done, answer) = oneshot::channel();
-            let Some(worker) = self.requests.upgrade() else { return };
             // The replica records any failure itself.
-            let _ = worker.send(request(done)).await;
-            drop(worker);
+            self.send(request(done)).await;
             let _ = answer.await;
         }
     }

@@ -32,11 +32,6 @@ pub fn record_sum(key: &[u8], record: &Record) -> i64 {
     sum(&[key, value.as_bytes()], &numbers)
 }
 
-/// Returns the checksum of an alias's row.
-pub fn alias_sum(name: &str, bytes: &[u8]) -> i64 {
-    sum(&[name.as_bytes(), bytes], &[])
-}
-
 /// Compares the checksum stored in column `at` with `sum`.
 pub fn compare(row: &Row<'_>, at: usize, sum: &i64) -> Result<(), rusqlite::Error> {
     if row.get::<_, i64>(at)? == *sum { Ok(()) } else { Err(corrupt(at, SumError)) }

@@ -15,7 +15,7 @@ use crate::error::{StoreError, chain};
 #[snafu(visibility(pub(super)))]
 pub enum StateFileError {
     /// SQLite returned an error.
-    #[snafu(display("{source}"))]
+    #[snafu(display("{source}"), context(false))]
     Sqlite { source: rusqlite::Error },
     /// A change log segment could not be read or written.
     #[snafu(display("{}", chain(error)))]
@@ -34,12 +34,6 @@ pub enum StateFileError {
     /// A different version of Aspen wrote a row.
     #[snafu(display("{source}: {FORMAT_REMEDY}"))]
     RowFormat { source: CodecError },
-}
-
-impl From<rusqlite::Error> for StateFileError {
-    fn from(source: rusqlite::Error) -> Self {
-        Self::Sqlite { source }
-    }
 }
 
 impl From<StoreError> for StateFileError {

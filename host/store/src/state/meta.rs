@@ -6,10 +6,10 @@ use aspen_core::state::Header;
 use rusqlite::{Connection, OptionalExtension, Row};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use snafu::ResultExt;
 
 use super::checksum::{compare, sum};
-use super::error::{SqliteSnafu, StateFileError};
+use super::error::StateFileError;
+use super::records::write_row;
 use crate::error::Identity;
 use crate::types::LogId;
 
@@ -57,9 +57,5 @@ pub fn get<T: DeserializeOwned>(db: &Connection, name: &'static str) -> Result<T
 
 /// Writes a row.
 pub fn put<T: Serialize>(db: &Connection, name: &str, value: &T) -> Result<(), StateFileError> {
-    let mut statement = db.prepare_cached("INSERT OR REPLACE INTO meta VALUES (?1, ?2, ?3)")?;
-    let value = aspen_core::codec::encode(value);
-    let sum = sum(&[name.as_bytes(), &value], &[]);
-    statement.execute((name, &value[..], sum)).context(SqliteSnafu)?;
-    Ok(())
+    Ok(write_row(db, "meta", "name", name, Some(aspen_core::codec::encode(value)))?)
 }

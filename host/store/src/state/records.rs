@@ -4,14 +4,13 @@
 //! the enclosing transaction (`sqlite_state.rs`) and memory-resident rows (`resident_store.rs`).
 //! `view.rs` reads these rows.
 
-use aspen_core::codec::encode;
-use aspen_core::ids::{ComponentHash, Name};
+use aspen_core::ids::ComponentHash;
 use aspen_core::key::Key;
-use aspen_core::view::{Alias, Record};
+use aspen_core::view::Record;
 use bytes::Bytes;
-use rusqlite::Connection;
+use rusqlite::{Connection, ToSql};
 
-use super::checksum::{alias_sum, record_sum};
+use super::checksum::{record_sum, sum};
 use crate::limits::{FLUSH_CHARGE_BYTES, INLINE_BYTES_MAX};
 use crate::throttle::IoThrottle;
 
@@ -85,22 +84,24 @@ pub fn write_component(
     written.map(|_| ())
 }
 
-/// Stores an alias, or removes it.
-pub fn write_alias(
+/// Stores or deletes a row of a table whose columns are an id, a blob and their checksum. `column`
+/// is the name of the first.
+pub fn write_row(
     db: &Connection,
-    name: &Name,
-    alias: Option<&Alias>,
+    table: &str,
+    column: &str,
+    id: impl ToSql + AsRef<[u8]>,
+    row: Option<Bytes>,
 ) -> Result<(), rusqlite::Error> {
-    let written = match alias {
-        Some(alias) => {
-            let (sql, row) = ("INSERT OR REPLACE INTO alias VALUES (?1, ?2, ?3)", encode(alias));
-            let sum = alias_sum(name.as_str(), &row);
-            db.prepare_cached(sql)?.execute((name.as_str(), &row[..], sum))
+    match row {
+        Some(row) => {
+            let sql = format!("INSERT OR REPLACE INTO {table} VALUES (?1, ?2, ?3)");
+            db.prepare_cached(&sql)?.execute((&id, &row[..], sum(&[id.as_ref(), &row], &[])))?
         }
         None => {
-            let sql = "DELETE FROM alias WHERE name = ?1";
-            db.prepare_cached(sql)?.execute([name.as_str()])
+            let sql = format!("DELETE FROM {table} WHERE {column} = ?1");
+            db.prepare_cached(&sql)?.execute([&id])?
         }
     };
-    written.map(|_| ())
+    Ok(())
 }

@@ -22,6 +22,7 @@ use serde::de::DeserializeOwned;
 use super::checksum::{compare, corrupt, number, sum};
 use super::error::StateFileError;
 use super::meta::{self, CHANGE_LOG, HORIZON};
+use super::records::write_row;
 use super::session_store::SessionStore;
 use super::view::SqliteView;
 
@@ -90,20 +91,22 @@ impl ResidentStore {
                 }
             };
         }
-        for change in locks {
-            store_lock(db, change)?;
+        for LockChange { txn, prepared, decision } in locks {
+            let txn = encode(txn);
+            write_row(db, "prepared", "txn", &*txn, prepared.as_deref().map(encode))?;
+            write_row(db, "decision", "txn", &*txn, decision.as_ref().map(encode))?;
         }
-        for change in schedules {
-            store_schedule(db, change)?;
+        for ScheduleChange { name, schedule } in schedules {
+            write_row(db, "schedule", "name", name.as_str(), schedule.as_ref().map(encode))?;
         }
         for UploadChange { upload, staged } in &changes.uploads {
-            store_row(db, "upload", "id", &encode(upload), staged.as_ref().map(encode))?;
+            write_row(db, "upload", "id", &*encode(upload), staged.as_ref().map(encode))?;
         }
         for (prefix, quota) in &changes.quotas {
-            store_row(db, "quota", "prefix", &encode(prefix), quota.as_ref().map(encode))?;
+            write_row(db, "quota", "prefix", &*encode(prefix), quota.as_ref().map(encode))?;
         }
         for (row, change) in &changes.catalog_log {
-            store_row(db, "catalog", "id", &encode(row), change.as_ref().map(encode))?;
+            write_row(db, "catalog", "id", &*encode(row), change.as_ref().map(encode))?;
         }
         if let Some(change_log) = &changes.change_log {
             meta::put(db, CHANGE_LOG, change_log)?;
@@ -172,41 +175,6 @@ fn load_leases(db: &Connection) -> Result<Leases, StateFileError> {
     Ok(leases)
 }
 
-/// Writes the rows for one cross-shard transaction attempt to both transaction tables.
-fn store_lock(db: &Connection, change: &LockChange) -> Result<(), rusqlite::Error> {
-    let LockChange { txn, prepared, decision } = change;
-    let txn = encode(txn);
-    let rows = [
-        ("prepared", prepared.as_ref().map(|prepared| encode(&**prepared))),
-        ("decision", decision.as_ref().map(encode)),
-    ];
-    for (table, row) in rows {
-        store_row(db, table, "txn", &txn, row)?;
-    }
-    Ok(())
-}
-
-/// Writes a row to a table that maps encoded ids to encoded values. `None` deletes the row.
-fn store_row(
-    db: &Connection,
-    table: &str,
-    column: &str,
-    id: &[u8],
-    row: Option<Bytes>,
-) -> Result<(), rusqlite::Error> {
-    match row {
-        Some(row) => {
-            let sql = format!("INSERT OR REPLACE INTO {table} VALUES (?1, ?2, ?3)");
-            db.prepare_cached(&sql)?.execute((id, &row[..], sum(&[id, &row], &[])))?
-        }
-        None => {
-            let sql = format!("DELETE FROM {table} WHERE {column} = ?1");
-            db.prepare_cached(&sql)?.execute([id])?
-        }
-    };
-    Ok(())
-}
-
 fn load_locks(db: &Connection) -> Result<Locks, StateFileError> {
     let mut locks = Locks::default();
     load_of(db, "prepared", "txn", |txn, prepared| {
@@ -234,20 +202,6 @@ fn load_of<I: DeserializeOwned, T: DeserializeOwned>(
             _ => return Err(StateFileError::Content { what: table }),
         }
     }
-    Ok(())
-}
-
-fn store_schedule(db: &Connection, change: &ScheduleChange) -> Result<(), rusqlite::Error> {
-    let name = change.name.as_str();
-    match &change.schedule {
-        Some(schedule) => {
-            let row = encode(schedule);
-            let sum = sum(&[name.as_bytes(), &row], &[]);
-            let sql = "INSERT OR REPLACE INTO schedule VALUES (?1, ?2, ?3)";
-            db.prepare_cached(sql)?.execute((name, &row[..], sum))?
-        }
-        None => db.prepare_cached("DELETE FROM schedule WHERE name = ?1")?.execute([name])?,
-    };
     Ok(())
 }
 

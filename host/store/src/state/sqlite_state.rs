@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
+use aspen_core::codec::encode;
 use aspen_core::ids::Timestamp;
 use aspen_core::key::KeyRange;
 use aspen_core::state::{ChangeLogStatus, Resident, ResidentChanges};
@@ -251,7 +252,8 @@ impl SqliteState {
                 records::write_component(&self.db, hash, bytes.as_ref())?;
             }
             for (name, alias) in &memtable.aliases {
-                records::write_alias(&self.db, name, alias.as_deref())?;
+                let row = alias.as_deref().map(encode);
+                records::write_row(&self.db, "alias", "name", name.as_str(), row)?;
             }
         }
         self.resident_store.store(&self.db, resident)?;

@@ -10,10 +10,9 @@ use aspen_core::ids::{ComponentHash, LeaseId, Name, Revision, Version};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::view::{Alias, Components, HostError, Record, View};
 use bytes::Bytes;
-use rusqlite::types::ValueRef;
 use rusqlite::{Connection, OptionalExtension, Row};
 
-use super::checksum::{alias_sum, compare, corrupt, number, record_sum};
+use super::checksum::{compare, corrupt, number, record_sum, sum};
 
 const GET: &str = "SELECT key, value, version, create_revision, mod_revision, lease, sum FROM \
     record WHERE key = ?1";
@@ -128,7 +127,7 @@ impl Components for SqliteView<'_> {
 
 /// Verifies and decodes a row returned by [`GET`] or [`SCANS`], excluding its key.
 fn record(row: &Row<'_>) -> RowResult<Record> {
-    let value = blob(row.get_ref(1)?)?;
+    let value = row.get_ref(1)?.as_blob()?;
     let record = Record {
         value: Value::new(value).map_err(|error| corrupt(1, error))?,
         version: Version::new(number(row, 2)?),
@@ -140,13 +139,9 @@ fn record(row: &Row<'_>) -> RowResult<Record> {
     Ok(record)
 }
 
-fn blob(value: ValueRef<'_>) -> RowResult<&[u8]> {
-    Ok(value.as_blob()?)
-}
-
 fn alias(row: &Row<'_>) -> RowResult<(Name, Arc<Alias>)> {
     let (name, bytes): (String, Vec<u8>) = (row.get(0)?, row.get(1)?);
-    compare(row, 2, &alias_sum(&name, &bytes))?;
+    compare(row, 2, &sum(&[name.as_bytes(), &bytes], &[]))?;
     let alias = decode(&bytes).map_err(|error| corrupt(1, error))?;
     Ok((Name::new(name).map_err(|error| corrupt(0, error))?, Arc::new(alias)))
 }
