@@ -102,7 +102,8 @@ fn state() -> Result<Model, Failure> {
         let (value, version) = (Value::new(value)?, Version::new(1));
         let lease = LeaseId::NONE;
         let record = Record { value, version, create_revision: one, mod_revision: one, lease };
-        Ok(model.set(&Key::try_from(key.as_str())?, record)?)
+        model.set(&Key::try_from(key.as_str())?, record);
+        Ok(())
     };
     for at in 0..KEYS {
         set(format!("n/{at:06}"), vec![b'x'; 16])?;
@@ -122,7 +123,7 @@ fn one(
     let component = wat::parse_str(&attack.text).map_err(|error| format!("{name}: {error}"))?;
     let component = Bytes::from(component);
     let hash = ComponentHash::of(&component);
-    model.set_component(&hash, &component)?;
+    model.set_component(&hash, &component);
     let args = encode_vals(&attack.args.map_or(vec![], |arg| vec![arg]) as &[Val])?;
     let input = CallInput {
         component: hash,

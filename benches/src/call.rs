@@ -47,14 +47,14 @@ fn shard(bank: &Bytes) -> Result<(WasmFunctions, Model, ComponentHash), Failure>
     let functions = WasmFunctions::new(Default::default())?;
     let mut model = Model::new();
     let component = ComponentHash::of(bank);
-    model.set_component(&component, bank)?;
+    model.set_component(&component, bank);
     let one = Revision::new(1);
     for n in 0..ACCOUNTS {
         let value = Value::new((1u64 << 40).to_le_bytes())?;
         let version = Version::new(1);
         let lease = LeaseId::NONE;
         let record = Record { value, version, create_revision: one, mod_revision: one, lease };
-        model.set(&account(n)?, record)?;
+        model.set(&account(n)?, record);
     }
     Ok((functions, model, component))
 }

@@ -79,7 +79,7 @@ pub fn apply<S: State>(
     resident.change_log.forget(header.clock);
     resident.catalog_log.expire(resident.change_log.status().retention, header.clock);
     expire_leases(state, shard, header.clock)?;
-    uploads::expire(state, header.clock)?;
+    uploads::expire(state, header.clock);
 
     let known = match &entry.request {
         Some(request) => state.resident().sessions.status(request, &entry.caller),
@@ -138,7 +138,7 @@ fn run<S: State>(
         Command::Upload(upload) => Ok(components::upload(state, functions, deploy, upload)?.into()),
         Command::Tick => quotas::count(state).map(|_| Outcome::Ticked.into()),
         Command::RunSchedule(run) => schedules::run(state, functions, context, run),
-        Command::Release { owner, leases } => Ok(release(state, context, *owner, *leases)?.into()),
+        Command::Release { owner, leases } => Ok(release(state, context, *owner, *leases).into()),
         Command::SetQuota { prefix, limit } => Ok(quotas::set(state, prefix, *limit)?.into()),
         // These commands have already taken effect or are handled by the replica.
         Command::Verify | Command::Resume { .. } | Command::Noop => Ok(Outcome::Ticked.into()),
@@ -211,23 +211,18 @@ fn retain<S: State>(state: &mut S, context: &Context, retention: Retention) -> O
     Outcome::Retained
 }
 
-fn release<S: State>(
-    state: &mut S,
-    context: &Context,
-    owner: Owner,
-    leases: bool,
-) -> Result<Outcome, HostError> {
+fn release<S: State>(state: &mut S, context: &Context, owner: Owner, leases: bool) -> Outcome {
     // The admin owner also holds all resources allocated before the access list was created.
     if owner.is_admin() {
-        return Ok(Outcome::Released);
+        return Outcome::Released;
     }
     state.resident_mut().sessions.release(owner);
     if leases {
         state.resident_mut().leases.release(owner, context.time);
     }
     schedules::release(state, owner);
-    uploads::release(state, owner)?;
-    Ok(Outcome::Released)
+    uploads::release(state, owner);
+    Outcome::Released
 }
 
 fn open_session<S: State>(state: &mut S, context: &Context) -> Outcome {

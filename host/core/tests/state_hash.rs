@@ -73,7 +73,7 @@ fn hash_is_pinned() {
         mod_revision: Revision::new(3),
         lease: aspen_core::ids::LeaseId::new(4),
     };
-    model.set(&key("k"), record).unwrap();
+    model.set(&key("k"), record);
     let header =
         aspen_core::state::Header { profile: aspen_core::ids::ProfileId::new(2), ..model.header() };
     let hashed = hash_state(&model, model.resident(), &header, &|_| true);
@@ -98,15 +98,15 @@ fn hash_covers_every_field_of_a_record() {
         let mut model = shard.model.clone();
         let mut record = model.get(&key("b")).unwrap().unwrap();
         change(&mut record);
-        model.set(&key("b"), record).unwrap();
+        model.set(&key("b"), record);
         assert_ne!(hash_with(&model, model.resident(), &shard).hash, whole.hash);
     }
     // Remove a record, then store it under a different key.
     let mut model = shard.model.clone();
     let record = model.get(&key("b")).unwrap().unwrap();
-    model.remove(&key("b")).unwrap();
+    model.remove(&key("b"));
     assert_ne!(hash_with(&model, model.resident(), &shard).hash, whole.hash);
-    model.set(&key("bb"), record).unwrap();
+    model.set(&key("bb"), record);
     assert_ne!(hash_with(&model, model.resident(), &shard).hash, whole.hash);
 }
 
@@ -116,7 +116,7 @@ fn hash_covers_names_and_in_memory_state() {
     let whole = hash(&shard);
     let mut model = shard.model.clone();
     let (name, _) = model.aliases().unwrap().remove(0);
-    model.remove_alias(&name).unwrap();
+    model.remove_alias(&name);
     assert_ne!(hash_with(&model, model.resident(), &shard).hash, whole.hash);
     let parts: [fn(&mut Resident); 5] = [
         |resident| resident.sessions = Default::default(),
@@ -162,7 +162,7 @@ fn missing_component_is_a_fault() {
     let shard = filled();
     let mut model = shard.model.clone();
     let (_, alias) = model.aliases().unwrap().remove(0);
-    model.remove_component(&alias.now().component).unwrap();
+    model.remove_component(&alias.now().component);
     let fault = hash_state(&model, model.resident(), &shard.model.header(), &|_| true).unwrap_err();
     assert_eq!(fault.what, "hashing a component");
 }

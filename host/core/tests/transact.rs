@@ -232,7 +232,7 @@ fn range_read_that_cannot_be_validated_is_rejected() {
 fn read_set_is_always_validated() {
     let shard = Shard::new();
     let check = |reads: Vec<Read>| {
-        let (view, resident) = (shard.model.view(), shard.model.resident());
+        let (view, resident) = (&shard.model, shard.model.resident());
         aspen_core::apply::check_reads(view, resident, &shard.model.header(), &reads).unwrap()
     };
     // An inverted range must be rejected before any lookup.

@@ -111,7 +111,7 @@ impl Replay {
     /// Reads the state.
     pub fn read<R>(&mut self, read: impl FnOnce(&dyn View, &Resident) -> R) -> io::Result<R> {
         self.state.begin();
-        let found = read(self.state.view(), self.state.resident());
+        let found = read(&self.state, self.state.resident());
         self.state.commit().map_err(|fault| io::Error::other(chain(&fault)))?;
         Ok(found)
     }

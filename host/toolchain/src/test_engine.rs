@@ -309,7 +309,7 @@ fn load(records: &[WireRecord]) -> Result<Model, Error> {
             mod_revision: Revision::new(wire.mod_revision.parse()?),
             lease: LeaseId::NONE,
         };
-        model.set(&Key::new(unhex(&wire.key)?)?, record)?;
+        model.set(&Key::new(unhex(&wire.key)?)?, record);
     }
     Ok(model)
 }

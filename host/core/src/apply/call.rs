@@ -41,7 +41,7 @@ pub fn run<S: State>(
         Ok(_) => {}
     }
     let locks = &state.resident().locks;
-    let called = evaluate(state.view(), locks, functions, context, revision.next(), call)?;
+    let called = evaluate(state, locks, functions, context, revision.next(), call)?;
     let (component, mut result) = match called {
         Ok(called) => called,
         Err(refusal) => return Ok(refusal.into()),

@@ -101,7 +101,7 @@ pub fn store<S: State>(
         header.components += 1;
         header.large_components += u64::from(bytes.len() > COMPONENT_BYTES_MAX);
         state.set_header(header);
-        state.set_component(&component, bytes)?;
+        state.set_component(&component, bytes);
     }
     set(state, deploy, name, component)?;
     functions.prepare(&component, bytes);
@@ -170,7 +170,7 @@ pub fn remove<S: State>(state: &mut S, name: &Name) -> Result<Outcome, HostError
         return Ok(Outcome::NameRemoved { existed: false, components: 0 });
     };
     state.log_catalog(CatalogItem::Alias(name.clone(), Some(Alias::clone(&alias))));
-    state.remove_alias(name)?;
+    state.remove_alias(name);
     let components = sweep(state, alias.components().copied().collect())?;
     Ok(Outcome::NameRemoved { existed: true, components })
 }
@@ -303,7 +303,7 @@ fn replace<S: State>(
     let gone = before.into_iter().flat_map(Alias::components);
     let gone: BTreeSet<_> = gone.filter(|component| !alias.mentions(component)).copied().collect();
     state.log_catalog(CatalogItem::Alias(name.clone(), before.cloned()));
-    state.set_alias(name, Arc::new(alias))?;
+    state.set_alias(name, Arc::new(alias));
     if !gone.is_empty() {
         sweep(state, gone)?;
     }
@@ -324,10 +324,9 @@ fn sweep<S: State>(
     let mut header = state.header();
     for component in &components {
         if header.large_components > 0 {
-            let bytes = state.component(component)?.map_or(0, |bytes| bytes.len());
-            header.large_components -= u64::from(bytes > COMPONENT_BYTES_MAX);
+            header.large_components -= u64::from(is_stored_large(state, component)?);
         }
-        state.remove_component(component)?;
+        state.remove_component(component);
     }
     header.components -= components.len() as u64;
     state.set_header(header);

@@ -32,8 +32,8 @@ pub fn set<S: State>(
         (Some(limit), Some(quota)) => quotas.set(Quota { limit, ..quota }),
         (Some(limit), None) if quotas.has_capacity() => {
             let (used, cursor) = (Amount::default(), Some(prefix.prefix_range().start));
-            let quota = Quota { prefix: prefix.to_prefix(), limit, used, cursor }
-                .count_next(state.view())?;
+            let quota =
+                Quota { prefix: prefix.to_prefix(), limit, used, cursor }.count_next(state)?;
             state.resident_mut().quotas.set(quota);
         }
         (Some(_), None) => return Ok(Outcome::Refused(Refusal::TooManyQuotas)),
@@ -45,7 +45,7 @@ pub fn set<S: State>(
 /// Counts the next batch of existing keys for a newly created quota, if any.
 pub fn count<S: State>(state: &mut S) -> Result<(), HostError> {
     if let Some(quota) = state.resident().quotas.first_uncounted() {
-        let quota = quota.count_next(state.view())?;
+        let quota = quota.count_next(state)?;
         state.resident_mut().quotas.set(quota);
     }
     Ok(())

@@ -41,7 +41,7 @@ pub fn restore<S: State>(
             continue;
         }
         digest.bytes(key.as_bytes()).bytes(record.value.as_bytes()).number(record.version.get());
-        state.set(key, record.clone())?;
+        state.set(key, record.clone());
         header.keys += 1;
         state.resident_mut().quotas.record(key, None, Some(&record.value));
         if record.lease != LeaseId::NONE {

@@ -46,7 +46,7 @@ pub fn part<S: State>(
     }
     let row = upload_row(&upload, *offset, bytes);
     let hash = ComponentHash::of(&row);
-    state.set_component(&hash, &row)?;
+    state.set_component(&hash, &row);
     let uploads = &mut state.resident_mut().uploads;
     let there = uploads.add(upload, context.owner, total, hash, bytes.len() as u64);
     uploads.touch(&upload, context.time);
@@ -65,15 +65,15 @@ pub fn finish<S: State>(
     let upload = (deploy.context.caller, component);
     let incomplete = Ok(Outcome::Refused(Refusal::UploadIncomplete));
     if components::exists(state, &component)? {
-        remove(state, &upload)?;
+        remove(state, &upload);
         return components::point(state, deploy, name, component, None);
     }
     let staged = state.resident().uploads.get(&upload);
     let Some(staged) = staged.filter(|staged| staged.is_whole()).cloned() else {
         return incomplete;
     };
-    let whole = staged.assemble(state.view())?;
-    remove(state, &upload)?;
+    let whole = staged.assemble(state)?;
+    remove(state, &upload);
     let whole = whole
         .ok_or_else(|| HostError::new("assembling a multipart upload", "a part is missing"))?;
     if ComponentHash::of(&whole) != component {
@@ -94,24 +94,22 @@ pub fn finish<S: State>(
 }
 
 /// Aborts an owner's uploads.
-pub fn release<S: State>(state: &mut S, owner: Owner) -> Result<(), HostError> {
+pub fn release<S: State>(state: &mut S, owner: Owner) {
     let owned = state.resident().uploads.iter().filter(|(_, staged)| staged.owner == owner);
     let owned: Vec<UploadId> = owned.map(|(upload, _)| *upload).collect();
-    owned.iter().try_for_each(|upload| remove(state, upload))
+    owned.iter().for_each(|upload| remove(state, upload));
 }
 
 /// Aborts uploads that have been idle for too long.
-pub fn expire<S: State>(state: &mut S, now: Timestamp) -> Result<(), HostError> {
+pub fn expire<S: State>(state: &mut S, now: Timestamp) {
     while let Some(upload) = state.resident().uploads.first_due(now) {
-        remove(state, &upload)?;
+        remove(state, &upload);
     }
-    Ok(())
 }
 
 /// Removes an upload and its parts.
-fn remove<S: State>(state: &mut S, upload: &UploadId) -> Result<(), HostError> {
+fn remove<S: State>(state: &mut S, upload: &UploadId) {
     for part in state.resident_mut().uploads.remove(upload) {
-        state.remove_component(&part)?;
+        state.remove_component(&part);
     }
-    Ok(())
 }

@@ -112,20 +112,17 @@ impl<'a, S: State> Writer<'a, S> {
     /// Performs one write. Returns the new version for a set or an expire, the removed version for
     /// a delete, or 0 if the key was absent.
     pub fn write(&mut self, write: &WriteOp) -> Result<Version, HostError> {
-        match write {
-            WriteOp::Set { key, value, expiry } => {
-                let before = self.state.get(key)?;
+        let key = write.key();
+        Ok(match (write, self.state.get(key)?) {
+            (WriteOp::Set { value, expiry, .. }, before) => {
                 self.set(key, value.clone(), before, *expiry, true)
             }
-            WriteOp::Expire { key, expiry } => match self.state.get(key)? {
-                Some(before) => self.set(key, before.value.clone(), Some(before), *expiry, false),
-                None => Ok(Version::ABSENT),
-            },
-            WriteOp::Delete { key } => match self.state.get(key)? {
-                Some(before) => self.remove(key, &before),
-                None => Ok(Version::ABSENT),
-            },
-        }
+            (WriteOp::Expire { expiry, .. }, Some(before)) => {
+                self.set(key, before.value.clone(), Some(before), *expiry, false)
+            }
+            (WriteOp::Delete { .. }, Some(before)) => self.remove(key, &before),
+            (WriteOp::Expire { .. } | WriteOp::Delete { .. }, None) => Version::ABSENT,
+        })
     }
 
     /// Writes `value`. `is_new` is false if the key keeps its existing value.
@@ -136,7 +133,7 @@ impl<'a, S: State> Writer<'a, S> {
         before: Option<Record>,
         expiry: Expiry,
         is_new: bool,
-    ) -> Result<Version, HostError> {
+    ) -> Version {
         let held = before.as_ref().map_or(LeaseId::NONE, |record| record.lease);
         let lease = self.attach(key, held, expiry);
         let record = Record::written(before.as_ref(), value, self.revision, lease);
@@ -150,28 +147,28 @@ impl<'a, S: State> Writer<'a, S> {
         }
         let value_before = before.as_ref().map(|before| &before.value);
         self.state.resident_mut().quotas.record(key, value_before, Some(&record.value));
-        self.state.set(key, record)?;
+        self.state.set(key, record);
         if before.is_none() {
             self.header.keys += 1;
             self.state.resident_mut().tombstones.raise(key);
         }
         self.changed = true;
-        Ok(version)
+        version
     }
 
-    fn remove(&mut self, key: &Key, before: &Record) -> Result<Version, HostError> {
+    fn remove(&mut self, key: &Key, before: &Record) -> Version {
         self.digest.number(0).bytes(key.as_bytes());
         if let Some(changes) = &mut self.changes {
             changes.add(key, Some(before), None);
         }
-        self.state.remove(key)?;
+        self.state.remove(key);
         self.header.keys -= 1;
         let resident = self.state.resident_mut();
         resident.quotas.record(key, Some(&before.value), None);
         resident.tombstones.record(key, self.revision);
         resident.leases.detach(before.lease, key);
         self.changed = true;
-        Ok(before.version)
+        before.version
     }
 
     /// Moves a key from its current lease to the one given by `expiry`, and returns that lease.
@@ -218,7 +215,7 @@ impl<'a, S: State> Writer<'a, S> {
         let keys = self.state.resident_mut().leases.end(lease);
         for key in &keys {
             let before = self.state.get(key)?.expect("every key attached to a lease exists");
-            self.remove(key, &before)?;
+            self.remove(key, &before);
         }
         Ok(keys.len() as u64)
     }

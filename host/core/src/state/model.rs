@@ -108,34 +108,28 @@ impl Components for Model {
 }
 
 impl State for Model {
-    fn set(&mut self, key: &Key, record: Record) -> Result<(), HostError> {
+    fn set(&mut self, key: &Key, record: Record) {
         self.records.insert(key.clone(), record);
-        Ok(())
     }
 
-    fn remove(&mut self, key: &Key) -> Result<(), HostError> {
+    fn remove(&mut self, key: &Key) {
         assert!(self.records.remove(key).is_some(), "only present keys are removed");
-        Ok(())
     }
 
-    fn set_component(&mut self, hash: &ComponentHash, bytes: &Bytes) -> Result<(), HostError> {
+    fn set_component(&mut self, hash: &ComponentHash, bytes: &Bytes) {
         self.components.insert(*hash, bytes.clone());
-        Ok(())
     }
 
-    fn remove_component(&mut self, hash: &ComponentHash) -> Result<(), HostError> {
+    fn remove_component(&mut self, hash: &ComponentHash) {
         assert!(self.components.remove(hash).is_some(), "only present components are removed");
-        Ok(())
     }
 
-    fn set_alias(&mut self, name: &Name, alias: Arc<Alias>) -> Result<(), HostError> {
+    fn set_alias(&mut self, name: &Name, alias: Arc<Alias>) {
         self.aliases.insert(name.clone(), alias);
-        Ok(())
     }
 
-    fn remove_alias(&mut self, name: &Name) -> Result<(), HostError> {
+    fn remove_alias(&mut self, name: &Name) {
         assert!(self.aliases.remove(name).is_some(), "only existing aliases are removed");
-        Ok(())
     }
 
     fn log_changes(&mut self, set: ChangeSet) {
@@ -160,9 +154,5 @@ impl State for Model {
 
     fn resident_mut(&mut self) -> &mut Resident {
         &mut self.resident
-    }
-
-    fn view(&self) -> &dyn View {
-        self
     }
 }

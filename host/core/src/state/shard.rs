@@ -14,7 +14,7 @@ use crate::ids::{ComponentHash, LeaseId, Name, ProfileId, Revision, SessionId, T
 use crate::key::Key;
 use crate::state::catalog_log::{CatalogChange, CatalogItem};
 use crate::state::resident::Resident;
-use crate::view::{Alias, Components, HostError, Record, View};
+use crate::view::{Alias, Components, Record, View};
 
 /// A shard's counters and metadata, stored with every batch of entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,22 +46,22 @@ pub struct Header {
 /// when the storage layer commits it.
 pub trait State: View + Components {
     /// Creates or replaces a record.
-    fn set(&mut self, key: &Key, record: Record) -> Result<(), HostError>;
+    fn set(&mut self, key: &Key, record: Record);
 
     /// Removes a record, which must exist.
-    fn remove(&mut self, key: &Key) -> Result<(), HostError>;
+    fn remove(&mut self, key: &Key);
 
     /// Stores a component; storing it again changes nothing.
-    fn set_component(&mut self, hash: &ComponentHash, bytes: &Bytes) -> Result<(), HostError>;
+    fn set_component(&mut self, hash: &ComponentHash, bytes: &Bytes);
 
     /// Removes a component, which must exist.
-    fn remove_component(&mut self, hash: &ComponentHash) -> Result<(), HostError>;
+    fn remove_component(&mut self, hash: &ComponentHash);
 
     /// Stores an alias.
-    fn set_alias(&mut self, name: &Name, alias: Arc<Alias>) -> Result<(), HostError>;
+    fn set_alias(&mut self, name: &Name, alias: Arc<Alias>);
 
     /// Removes an alias, which must exist.
-    fn remove_alias(&mut self, name: &Name) -> Result<(), HostError>;
+    fn remove_alias(&mut self, name: &Name);
 
     /// Appends a change set that [`Resident::change_log`] has already accounted for.
     fn log_changes(&mut self, set: ChangeSet);
@@ -87,7 +87,4 @@ pub trait State: View + Components {
 
     /// Returns the in-memory parts mutably. Changes are persisted with the batch.
     fn resident_mut(&mut self) -> &mut Resident;
-
-    /// Returns the state as a [`View`] for a function to read.
-    fn view(&self) -> &dyn View;
 }

@@ -124,7 +124,7 @@ mod tests {
             mod_revision: Revision::new(2),
             lease: LeaseId::NONE,
         };
-        model.set(&key("a"), record).unwrap();
+        model.set(&key("a"), record);
         let mut overlay = Overlay::new(Revision::new(9));
         overlay.put(key("b"), value("x")).unwrap();
         overlay.delete(&model, key("b")).unwrap();

@@ -145,7 +145,7 @@ mod tests {
                 mod_revision: revision,
                 lease: LeaseId::NONE,
             };
-            model.set(&key(name), record).unwrap();
+            model.set(&key(name), record);
         }
         model
     }
@@ -210,7 +210,7 @@ mod tests {
             let mut model = Model::new();
             let record = stored(&["x"]).get(&key("x")).unwrap().unwrap();
             for number in stored_keys {
-                model.set(&name(number), record.clone()).unwrap();
+                model.set(&name(number), record.clone());
             }
             let mut overlay = Overlay::new(Revision::new(9));
             for (number, is_put) in writes {
@@ -226,9 +226,9 @@ mod tests {
             let mut after = model.clone();
             for number in 0..20 {
                 match overlay.get(&model, &name(number)).unwrap() {
-                    Some(record) => after.set(&name(number), record).unwrap(),
+                    Some(record) => after.set(&name(number), record),
                     None if after.get(&name(number)).unwrap().is_some() => {
-                        after.remove(&name(number)).unwrap();
+                        after.remove(&name(number));
                     }
                     None => {}
                 }

@@ -89,7 +89,7 @@ impl Shard {
 
     pub fn upload(&mut self, bytes: &Bytes) -> ComponentHash {
         let hash = ComponentHash::of(bytes);
-        self.model.set_component(&hash, bytes).unwrap();
+        self.model.set_component(&hash, bytes);
         hash
     }
 
@@ -101,7 +101,7 @@ impl Shard {
             mod_revision: Revision::new(4),
             lease: LeaseId::NONE,
         };
-        self.model.set(&Key::try_from(key).unwrap(), record).unwrap();
+        self.model.set(&Key::try_from(key).unwrap(), record);
     }
 
     pub fn try_call(

@@ -237,48 +237,42 @@ impl Components for BufferedState {
 }
 
 impl State for BufferedState {
-    fn set(&mut self, key: &Key, record: Record) -> Result<(), HostError> {
+    fn set(&mut self, key: &Key, record: Record) {
         let bytes = key.as_bytes().len() + record.value.as_bytes().len();
         self.unwritten_bytes += bytes + RECORD_OVERHEAD_BYTES;
         self.cache.insert(key, &record);
         self.batch.records.insert(key.clone(), Some(record));
-        Ok(())
     }
 
-    fn remove(&mut self, key: &Key) -> Result<(), HostError> {
+    fn remove(&mut self, key: &Key) {
         self.unwritten_bytes += key.as_bytes().len() + RECORD_OVERHEAD_BYTES;
         if !is_injected(Bug::StaleCache) {
             self.cache.remove(key);
         }
         self.batch.records.insert(key.clone(), None);
-        Ok(())
     }
 
-    fn set_component(&mut self, hash: &ComponentHash, bytes: &Bytes) -> Result<(), HostError> {
+    fn set_component(&mut self, hash: &ComponentHash, bytes: &Bytes) {
         self.unwritten_bytes += bytes.len() + RECORD_OVERHEAD_BYTES;
         self.batch.components.insert(*hash, Some(bytes.clone()));
-        Ok(())
     }
 
-    fn remove_component(&mut self, hash: &ComponentHash) -> Result<(), HostError> {
+    fn remove_component(&mut self, hash: &ComponentHash) {
         self.unwritten_bytes += RECORD_OVERHEAD_BYTES;
         self.batch.components.insert(*hash, None);
-        Ok(())
     }
 
-    fn set_alias(&mut self, name: &Name, alias: Arc<Alias>) -> Result<(), HostError> {
+    fn set_alias(&mut self, name: &Name, alias: Arc<Alias>) {
         let history = alias.history.len() * size_of::<AliasTarget>();
         self.unwritten_bytes += name.as_str().len() + history + RECORD_OVERHEAD_BYTES;
         self.names.get_mut().remove(name);
         self.batch.aliases.insert(name.clone(), Some(alias));
-        Ok(())
     }
 
-    fn remove_alias(&mut self, name: &Name) -> Result<(), HostError> {
+    fn remove_alias(&mut self, name: &Name) {
         self.unwritten_bytes += name.as_str().len() + RECORD_OVERHEAD_BYTES;
         self.names.get_mut().remove(name);
         self.batch.aliases.insert(name.clone(), None);
-        Ok(())
     }
 
     fn log_changes(&mut self, set: ChangeSet) {
@@ -309,9 +303,5 @@ impl State for BufferedState {
 
     fn resident_mut(&mut self) -> &mut Resident {
         &mut self.resident
-    }
-
-    fn view(&self) -> &dyn View {
-        self
     }
 }

@@ -112,7 +112,7 @@ fn storage_tracks_record_and_change_set_memory_separately() {
     let record =
         Record { value, version, create_revision: revision, mod_revision: revision, lease };
     let changes = vec![Change { key: key.clone(), before: Some((&record).into()), after: None }; 5];
-    state.set(&key, record).unwrap();
+    state.set(&key, record);
     assert_eq!(state.unwritten_bytes(), 1_003 + RECORD_OVERHEAD_BYTES);
     let (shard, time) = (super::SHARD, Default::default());
     state.log_changes(ChangeSet { shard, revision, time, cause: Cause::Expiry, changes });
@@ -137,7 +137,7 @@ fn storage_flushed_records_are_read_from_the_cache() {
     let Parts { mut state, mut file, reader, _dir } = open();
     let (key, revision) = (Key::first(), Revision::new(1));
     let record = Record::written(None, Value::new("v").unwrap(), revision, LeaseId::NONE);
-    state.set(&key, record.clone()).unwrap();
+    state.set(&key, record.clone());
     state.set_header(Header { revision, ..state.header() });
     state.commit().unwrap();
     file.write(&state.flush(), &IoThrottle::unlimited()).unwrap();
@@ -153,7 +153,7 @@ fn storage_flushed_records_are_read_from_the_cache() {
     };
     assert_eq!(passes(), 1);
     // The cache now holds an uncommitted record, so the reader needs the file.
-    state.set(&key, Record { mod_revision: revision.next(), ..record.clone() }).unwrap();
+    state.set(&key, Record { mod_revision: revision.next(), ..record.clone() });
     assert_eq!(passes(), 2);
 }
 
@@ -186,13 +186,13 @@ proptest! {
                     let (create_revision, mod_revision) = (revision, revision);
                     let lease = LeaseId::NONE;
                     let record = Record { value, version, create_revision, mod_revision, lease };
-                    state.set(&key, record.clone()).unwrap();
-                    model.set(&key, record).unwrap();
+                    state.set(&key, record.clone());
+                    model.set(&key, record);
                 }
                 Step::Remove(key) => {
                     if state.get(&key).unwrap().is_some() {
-                        state.remove(&key).unwrap();
-                        model.remove(&key).unwrap();
+                        state.remove(&key);
+                        model.remove(&key);
                     }
                 }
                 Step::Batch => {
