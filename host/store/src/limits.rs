@@ -238,10 +238,6 @@ pub const CHANGE_SEGMENT_BYTES: u64 = 16 << 20;
 /// This is far more than a flush adds, so deletion keeps up with writes.
 pub const EXPIRED_CHANGE_SEGMENTS_MAX: usize = 32;
 
-/// Maximum number of times that a failed change log read is repeated. A read fails if a concurrent
-/// flush deletes its segment, and the next attempt sees that the changes have expired.
-pub const CHANGE_READ_RETRIES_MAX: usize = 3;
-
 /// Maximum number of change set batches read from memory at a time. The limit keeps each read
 /// short, because entries cannot be applied while it runs.
 pub const CHANGE_BATCHES_READ: usize = 256;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_net::{NetError, Purpose};
-use aspen_store::{LogId, RaftEntry, Snapshot, SnapshotFile, TypeConfig, Vote};
+use aspen_store::{LogId, RaftEntry, Snapshot, SnapshotFile, StateReader, TypeConfig, Vote};
 use futures::stream::{self, Stream, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use openraft::base::{BoxFuture, BoxStream};
@@ -43,6 +43,7 @@ type Metrics = Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>
 /// Creates Raft's connections to the other members of a group.
 pub struct RaftNetwork {
     network: ShardNetwork,
+    reader: StateReader,
     metrics: Metrics,
 }
 
@@ -50,14 +51,15 @@ pub struct RaftNetwork {
 pub struct RaftPeer {
     id: u64,
     replica: PeerReplica,
+    reader: StateReader,
     metrics: Metrics,
 }
 
 impl RaftNetwork {
     /// Returns the network and a slot for the metrics of the group that uses it.
-    pub fn new(network: ShardNetwork) -> (RaftNetwork, Metrics) {
+    pub fn new(network: ShardNetwork, reader: StateReader) -> (RaftNetwork, Metrics) {
         let metrics = Metrics::default();
-        (RaftNetwork { network, metrics: metrics.clone() }, metrics)
+        (RaftNetwork { network, reader, metrics: metrics.clone() }, metrics)
     }
 }
 
@@ -65,7 +67,8 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
     type Network = RaftPeer;
 
     async fn new_client(&mut self, id: u64, node: &openraft::BasicNode) -> RaftPeer {
-        RaftPeer { id, replica: self.network.peer(&node.addr), metrics: self.metrics.clone() }
+        let (replica, reader) = (self.network.peer(&node.addr), self.reader.clone());
+        RaftPeer { id, replica, reader, metrics: self.metrics.clone() }
     }
 }
 
@@ -222,7 +225,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
             let (begun, mut offset) = (Instant::now(), 0);
             loop {
                 sleep_until(begun + snapshot_time(offset)).await;
-                let data = file.read_chunk(offset, SNAPSHOT_CHUNK_BYTES);
+                let data = self.reader.snapshot_chunk(&file, offset, SNAPSHOT_CHUNK_BYTES);
                 let data = data.map_err(unreachable)?;
                 let sent = data.len() as u64;
                 let (vote, meta) = (vote, meta.clone());

@@ -67,7 +67,7 @@ impl Replica {
             }
         };
         let Snapshot { meta, snapshot: file } = &snapshot;
-        let data = file.read_chunk(offset, SNAPSHOT_CHUNK_BYTES);
+        let data = self.reader.snapshot_chunk(file, offset, SNAPSHOT_CHUNK_BYTES);
         let data = data.map_err(|error| error.to_string())?;
         let (meta, bytes, checksum) = (meta.clone(), file.bytes, file.checksum);
         if offset + (data.len() as u64) < bytes {

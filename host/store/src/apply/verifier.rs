@@ -10,11 +10,12 @@
 //! connection to bypass cached pages. A corrupt row stops the replica, as it would in apply.
 //! Copying the resident parts blocks apply for a few milliseconds, or a few hundred with the
 //! maximum number of leases. Their rows on disk lag behind memory and are not loaded until the next
-//! startup, so only the row checksums are verified. Out of scope: comparing hashes
-//! (`aspen-client`).
+//! startup, so only the row checksums are verified. The same applies to the blocks of the change
+//! log. Out of scope: comparing hashes (`aspen-client`).
 
 use std::sync::Arc;
 
+use aspen_core::ids::Revision;
 use aspen_core::state::{State, Verification, hash_state};
 use aspen_core::view::HostError;
 use tokio::sync::mpsc;
@@ -23,7 +24,7 @@ use crate::buffer::BufferedState;
 use crate::error::chain;
 use crate::replica::{RequestedVerification, Shared, VerificationTask};
 use crate::runtime::{Pool, Worker};
-use crate::state::ResidentStore;
+use crate::state::{ResidentStore, read_changes};
 
 /// A worker that hashes states one at a time. Started on first use.
 #[derive(Default)]
@@ -86,7 +87,7 @@ fn run(task: VerificationTask, shared: &Shared, requested: &RequestedVerificatio
     // Release the state before publishing the result, because the client may close the state as
     // soon as it sees the result.
     drop(task);
-    match hashed {
+    match hashed.and_then(|hashed| check_changes(shared, requested).map(|()| hashed)) {
         Ok(Some(result)) => requested.set(result),
         // The result is no longer needed.
         Ok(None) => {}
@@ -96,6 +97,14 @@ fn run(task: VerificationTask, shared: &Shared, requested: &RequestedVerificatio
             requested.set(Verification::Failed { reason });
         }
     }
+}
+
+/// Reads the change log on disk, which verifies each block.
+fn check_changes(shared: &Shared, requested: &RequestedVerification) -> Result<(), HostError> {
+    let _all = shared.snapshots.pins().pin_all();
+    let transaction = shared.begin_dedicated_read()?;
+    read_changes(transaction.db(), &shared.dir, Revision::new(0), &mut |_| requested.is_wanted())
+        .map_err(|error| HostError::new("reading the change log", error))
 }
 
 /// Hashes a state and recounts quota usage. Returns `None` if the result is no longer needed.

@@ -20,7 +20,6 @@ use aspen_core::view::HostError;
 use rusqlite::Connection;
 
 use super::reader::StateReader;
-use crate::limits::CHANGE_READ_RETRIES_MAX;
 use crate::state::{self, StateFileError};
 use crate::sync::lock;
 
@@ -128,25 +127,29 @@ impl StateReader {
     }
 
     /// Runs `read` on the change log on disk. A transaction does not prevent the deletion of
-    /// segments, so a failed read is repeated in a new transaction.
+    /// segments, so a failed read is repeated with the segments pinned. If that read finds
+    /// corruption, the replica stops.
     fn read_flushed<T>(
         &self,
         mut read: impl FnMut(&Connection, &Path) -> Result<T, StateFileError>,
     ) -> Result<T, HostError> {
-        let mut retries = 0..CHANGE_READ_RETRIES_MAX;
-        loop {
+        let mut attempt = || {
             let transaction = self.shared.begin_read()?;
             let result = read(transaction.db(), &self.shared.dir);
-            self.shared.end_read(transaction)?;
-            if result.is_ok() || retries.next().is_none() {
-                if let Some(error) = result.as_ref().err().filter(|error| error.is_corruption()) {
-                    tracing::error!(
-                        "change log is corrupt: {error}; restart the node to repair it"
-                    );
-                }
-                return result.map_err(|error| HostError::new("reading the change log", error));
-            }
+            self.shared.end_read(transaction).map(|()| result)
+        };
+        if let Ok(found) = attempt()? {
+            return Ok(found);
         }
+        let _all = self.shared.snapshots.pins().pin_all();
+        attempt()?.map_err(|error| {
+            let is_corruption = error.is_corruption();
+            let fault = HostError::new("reading the change log", error);
+            if is_corruption {
+                self.shared.fail(&fault);
+            }
+            fault
+        })
     }
 
     /// Waits for the shard to advance past `revision`, which it must already have reached. Only one

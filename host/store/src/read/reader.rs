@@ -14,6 +14,7 @@ use aspen_core::function::{CallRecord, FunctionStatistics, Histogram};
 use aspen_core::ids::{ComponentRef, LogIndex, RequestId, ShardId, Timestamp};
 use aspen_core::state::{Header, Resident, State, Verification};
 use aspen_core::view::{HostError, View};
+use bytes::Bytes;
 use openraft::async_runtime::AsyncRuntime;
 use tokio::sync::{mpsc, oneshot};
 
@@ -23,7 +24,7 @@ use crate::limits::STATE_WASTE_BYTES_MAX;
 use crate::recovery::{self, Divergence};
 use crate::replica::{ApplyRequest, CallObserver, Shared};
 use crate::runtime::Runtime;
-use crate::snapshot::SnapshotReceiver;
+use crate::snapshot::{SnapshotFile, SnapshotReceiver};
 use crate::sync::{CompletionSender, lock};
 
 /// Reads the state of one shard. A clone is another handle.
@@ -260,6 +261,21 @@ impl StateReader {
     /// Returns the shard.
     pub fn shard(&self) -> ShardId {
         self.shared.owner.shard
+    }
+
+    /// Reads a chunk of this replica's snapshot for a peer. A corrupt snapshot stops the replica,
+    /// because the snapshot shares its change log with the state.
+    pub fn snapshot_chunk(
+        &self,
+        file: &SnapshotFile,
+        offset: u64,
+        bytes_max: usize,
+    ) -> Result<Bytes, StoreError> {
+        file.read_checked(offset, bytes_max).inspect_err(|error| {
+            if error.is_missing_data() || matches!(error, StoreError::SnapshotCorrupt { .. }) {
+                self.shared.fail(error);
+            }
+        })
     }
 
     /// Starts receiving a snapshot of this length and checksum.

@@ -65,6 +65,10 @@ fn recover_with(
     })?;
     let mark = dir.join(OPEN_MARKER);
     let unclean = mark.exists();
+    if unclean && needs_changes {
+        // The replica may have stopped because of its snapshot, even if the state is intact.
+        valid_snapshot(snapshots)?;
+    }
     let opened = match newest(dir)? {
         Some(file) => open_or_quarantine(file, owner, unclean)?,
         None => Err(StateFile::new(dir, 0)),
@@ -193,7 +197,7 @@ fn quarantine(file: &StateFile) -> Result<(), StoreError> {
     files::publish(&file.path, &files::with_suffix(&file.path, ".corrupt"))
 }
 
-/// Returns the current snapshot if its checksum is valid.
+/// Returns the current snapshot if its checksum is valid, and discards it otherwise.
 fn valid_snapshot(snapshots: &Snapshots) -> Result<Option<Snapshot>, StoreError> {
     let Some(snapshot) = snapshots.current() else { return Ok(None) };
     match snapshot.snapshot.verify() {

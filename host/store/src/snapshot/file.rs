@@ -12,7 +12,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use openraft::alias;
@@ -24,6 +24,7 @@ use crate::files;
 use crate::limits::{SNAPSHOT_CHUNK_BYTES, UNSYNCED_BYTES_MAX};
 use crate::state::segments::{self, Extent, SegmentPin};
 use crate::state::{self, StateFileError};
+use crate::sync::lock;
 use crate::throttle::IoThrottle;
 use crate::types::TypeConfig;
 
@@ -44,6 +45,8 @@ pub struct SnapshotFile {
     /// The content that follows the file.
     pub(super) extents: Arc<[Extent]>,
     pub(super) pin: SegmentPin,
+    /// The length and checksum of the content that [`Self::read_checked`] has seen so far.
+    checked: Arc<Mutex<(u64, Checksum)>>,
 }
 
 impl SnapshotFile {
@@ -67,7 +70,7 @@ impl SnapshotFile {
         let bytes = file_bytes + extents.iter().map(|extent| extent.bytes).sum::<u64>();
         let pin = Arc::new(segments::span(extents.first().copied(), extents.last().copied()));
         let (path, extents) = (path.to_path_buf(), extents.into());
-        Ok(Self { path, bytes, checksum, file, file_bytes, extents, pin })
+        Ok(Self { path, bytes, checksum, file, file_bytes, extents, pin, checked: Arc::default() })
     }
 
     /// Opens the newly synced database at `path` and computes the snapshot's checksum.
@@ -87,6 +90,26 @@ impl SnapshotFile {
 
     /// Reads up to `bytes_max` bytes starting at `offset`. Returns an empty chunk at end of file.
     pub fn read_chunk(&self, offset: u64, bytes_max: usize) -> io::Result<Bytes> {
+        Ok(self.chunk(offset, bytes_max)?)
+    }
+
+    /// Like [`Self::read_chunk`], but fails at the last of a series of consecutive chunks if they
+    /// do not match the checksum. Concurrent transfers contribute to the same series.
+    pub(crate) fn read_checked(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StoreError> {
+        let chunk = self.chunk(offset, bytes_max)?;
+        let (length, checksum) = &mut *lock(&self.checked);
+        if *length == offset {
+            checksum.update(&chunk);
+            *length += chunk.len() as u64;
+        }
+        if *length == self.bytes {
+            *length = 0;
+            self.expect(std::mem::take(checksum))?;
+        }
+        Ok(chunk)
+    }
+
+    fn chunk(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StoreError> {
         let left = usize::try_from(self.bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut chunk = vec![0; bytes_max.min(left)];
         self.read(offset, &mut chunk)?;

@@ -19,7 +19,7 @@
 //! network, and the log, which is left unchanged (see [`crate::ShardLog::fit`]).
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 
 use snafu::ResultExt;
 
@@ -95,8 +95,7 @@ impl Snapshots {
     /// complete and synced, but is not yet the current snapshot.
     pub fn build(&self, from: &Path, throttle: &IoThrottle) -> Result<Snapshot, StoreError> {
         // The segments that the copy refers to are not known until it is complete.
-        let all = Arc::new(0..u64::MAX);
-        self.pins.add(&all);
+        let _all = self.pins.pin_all();
         let path = self.fresh("snapshot");
         let context = StateStorageSnafu { what: "creating a snapshot", path: from };
         let mut db =

@@ -105,7 +105,7 @@ impl SegmentWriter {
     }
 }
 
-/// A range of segment numbers that a snapshot needs.
+/// A range of segment numbers that a snapshot or a read needs.
 pub type SegmentPin = Arc<Range<u64>>;
 
 /// The segments that must be kept even if the state no longer uses them. Clones share the set.
@@ -118,6 +118,13 @@ impl SegmentPins {
         let mut pins = lock(&self.0);
         pins.retain(|pin| pin.strong_count() > 0);
         pins.push(Arc::downgrade(pin));
+    }
+
+    /// Keeps every segment that a later transaction refers to, until the result is dropped.
+    pub fn pin_all(&self) -> SegmentPin {
+        let all = Arc::new(0..u64::MAX);
+        self.add(&all);
+        all
     }
 
     pub fn contains(&self, segment: u64) -> bool {

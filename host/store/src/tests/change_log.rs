@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 
 use aspen_core::entry::Command;
 use aspen_core::ids::Revision;
-use aspen_core::state::Retention;
+use aspen_core::state::{Retention, Verification};
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 
 use super::snapshot::send;
 use super::{
     ME, SHARD, apply, close_state, config, crashed_copy, log_id, open_state, proposal, put, run,
-    try_open_state,
+    try_open_state, verified,
 };
 use crate::error::chain;
 use crate::limits::CHANGE_SEGMENT_BYTES;
@@ -161,6 +161,7 @@ fn storage_read_overtaken_by_retention_reports_the_horizon() {
             true
         });
         assert_eq!(read.unwrap().unwrap_err().horizon.get(), 20);
+        assert_eq!(reader.failed(), None);
     });
 }
 
@@ -229,9 +230,9 @@ fn storage_corrupt_segment_is_neither_served_nor_accepted_by_a_replica() {
     run(async {
         let (mut machine, reader) = two_segments(dir.path()).await;
         flip(&segment(dir.path(), 2));
+        let file = snapshot(&mut machine).await.snapshot;
         let error = chain(&reader.changes(Revision::new(0), &mut |_| true).unwrap_err());
         assert!(error.contains("checksum mismatch") && error.contains("changes-2.log"), "{error}");
-        let file = snapshot(&mut machine).await.snapshot;
         let error = send(&file, &reader, |_, _| {}).unwrap().finish().await.unwrap_err();
         assert!(matches!(error, StoreError::SnapshotCorrupt { .. }), "{error}");
     });
@@ -292,5 +293,55 @@ fn storage_corrupt_shared_segment_loses_no_records_and_is_repaired_by_a_peer() {
             inbox.adopt(meta.clone(), file.clone()).unwrap();
             assert_retains(&try_open_state(crashed.path(), purged).unwrap().1, 1..=20);
         }
+    });
+}
+
+/// Reads the current snapshot as two concurrent transfers would.
+fn can_send(reader: &StateReader) -> bool {
+    let file = reader.shared.snapshots.current().unwrap().snapshot;
+    let mut offsets = (0..file.bytes).step_by(1000).flat_map(|offset| [offset; 2]);
+    offsets.all(|offset| reader.snapshot_chunk(&file, offset, 1000).is_ok())
+}
+
+#[test]
+fn storage_corrupt_segment_stops_the_replica_until_it_is_rebuilt() {
+    for corrupt in CORRUPTIONS {
+        for action in ["read", "send", "verify"] {
+            let dir = tempfile::tempdir().unwrap();
+            run(async {
+                let (mut machine, reader) = two_segments(dir.path()).await;
+                assert!(can_send(&reader));
+                corrupt(&segment(dir.path(), 1));
+                match action {
+                    "read" => assert!(reader.changes(Revision::new(0), &mut |_| true).is_err()),
+                    "send" => assert!(!can_send(&reader)),
+                    _ => {
+                        let verify = proposal(21, None, Command::Verify);
+                        apply(&mut machine, vec![verify]).await.unwrap();
+                        assert!(matches!(verified(&reader, 21).await, Verification::Failed { .. }));
+                    }
+                }
+                assert!(reader.status().failed.is_some(), "{action}");
+                close_state(machine, reader).await;
+                let (mut machine, reader) = open_state(dir.path());
+                write(&mut machine, 1..=20).await;
+                assert_retains(&reader, 1..=20);
+            });
+        }
+    }
+}
+
+#[test]
+fn storage_corrupt_snapshot_of_an_intact_state_is_replaced_at_startup() {
+    let (dir, purged) = (tempfile::tempdir().unwrap(), Some(log_id(1, 10)));
+    run(async {
+        let (mut machine, reader) = two_segments(dir.path()).await;
+        retain(&mut machine, 21, 0).await;
+        flip(&segment(dir.path(), 1));
+        assert!(!can_send(&reader));
+        close_state(machine, reader).await;
+        let (mut machine, reader) = try_open_state(dir.path(), purged).unwrap();
+        machine.cover(purged).await.unwrap();
+        assert!(reader.applied() == 21 && can_send(&reader));
     });
 }
