@@ -42,9 +42,9 @@ const FREE_MIN: u64 = 256 * 1024 * 1024;
 /// nodes can advance them by a few seconds.
 const AHEAD_MAX_MS: u64 = 60_000;
 
-/// Open files per replica: two for each of the three state database connections, one shared file
-/// and one snapshot. The measured total for 256 shards is 1,818.
-const FILES_PER_REPLICA: u64 = 8;
+/// Open files per replica: two for each of the three state database connections, their
+/// shared-memory file, a handle for checkpoints, the snapshot and a change log segment.
+const FILES_PER_REPLICA: u64 = 10;
 
 /// Open files per node, excluding replicas: the log, sockets, threads and uploads.
 const FILES_PER_NODE: u64 = 100;

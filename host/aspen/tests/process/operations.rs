@@ -33,8 +33,6 @@ fn process_doctor_inspects_a_stopped_node_and_suggests_a_remedy() {
     let (code, _, errors) = doctor(&dir);
     let expect = "row checksum mismatch: the state will be rebuilt at the next startup";
     assert!(code == 1 && errors.contains(expect), "{errors}");
-    // After an unclean shutdown, startup checks for corruption.
-    std::fs::write(dir.join("shard-0/state.open"), "").unwrap();
     let node = Server::start(&["node", "--data", path(&dir)]);
     assert_eq!(run(&dir, &["get", "a"]), (0, "right".into(), String::new()));
     node.interrupt();

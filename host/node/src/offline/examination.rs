@@ -1,7 +1,8 @@
 //! Checks a stopped node's data directory and reports what would happen at its next startup.
 //!
 //! Guarantees that all data is read. Nothing is modified, except to recover log operations that the
-//! shutdown interrupted. Out of scope: other aspects of the machine, such as free disk space.
+//! shutdown interrupted and to mark corrupt replicas for repair. Out of scope: other aspects of the
+//! machine, such as free disk space.
 
 use std::ops::Range;
 use std::path::Path;
@@ -66,7 +67,9 @@ async fn examine_replica(
         .extend(files.refusal.iter().map(|refusal| format!("the node will not start: {refusal}")));
     // The state can be rebuilt from scratch if the log has every entry.
     let reached = files.state.max(files.snapshot).map_or(0, |last| last + 1);
-    let remedy = if reached >= begin {
+    let remedy = if reached >= begin && files.state.is_some() {
+        "the snapshot will be discarded at the next startup"
+    } else if reached >= begin {
         "the state will be rebuilt at the next startup"
     } else {
         "the state will be copied from another replica at the next startup; if none is left, \

@@ -1,6 +1,7 @@
 //! Checks a stopped replica's files and reports what the next startup would find.
 //!
-//! Reads the entire state and snapshot without modifying them. Out of scope: the log.
+//! Reads the entire state and snapshot without modifying them. If either is corrupt, leaves a
+//! marker file, because startup skips most checks after a clean shutdown. Out of scope: the log.
 
 use std::path::Path;
 
@@ -8,6 +9,7 @@ use aspen_core::ids::{ShardId, Timestamp};
 
 use super::divergence::recorded_divergence;
 use super::install::foreign;
+use super::recover::mark_unclean;
 use crate::error::{Identity, StoreError, chain};
 use crate::snapshot;
 use crate::state::{self, Owner};
@@ -65,6 +67,9 @@ pub fn examine(dir: &Path, identity: Identity, shard: ShardId) -> Result<Replica
             Ok(()) => {}
             Err(error) => corruption.push(chain(&error)),
         }
+    }
+    if !corruption.is_empty() {
+        mark_unclean(dir)?;
     }
     Ok(ReplicaFiles { corruption, ..files })
 }

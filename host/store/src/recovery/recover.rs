@@ -63,8 +63,7 @@ fn recover_with(
         Some(file) => quarantine(&file),
         None => Ok(()),
     })?;
-    let mark = dir.join(OPEN_MARKER);
-    let unclean = mark.exists();
+    let unclean = dir.join(OPEN_MARKER).exists();
     if unclean && needs_changes {
         // The replica may have stopped because of its snapshot, even if the state is intact.
         valid_snapshot(snapshots)?;
@@ -93,11 +92,20 @@ fn recover_with(
     reclaimed.map_err(StateFileError::into_sqlite).context(StateStorageSnafu { what, path })?;
     // Raft may purge the log up to the reported applied entry, so the state must be durable.
     opened.state.checkpoint().context(StateStorageSnafu { what: "checkpointing", path })?;
-    fs::write(&mark, []).context(FileSnafu { what: "creating", path: &mark })?;
-    files::sync_directory(&mark)?;
+    mark_unclean(dir)?;
     // An empty state also counts as rebuilt, since the log is complete.
     divergence::remove_marker(dir)?;
     Ok(opened)
+}
+
+/// Makes the next startup check all files in `dir`, unless [`mark_closed`] is called first.
+pub(super) fn mark_unclean(dir: &Path) -> Result<(), StoreError> {
+    let mark = dir.join(OPEN_MARKER);
+    // An existing marker may belong to another user who examined the directory.
+    if !mark.exists() {
+        fs::write(&mark, []).context(FileSnafu { what: "creating", path: &mark })?;
+    }
+    files::sync_directory(&mark)
 }
 
 /// Records that the state in `dir` was closed cleanly.

@@ -14,11 +14,11 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use rusqlite::Connection;
 
 use super::snapshot::send;
-use super::{apply, close_state, open_state, proposal, put, read, run, value, verified};
+use super::{ME, SHARD, apply, close_state, open_state, proposal, put, read, run, value, verified};
 use crate::limits::INLINE_BYTES_MAX;
 use crate::state::record_sum;
 use crate::types::RaftEntry;
-use crate::{StateMachine, StateReader};
+use crate::{StateMachine, StateReader, examine};
 
 fn puts(range: std::ops::RangeInclusive<u64>) -> Vec<RaftEntry> {
     range.map(|index| put(index, None, &format!("k{}", index % 40), &index.to_string())).collect()
@@ -159,5 +159,18 @@ fn storage_hash_is_unaffected_by_a_snapshot_install() {
         drop(builder);
         close_state(machine, reader).await;
         close_state(ahead, ahead_reader).await;
+    });
+}
+
+#[test]
+fn storage_corrupt_row_found_after_a_clean_shutdown_is_repaired_at_startup() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (mut machine, reader) = open_state(dir.path());
+        apply(&mut machine, puts(1..=10)).await.unwrap();
+        close_state(machine, reader).await;
+        file(dir.path()).execute("UPDATE kv SET value = x'00'", []).unwrap();
+        assert_eq!(examine(&dir.path().join("s0"), ME, SHARD).unwrap().corruption.len(), 1);
+        assert_eq!(open_state(dir.path()).1.status().applied, None, "set aside");
     });
 }
