@@ -197,12 +197,13 @@ fn quarantine(file: &StateFile) -> Result<(), StoreError> {
             files::remove(&dir.join(name))?;
         }
     }
+    // Move the database first. Without its WAL, it could pass for a valid state after a crash.
+    files::publish(&file.path, &files::with_suffix(&file.path, ".corrupt"))?;
     let wal = files::with_suffix(&file.path, "-wal");
     if wal.exists() {
         files::publish(&wal, &files::with_suffix(&file.path, ".corrupt-wal"))?;
     }
-    files::remove(&files::with_suffix(&file.path, "-shm"))?;
-    files::publish(&file.path, &files::with_suffix(&file.path, ".corrupt"))
+    files::remove(&files::with_suffix(&file.path, "-shm"))
 }
 
 /// Returns the current snapshot if its checksum is valid, and discards it otherwise.

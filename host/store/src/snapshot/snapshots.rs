@@ -50,6 +50,8 @@ impl Snapshots {
     /// Finds the current snapshot in `dir` and deletes files left by interrupted operations. A
     /// corrupt manifest is treated as missing.
     pub fn open(dir: &Path) -> Result<Self, StoreError> {
+        // The previous run may have crashed before syncing a rename that made a file obsolete.
+        files::sync(dir)?;
         let current = manifest::current(dir);
         let keep = current.as_ref().and_then(|snapshot| snapshot.snapshot.path.file_name());
         for name in files::names(dir)? {

@@ -32,13 +32,15 @@ impl StateFile {
     }
 }
 
-/// Returns the state file with the highest number. Older ones, and unfinished ones, are deleted.
+/// Returns the state file with the highest number. Older and unfinished ones are deleted, as is a
+/// WAL without a database, which SQLite would otherwise apply to a new file of the same name.
 pub fn newest(dir: &Path) -> Result<Option<StateFile>, StoreError> {
     let names = files::names(dir)?;
-    let numbers = numbers(&names);
-    let highest = numbers.iter().copied().max();
-    for number in numbers.into_iter().filter(|number| Some(*number) != highest) {
+    let highest = numbers(&names, ".db").max();
+    let all = numbers(&names, ".db").chain(numbers(&names, ".db-wal"));
+    for number in all.filter(|number| Some(*number) != highest) {
         files::remove_database(&StateFile::new(dir, number).path)?;
+        files::sync(dir)?;
     }
     for name in names.iter().filter(|name| name.contains(".db.new")) {
         files::remove(&dir.join(name))?;
@@ -48,11 +50,10 @@ pub fn newest(dir: &Path) -> Result<Option<StateFile>, StoreError> {
 
 /// Like [`newest`], but does not delete any files.
 pub fn find_newest(dir: &Path) -> Result<Option<StateFile>, StoreError> {
-    let highest = numbers(&files::names(dir)?).into_iter().max();
+    let highest = numbers(&files::names(dir)?, ".db").max();
     Ok(highest.map(|number| StateFile::new(dir, number)))
 }
 
-fn numbers(names: &[String]) -> Vec<u64> {
-    let number = |name: &String| name.strip_prefix("state-")?.strip_suffix(".db")?.parse().ok();
-    names.iter().filter_map(number).collect()
+fn numbers(names: &[String], suffix: &str) -> impl Iterator<Item = u64> {
+    names.iter().filter_map(move |it| it.strip_prefix("state-")?.strip_suffix(suffix)?.parse().ok())
 }

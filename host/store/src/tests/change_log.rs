@@ -345,3 +345,15 @@ fn storage_corrupt_snapshot_of_an_intact_state_is_replaced_at_startup() {
         assert!(reader.applied() == 21 && can_send(&reader));
     });
 }
+
+/// A crash interrupts recovery after it has moved the database aside.
+#[test]
+fn storage_rebuilt_state_ignores_the_write_ahead_log_of_the_lost_one() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let _open = two_segments(dir.path()).await;
+        let crashed = crashed_copy(dir.path());
+        fs::remove_file(crashed.path().join("s0/state-1.db")).unwrap();
+        assert_retains(&open_state(crashed.path()).1, 1..=10);
+    });
+}
