@@ -65,12 +65,16 @@ fn storage_log_reclaims_the_space_of_deleted_entries() {
         assert!(log.disk_bytes() > 40 << 20);
         shard.purge(log_id(1, 78)).await.unwrap();
         let (mut next, mut term) = (81, 1);
-        while log.disk_bytes() > 12 << 20 {
+        for _ in 0..20 {
             append(&mut shard, vec![entry(term, next, 3_000), entry(term, next + 1, 9_000)]).await;
             term += 1;
             shard.truncate_after(Some(log_id(term - 1, next))).await.unwrap();
             append(&mut shard, vec![entry(term, next + 1, 100)]).await.await.unwrap().unwrap();
             next += 2;
+        }
+        // Wait without appending, or a slow cleaner would let the log outgrow the limit for good.
+        while log.disk_bytes() > 12 << 20 {
+            std::thread::yield_now();
         }
         let vote = openraft::impls::Vote::new(term + 1, 1);
         shard.save_vote(&vote).await.unwrap();
