@@ -9,7 +9,7 @@ use aspen_client::{Client, ErrorKind};
 use aspen_core::codec::{append, decode};
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::{Call, CallScope};
-use aspen_core::ids::{ComponentRef, RequestId, SessionId, ShardId, Timestamp};
+use aspen_core::ids::{ComponentRef, Name, RequestId, SessionId, ShardId, Timestamp};
 use aspen_core::key::{Key, Value};
 use aspen_core::limits::{
     BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, BATCH_READERS_MAX, VALUE_BYTES_MAX,
@@ -157,7 +157,7 @@ async fn cluster_call_of_unknown_cost_does_not_delay_its_batch() {
     let Request::Write { shard, request, .. } = it.put(1, "t/a") else { panic!() };
     let command = Command::Call(Call {
         key: Key::new("t/a").unwrap(),
-        component: ComponentRef::Name("t".parse().unwrap()),
+        component: ComponentRef::Name(Name::new("t").unwrap()),
         function: "never-called".into(),
         args: vec![0].into(),
         reads: vec![],
