@@ -5,9 +5,9 @@
 //! ```
 //!
 //! Like the placement map, the [`AccessList`] is stored under one key in the system group, so every
-//! node has a copy. Guarantees that unlisted keys have no permissions, and that principals cannot
-//! change their own. Out of scope: the permissions that requests need (`authorize.rs`) and
-//! enforcement (`aspen-node`).
+//! node has a copy. Guarantees that client keys that are not in the list have no permissions, and
+//! that principals cannot remove their own administrator access. Out of scope: the permissions that
+//! requests need (`authorize.rs`) and enforcement (`aspen-node`).
 
 mod audit;
 mod grant;

@@ -1,4 +1,4 @@
-//! [`apply()`]: the one function that changes a shard's state.
+//! [`apply()`]: the only function that changes a shard's state.
 //!
 //! Guarantees that the result depends only on the state and the entry, that entries are atomic,
 //! that a request is applied once, and that a single code path sets versions and revisions
@@ -212,7 +212,8 @@ fn retain<S: State>(state: &mut S, context: &Context, retention: Retention) -> O
 }
 
 fn release<S: State>(state: &mut S, context: &Context, owner: Owner, leases: bool) -> Outcome {
-    // The admin owner also holds all resources allocated before the access list was created.
+    // Never release the admin owner's resources: they include everything that was allocated before
+    // the access list was created.
     if owner.is_admin() {
         return Outcome::Released;
     }
@@ -235,7 +236,7 @@ fn open_session<S: State>(state: &mut S, context: &Context) -> Outcome {
 }
 
 /// Expires due leases in a separate revision before the command runs. Handles up to
-/// [`EXPIRE_KEYS_MAX`] keys and empty leases; the rest wait for the next entry.
+/// [`EXPIRE_KEYS_MAX`] keys and empty leases; any remaining leases are left for the next entry.
 fn expire_leases<S: State>(state: &mut S, shard: ShardId, now: Timestamp) -> Result<(), HostError> {
     let Some(mut lease) = first_due(state.resident(), now) else { return Ok(()) };
     let mut writer = Writer::begin(state);

@@ -1,6 +1,6 @@
 //! Bugs that the simulator injects, one at a time, to show that it can detect them.
 //!
-//! Each is a realistic mistake, injected where it would naturally occur. Guarantees that none
+//! Each bug is a realistic mistake, injected where it would naturally occur. Guarantees that none
 //! exists outside the simulator: without `--cfg madsim`, [`is_injected`] is the constant `false`
 //! and the code is compiled out.
 
@@ -31,7 +31,7 @@ pub enum Bug {
     IgnoreLocks,
     /// A node deletes a replica as soon as a move is planned, while its group still depends on it.
     DeleteReplicaEarly,
-    /// A multi-shard view is pinned without pausing the shards.
+    /// A multi-shard view is opened without first pausing the shards.
     OpenGate,
     /// A one-time schedule is not removed after it runs.
     RunAgain,
@@ -40,7 +40,8 @@ pub enum Bug {
     /// A replica that lost its data votes before it has recovered the entries that it previously
     /// held.
     ForgetPromise,
-    /// A limited range read is validated only from the first key found.
+    /// A range read with a limit is validated from the first key found instead of from the start of
+    /// the range.
     ShortScan,
     /// A lease id does not identify its shard.
     NamelessLease,
@@ -48,13 +49,13 @@ pub enum Bug {
     UnboundedStamp,
     /// A leader without a quorum prevents the voters it can reach from electing a new one.
     HoldVoters,
-    /// A leader that has lost its quorum reports its shard as fresh.
+    /// A leader that has lost its quorum reports that its data is up to date.
     ClaimFreshness,
     /// The log is truncated by entry count, regardless of size.
     CutByCount,
     /// Changes are unreadable while being flushed, and the gap goes undetected.
     LoseChanges,
-    /// A consumer worker commits after another has taken over.
+    /// A consumer worker commits after another worker has taken over.
     UncheckedCursor,
     /// A cross-shard transaction uses each shard's entry time instead of its decision time.
     OwnTimes,
@@ -64,35 +65,40 @@ pub enum Bug {
     UnreservedQuota,
     /// A backup writes its manifest before its parts.
     ManifestFirst,
-    /// A restarted continuous backup resumes from now instead of from its last segment.
+    /// A restarted continuous backup resumes from the current time instead of from its last
+    /// segment.
     ForgetStart,
     /// A restore skips a missing segment.
     IgnoreHole,
     /// A restore expires all leases immediately.
     EndLeases,
-    /// A decision's timestamp is not advanced to those of the votes.
+    /// A cross-shard decision's timestamp is not advanced to the latest timestamp among the votes.
     IgnoreVotes,
     /// A shard finishes a transaction without advancing its clock to the commit time.
     SlowFinish,
     /// A client ignores the timestamp returned with a conflict.
     TimelessConflict,
-    /// A timestamp is considered closed as soon as the shard reaches that millisecond.
+    /// A shard treats a timestamp as closed to new commits as soon as it reaches that millisecond,
+    /// instead of after passing it.
     EqualTime,
-    /// A leader closes a timestamp using its own clock, without confirming its leadership.
+    /// A leader declares a timestamp closed to new commits based on its own clock, without
+    /// confirming its leadership.
     UnconfirmedWatermark,
-    /// A timestamp is closed while prepared transactions may still commit before it.
+    /// A timestamp is declared closed to new commits while prepared transactions may still commit
+    /// before it.
     EarlyWatermark,
-    /// A watermark overtakes earlier changes.
+    /// A watermark is delivered before the changes that precede it.
     ReorderedWatermark,
-    /// A watch token lags, so a resumed watch redelivers revisions.
+    /// A watch token lags behind the changes already delivered, so a resumed watch delivers some
+    /// revisions again.
     RepeatRevision,
-    /// A replica deletes changes that are not behind the horizon yet.
+    /// A replica deletes changes that are newer than the change log's horizon.
     PruneEarly,
     /// A replica installs a snapshot without the preceding changes, but keeps its old horizon.
     SnapshotGap,
     /// A flush commits without syncing the change log segment that it wrote.
     UnsyncedChanges,
-    /// A consumer stores its cursor after the effects, in another transaction.
+    /// A consumer commits its effects first and then stores its cursor in a separate transaction.
     NonAtomicCursor,
     /// Callers in a batch receive each other's outcomes.
     MixedBatch,
@@ -108,9 +114,10 @@ pub enum Bug {
     AbortOnRecovery,
     /// A group adds a voter while an existing voter is unresponsive.
     UnsafeAddVoter,
-    /// A leader does not repair a follower whose log went backwards.
+    /// A leader does not repair a follower that has lost log entries.
     IgnoreRollback,
-    /// A restore takes schedules and quotas from the end of a segment.
+    /// A restore uses the schedules and quotas as of the end of a backup segment instead of as of
+    /// the restore time.
     LateCatalog,
     /// A backup passes verification if its existing files match their checksums, even if other
     /// files are missing.
@@ -120,7 +127,7 @@ pub enum Bug {
     ClientMovesClock,
     /// Any writer may use another principal's lease.
     OwnerlessLease,
-    /// A schedule runs after its author was removed.
+    /// A schedule runs after the principal that created it was removed.
     OrphanSchedule,
     /// One tenant may hold all read views of a shard.
     UnsharedViews,

@@ -7,9 +7,9 @@
 //! ```
 //!
 //! Guarantees one [`ChangeSet`] per revision, created by `apply` together with the writes so that
-//! replicas agree. A change set is enough to redo or undo its revision, subject to two size limits;
-//! see [`Image::value`] and [`Changes`]. Out of scope: retention (`state/change_log.rs`) and
-//! storage (`aspen-store`).
+//! replicas agree. A change set contains enough information to redo or undo its revision, subject
+//! to two size limits; see [`Image::value`] and [`Changes`]. Out of scope: retention
+//! (`state/change_log.rs`) and storage (`aspen-store`).
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,8 @@ pub struct ChangeSet {
     /// The revision that the changes created.
     pub revision: Revision,
     /// The commit time, in entry time. A cross-shard transaction uses its decision time on every
-    /// shard, so timestamps may decrease between revisions. They never decrease for a single key.
+    /// shard, so timestamps may decrease between revisions. The timestamps of changes to any one
+    /// key never decrease.
     pub time: Timestamp,
     pub cause: Cause,
     /// The writes, in order. A key that was written twice appears twice.
@@ -45,11 +46,11 @@ pub struct Change {
     pub after: Option<Image>,
 }
 
-/// A before or after image of a record.
+/// The state of a record before or after a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Image {
     /// The value. In an after image, `None` means that only the TTL was renewed or removed. In a
-    /// before image, it means that the previous values together exceeded
+    /// before image, it means that the total size of the revision's previous values exceeded
     /// [`VALUES_BEFORE_BYTES_MAX`]. Also `None` if the reader requested keys only.
     pub value: Option<Value>,
     pub version: Version,
@@ -87,7 +88,7 @@ pub enum Cause {
 ///
 /// Guarantees bounded memory. Previous values are omitted once they total more than
 /// [`VALUES_BEFORE_BYTES_MAX`]. A change set above [`CHANGE_SET_BYTES_MAX`] is discarded entirely;
-/// only revoking many full leases in one transaction reaches that size.
+/// only revoking many leases with the maximum number of keys in one transaction reaches that size.
 #[derive(Debug)]
 pub struct Changes {
     list: Vec<Change>,
@@ -96,7 +97,8 @@ pub struct Changes {
 }
 
 impl ChangeSet {
-    /// Returns the accounted size: keys, values, and a per-change overhead.
+    /// Returns the size that counts toward retention: the keys and values, plus a fixed overhead
+    /// per change.
     pub fn bytes(&self) -> usize {
         self.changes.iter().map(Change::bytes).sum::<usize>() + CHANGE_OVERHEAD_BYTES
     }
@@ -163,8 +165,8 @@ impl Changes {
         }
         self.list.push(Change { key: key.clone(), before, after });
         if self.bytes_before > VALUES_BEFORE_BYTES_MAX {
-            // Earlier changes still have their previous values only if this is the first change to
-            // exceed the limit.
+            // When the limit is first exceeded, drop the previous values of all changes. After
+            // that, only the newest change has a previous value to drop.
             let without = if had_capacity { 0 } else { self.list.len() - 1 };
             let images =
                 self.list[without..].iter_mut().filter_map(|change| change.before.as_mut());

@@ -4,8 +4,8 @@
 //! (typed values have their own decoder, `val.rs`), and every length is checked against the
 //! remaining bytes. Source: the postcard wire specification, version 1.
 //!
-//! The golden vectors in `host/protocol/tests/codec` pin field order and variant numbers. If one
-//! fails, stored logs can no longer be read.
+//! The golden vectors in `host/protocol/tests/codec` pin field order and variant numbers. If one of
+//! those tests fails, stored logs can no longer be read.
 
 use bytes::Bytes;
 use byteview::ByteView;
@@ -17,7 +17,7 @@ use snafu::{OptionExt, ResultExt, Snafu, ensure};
 /// The format version of all messages.
 pub(crate) const FORMAT: u8 = 1;
 
-/// The remedy for stored data in a format that this binary cannot read.
+/// The advice shown to the user when stored data has a format that this binary cannot read.
 pub const FORMAT_REMEDY: &str =
     "use the binary that wrote it; see CHANGELOG.md for the upgrade path";
 
@@ -27,10 +27,10 @@ pub enum CodecError {
     /// The input is empty.
     #[snafu(display("message is empty"))]
     Empty,
-    /// Written by a newer binary, or not by Aspen.
+    /// The data was written by a newer binary, or was not written by Aspen.
     #[snafu(display("message has format {format}, but this binary supports format {FORMAT}"))]
     Format {
-        /// The first byte.
+        /// The format version found in the first byte of the input.
         format: u8,
     },
     /// The input is not a valid message of this type.
@@ -39,7 +39,7 @@ pub enum CodecError {
     /// There are trailing bytes after the message.
     #[snafu(display("message has {bytes} trailing bytes"))]
     Trailing {
-        /// The number of bytes that follow.
+        /// The number of trailing bytes.
         bytes: usize,
     },
 }
@@ -102,7 +102,7 @@ pub fn take<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), CodecError>
     postcard::take_from_bytes(bytes).context(MalformedSnafu)
 }
 
-/// Decodes the bytes that [`encode`] wrote; every byte must be used.
+/// Decodes the bytes that [`encode`] wrote; trailing bytes are an error.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let (message, rest) = decode_first(bytes)?;
     ensure!(rest.is_empty(), TrailingSnafu { bytes: rest.len() });

@@ -3,7 +3,8 @@
 //! Guarantees that replicas with equal digests at an index computed the same outcomes, write sets
 //! and fuel for every entry up to it, barring a collision (probability 2^-64). Uses SeaHash seeded
 //! with the previous digest. It is fast and portable but not cryptographic; an attacker would have
-//! to be a replica. Each part is hashed with its length, so boundaries are unambiguous.
+//! to control a replica to exploit this. Each part is hashed with its length, so boundaries are
+//! unambiguous.
 
 use std::fmt;
 use std::hash::Hasher;
@@ -46,14 +47,14 @@ impl DigestBuilder {
         ))
     }
 
-    /// Adds bytes with their length.
+    /// Adds a byte string and its length to the digest.
     pub fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
         self.number(bytes.len() as u64);
         self.0.write(bytes);
         self
     }
 
-    /// Adds a number.
+    /// Adds a number to the digest.
     pub fn number(&mut self, number: u64) -> &mut Self {
         self.0.write_u64(number);
         self
@@ -82,7 +83,7 @@ mod tests {
         assert_ne!(of(&[b"", b"a"]), of(&[b"a", b""]));
     }
 
-    /// A change here would make the replicas of a running cluster report divergence.
+    /// Changing the hash would make the replicas of a running cluster report divergence.
     #[test]
     fn chain_is_pinned() {
         let first = DigestBuilder::after(Digest::default()).bytes(b"aspen").number(7).finish();

@@ -1,7 +1,8 @@
 //! Formats an error with its causes.
 //!
-//! Both `unwrap` and returning an error from `main` print its `Debug` output, so public errors make
-//! that human-readable. Guarantees a single line with each cause listed once.
+//! Both `unwrap` and returning an error from `main` print its `Debug` output, so public error types
+//! make that output human-readable. Guarantees that the text is a single line, with each cause
+//! listed once.
 
 use std::error::Error;
 

@@ -26,8 +26,8 @@ pub use pattern::{Pattern, PatternError};
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "ByteView")]
 pub struct Key {
-    /// The first 16 bytes as zero-padded big-endian integers. They resolve most comparisons, so map
-    /// lookups rarely read full keys ("abbreviated keys", PostgreSQL 9.5).
+    /// The first 16 bytes as zero-padded big-endian integers. Most comparisons are decided by these
+    /// bytes alone, so map lookups rarely read full keys ("abbreviated keys", PostgreSQL 9.5).
     head: [u64; 2],
     bytes: ByteView,
 }
@@ -58,7 +58,8 @@ impl Key {
         &self.bytes
     }
 
-    /// Returns the next key in order: this key followed by a zero byte. `None` at the length limit.
+    /// Returns the next key in order: this key followed by a zero byte. Returns `None` if this key
+    /// already has the maximum length.
     pub fn successor(&self) -> Option<Key> {
         Key::new([&self.bytes[..], &[0]].concat()).ok()
     }
@@ -120,7 +121,7 @@ impl fmt::Debug for Key {
     }
 }
 
-/// A value: 0 to 1 MiB.
+/// A value: a byte string of 0 bytes to 1 MiB.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "ByteView")]
 pub struct Value(ByteView);
@@ -185,9 +186,9 @@ impl fmt::Debug for Value {
 /// leaves that side unbounded.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRange {
-    /// The first key of the range, or empty.
+    /// The inclusive lower bound, or empty if the range has no lower bound.
     pub start: Bytes,
-    /// The first key beyond the range.
+    /// The exclusive upper bound, or `None` if the range has no upper bound.
     pub end: Option<Bytes>,
 }
 

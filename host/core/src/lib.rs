@@ -25,7 +25,7 @@
 //! - `two_phase`: the steps, decisions and locks of cross-shard transactions
 //! - `state`: a shard's state, including its in-memory parts
 //! - `entry`: log entries, their commands and their outcomes
-//! - `apply`: the one function that changes a state; queries
+//! - `apply`: the only function that changes a shard's state; also runs queries
 //! - `cross_shard`: the state machines that drive cross-shard transactions
 //!
 //! # Glossary

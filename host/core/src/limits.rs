@@ -6,8 +6,8 @@
 
 // Cluster limits.
 
-/// Maximum key length. A 4 KiB SQLite index page still holds several keys. Enforced by
-/// [`crate::key::Key`].
+/// Maximum key length. At this length, a 4 KiB SQLite index page still holds several keys. Enforced
+/// by [`crate::key::Key`].
 pub const KEY_BYTES_MAX: usize = 1024;
 
 /// Maximum value size: 1 MiB. Keep larger objects in an object store and store their address here.
@@ -20,8 +20,8 @@ pub const TXN_OPS_MAX: usize = 1024;
 /// with framing overhead, this fits easily in an 8 MiB network frame.
 pub const TXN_BYTES_MAX: usize = 4 << 20;
 
-/// Maximum number of keys that a transaction's range reads may scan. At about 0.3 us per key, the
-/// scan takes no longer than the longest function call.
+/// Maximum number of keys that a transaction's range reads may scan. At about 0.3 us per key,
+/// scanning this many keys takes no longer than the longest function call.
 pub const RANGE_READ_KEYS_MAX: usize = 10_000;
 
 /// Maximum total size of the keys and comparison operands in a read set, which are sent back to the
@@ -37,12 +37,12 @@ pub const READ_BYTES_MAX: usize = 4 << 20;
 pub const RESULTS_BYTES_MAX: usize = (1 << 20) + (128 << 10);
 
 /// Maximum number of tombstones kept per shard to validate range reads. At 10,000 deletes per
-/// second they cover 6 s, which is longer than a transaction lasts. A range read that predates the
-/// retained tombstones is rejected, and the client reads the range again.
+/// second, this many tombstones cover 6 s, which is longer than a transaction lasts. A range read
+/// that predates the retained tombstones is rejected, and the client reads the range again.
 pub const TOMBSTONES_MAX: usize = 65_536;
 
-/// Maximum number of leases per shard, including those that implement TTLs. Each uses about 260
-/// bytes of memory plus a copy of its key, so a million leases use 250 MB per replica. Renewing
+/// Maximum number of leases per shard, including those that implement TTLs. Each lease uses about
+/// 260 bytes of memory plus a copy of its key, so a million leases use 250 MB per replica. Renewing
 /// that many after an outage takes one second.
 pub const LEASES_MAX: usize = 1_000_000;
 
@@ -62,7 +62,8 @@ pub const LEASE_RESUME_MS: u64 = 10_000;
 /// deleted by later entries.
 pub const EXPIRE_KEYS_MAX: usize = 1024;
 
-/// Maximum length of a component, function or schedule name. Fits on a terminal line.
+/// Maximum length of a component, function or schedule name. A name of this length fits on a
+/// terminal line.
 pub const NAME_BYTES_MAX: usize = 64;
 
 /// Maximum size of a regular component. Real-world Rust components range from 20 KiB to 1.2 MiB.
@@ -73,23 +74,25 @@ pub const COMPONENT_BYTES_MAX: usize = 2 << 20;
 /// MB. Large components are uploaded in parts.
 pub const LARGE_COMPONENT_BYTES_MAX: usize = 24 << 20;
 
-/// Large components per shard: at most 384 MiB on disk.
+/// Maximum number of large components per shard. Together they use at most 384 MiB of disk space.
 pub const LARGE_COMPONENTS_MAX: usize = 16;
 
-/// Upload part size: 1 MiB, so that a part does not delay other entries or heartbeats for long.
+/// Maximum size of one part of a multipart upload: 1 MiB, so that a part does not delay other
+/// entries or heartbeats for long.
 pub const UPLOAD_PART_BYTES_MAX: usize = 1 << 20;
 
-/// Concurrent multipart uploads per shard: at most 192 MiB on disk.
+/// Maximum number of concurrent multipart uploads per shard. Together they use at most 192 MiB of
+/// disk space.
 pub const UPLOADS_MAX: usize = 8;
 
 /// Idle timeout for uploads, in entry time (15 minutes). This exceeds the time that the leader may
 /// spend compiling the component before it proposes the upload's final entry.
 pub const UPLOAD_IDLE_MS: u64 = 900_000;
 
-/// Components per shard; further uploads are rejected.
+/// Maximum number of components per shard; further uploads are rejected.
 pub const COMPONENTS_MAX: usize = 1000;
 
-/// Aliases per shard; further ones are rejected.
+/// Maximum number of aliases per shard; further ones are rejected.
 pub const ALIASES_MAX: usize = 1000;
 
 /// Maximum number of components in an alias's history, including the current one. At the limit, the
@@ -99,26 +102,27 @@ pub const ALIAS_HISTORY_MAX: usize = 32;
 /// Maximum encoded size of a call's arguments; the same limit applies to its result.
 pub const VALS_BYTES_MAX: usize = 1 << 20;
 
-/// Nesting depth of a typed value. Protects the decoder from stack overflow.
+/// Maximum nesting depth of a typed value. The limit protects the decoder from stack overflow.
 pub const VAL_DEPTH_MAX: usize = 32;
 
 /// Maximum number of values in one encoded argument list. Each element of a list counts as a value.
 pub const VAL_NODES_MAX: usize = 1 << 16;
 
-/// Fuel per call: at most 100 ms of CPU for any guest (`aspen-bench attacks`).
+/// Maximum fuel per call. This corresponds to at most 100 ms of CPU time for any guest, as measured
+/// by `aspen-bench attacks`.
 pub const CALL_FUEL_MAX: u64 = 100_000_000;
 
 /// Maximum linear memory per call. Touching all of it costs about 6 ms in page faults.
 pub const GUEST_MEMORY_BYTES_MAX: usize = 16 << 20;
 
-/// Fuel per call for a large component: at most half a second of CPU. An interpreter uses a hundred
-/// times as much fuel for the same work.
+/// Maximum fuel per call for a large component, corresponding to at most half a second of CPU time.
+/// An interpreter uses a hundred times as much fuel as compiled code for the same work.
 pub const LARGE_CALL_FUEL_MAX: u64 = 500_000_000;
 
-/// Linear memory per call for a large component. Interpreters start with 9 to 13 MiB.
+/// Maximum linear memory per call for a large component. Interpreters use 9 to 13 MiB at startup.
 pub const LARGE_GUEST_MEMORY_BYTES_MAX: usize = 64 << 20;
 
-/// Elements per guest table.
+/// Maximum number of elements per guest table.
 pub const GUEST_TABLE_ELEMENTS_MAX: usize = 20_000;
 
 /// Maximum number of stack slots per call. Each frame uses 8 slots, plus slots for the function's
@@ -126,7 +130,7 @@ pub const GUEST_TABLE_ELEMENTS_MAX: usize = 20_000;
 /// `aspen-functions`.
 pub const GUEST_STACK_SLOTS_MAX: u32 = 65_536;
 
-/// Entries in one page of a scan.
+/// Maximum number of entries in one page of a scan.
 pub const SCAN_ENTRIES_MAX: usize = 1000;
 
 /// Size limit for the keys and values in one scan page. When a function scans, the entry that
@@ -135,21 +139,22 @@ pub const SCAN_ENTRIES_MAX: usize = 1000;
 /// one entry.
 pub const SCAN_PAGE_BYTES: usize = 1 << 20;
 
-/// Schedules per shard.
+/// Maximum number of schedules per shard.
 pub const SCHEDULES_MAX: usize = 1000;
 
 /// Maximum encoded size of a scheduled call's arguments, chosen so that all of a shard's schedules
 /// fit in one 8 MiB response.
 pub const SCHEDULE_ARGS_BYTES_MAX: usize = 4 << 10;
 
-/// Schedule interval in milliseconds: one second to ten 365-day years.
+/// The allowed range for a schedule's interval, in milliseconds: one second to ten 365-day years.
 pub const SCHEDULE_INTERVAL_MS: std::ops::RangeInclusive<u64> = 1000..=10 * 365 * 24 * 3_600_000;
 
 /// Maximum number of outcomes that a session retains for deduplication. This is also the number of
 /// requests that one client may have in flight on one shard.
 pub const SESSION_WINDOW: usize = 1024;
 
-/// Maximum total size of the outcomes that a session retains. The largest are discarded first.
+/// Maximum total size of the outcomes that a session retains. The largest outcomes are discarded
+/// first.
 pub const SESSION_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum total size of the outcomes retained by all sessions on a shard. When it is exceeded, the
@@ -163,18 +168,18 @@ pub const SESSIONS_MAX: usize = 10_000;
 /// A session idle for this long in entry time (one hour) is closed.
 pub const SESSION_IDLE_MS: u64 = 3_600_000;
 
-/// Shards per cluster.
+/// Maximum number of shards per cluster.
 pub const SHARDS_MAX: u16 = 256;
 
-/// Default shard count. High enough to spread leaders over three nodes and apply on several cores,
-/// and low enough that scans, which query every shard, remain cheap.
+/// Default shard count. High enough to spread leaders over three nodes and apply entries on several
+/// cores, and low enough that scans, which query every shard, remain cheap.
 pub const SHARDS_DEFAULT: u16 = 8;
 
 /// Maximum number of shards in one transaction. Each additional shard adds a vote that the commit
 /// must wait for.
 pub const TXN_SHARDS_MAX: usize = 16;
 
-/// Concurrent prepared transactions per shard; further prepares are rejected.
+/// Maximum number of concurrent prepared transactions per shard; further prepares are rejected.
 pub const PREPARED_MAX: usize = 4096;
 
 /// Maximum total size of the keys and values in all of a shard's prepared transactions: 64 MiB of
@@ -190,7 +195,8 @@ pub const DECISIONS_MAX: usize = 65_536;
 /// shard refuses to prepare older attempts. This is far longer than any client waits.
 pub const TXN_AGE_MS_MAX: u64 = 60_000;
 
-/// Conflicts per response. Equal to the read limit, so all conflicts are listed.
+/// Maximum number of conflicts per response. This equals the maximum number of reads in a
+/// transaction, so all conflicts are listed.
 pub const CONFLICTS_MAX: usize = TXN_OPS_MAX;
 
 /// Maximum size of a retained change set, counting keys, new values and [`CHANGE_OVERHEAD_BYTES`]
@@ -209,14 +215,15 @@ pub const VALUES_BEFORE_BYTES_MAX: usize = 3 << 19;
 /// replayed. Arguments do not count toward the size of the change log.
 pub const CALL_ARGUMENTS_KEPT_MAX: usize = 256;
 
-/// Accounting overhead per change, in addition to its key and values.
+/// Number of bytes counted for each change in addition to the size of its key and values.
 pub const CHANGE_OVERHEAD_BYTES: usize = 64;
 
 /// Default change log retention time: one hour.
 pub const CHANGE_LOG_MS_DEFAULT: u64 = 3_600_000;
 
 /// Default change log size: 64 MiB. It is kept small because the change log is copied to new
-/// replicas. This covers a few minutes at a thousand small writes per second per shard.
+/// replicas. This size holds a few minutes of changes at a thousand small writes per second per
+/// shard.
 pub const CHANGE_LOG_BYTES_DEFAULT: u64 = 64 << 20;
 
 /// Number of parts into which the change log's retention is divided. The log is trimmed one part at
@@ -232,11 +239,11 @@ pub const CATALOG_LOG_BYTES_MAX: usize = 1 << 20;
 /// framing.
 pub const ENTRY_BYTES_MAX: usize = 6 << 20;
 
-/// Maximum number of operations in a request batch or a Raft proposal. Their replies are sent
-/// together, so larger batches would delay the first callers.
+/// Maximum number of operations in a request batch or a Raft proposal. All replies to a batch are
+/// sent together, so a larger batch would add latency to its earliest requests.
 pub const BATCH_OPERATIONS_MAX: usize = 128;
 
-/// Maximum number of function calls and reading transactions in a batch. They take longer than
+/// Maximum number of function calls and transactions with reads in a batch. These take longer than
 /// plain writes, and each can return about 1 MiB.
 pub const BATCH_READERS_MAX: usize = 32;
 
@@ -244,7 +251,8 @@ pub const BATCH_READERS_MAX: usize = 32;
 /// its own, because batching would save little relative to its size.
 pub const BATCH_BYTES_MAX: usize = 64 << 10;
 
-/// Nodes per cluster. More would only make the placement map and the status harder to read.
+/// Maximum number of nodes per cluster. Allowing more nodes would only make the placement map and
+/// the status output harder to read.
 pub const NODES_MAX: usize = 16;
 
 /// Each shared resource is divided into this many equal shares. A tenant may use at most one share,
@@ -268,24 +276,25 @@ pub const PERMISSIONS_MAX: usize = 64;
 /// many principals takes up half of the maximum value size.
 pub const PRINCIPALS_MAX: usize = 4096;
 
-/// Roles per principal.
+/// Maximum number of roles per principal.
 pub const PRINCIPAL_ROLES_MAX: usize = 16;
 
-/// Changes kept in the access list's history.
+/// Maximum number of changes kept in the access list's history.
 pub const ACCESS_EVENTS_MAX: usize = 100;
 
 /// Maximum size of an event description, in bytes.
 pub const ACCESS_EVENT_BYTES_MAX: usize = 512;
 
-/// Audit events retained per kind: at most 7 MB on each node. The oldest are evicted first.
+/// Maximum number of audit events retained per kind, which take at most 7 MB on each node. The
+/// oldest events are evicted first.
 pub const AUDIT_EVENTS_MAX: u64 = 10_000;
 
 /// Maximum number of signatures kept per alias: twice the length of the alias history. The oldest
 /// are evicted first.
 pub const SIGNATURES_MAX: usize = 64;
 
-/// Quotas per shard; further ones are rejected. With the longest prefixes, the list is 5 MiB and
-/// fits in one response.
+/// Maximum number of quotas per shard; further quotas are rejected. Even with maximum-length
+/// prefixes, the list of quotas is 5 MiB and fits in one response.
 pub const QUOTAS_MAX: usize = 1024;
 
 /// Maximum number of keys scanned per log entry while computing the initial usage of a new quota.
@@ -295,8 +304,8 @@ pub const QUOTA_COUNT_KEYS_MAX: u64 = 4096;
 /// Maximum number of bytes scanned per log entry while computing the initial usage of a new quota.
 pub const QUOTA_COUNT_BYTES_MAX: u64 = 4 << 20;
 
-/// Supported replication factors. An even factor needs a larger quorum but tolerates no more
-/// failures.
+/// Supported replication factors. An even factor would need a larger quorum than the next lower odd
+/// factor without tolerating any more failures.
 pub const REPLICATION_FACTORS: [u8; 3] = [1, 3, 5];
 
 /// The default replication factor.
@@ -320,7 +329,8 @@ const _: () = assert!(KEY_BYTES_MAX + VALUE_BYTES_MAX <= TXN_BYTES_MAX);
 const _: () = assert!(SESSION_BYTES_MAX > RESULTS_BYTES_MAX + TXN_OPS_MAX * 64);
 const _: () = assert!(RESULTS_BYTES_MAX >= VALUE_BYTES_MAX + KEY_BYTES_MAX);
 const _: () = assert!(READS_BYTES_MAX >= VALUE_BYTES_MAX + KEY_BYTES_MAX);
-// The largest conflict holds the expectations, the range keys and the current records.
+// A session must be able to cache the largest conflict outcome, which contains the expectations,
+// the changed keys in each range, and the current records.
 const _: () = assert!(
     READS_BYTES_MAX + CONFLICTS_MAX * (KEY_BYTES_MAX + 64) + RESULTS_BYTES_MAX < SESSION_BYTES_MAX
 );
@@ -339,8 +349,8 @@ pub const CHANGES_WAIT_MS_MAX: u32 = 30_000;
 /// Maximum number of keys that a dry run reports as read.
 pub const QUERY_READS_MAX: usize = 1024;
 
-/// Memory for a replica's call log (log lines and faults). The oldest records are evicted first.
-/// With 256 shards, this is up to 64 MiB per node.
+/// Maximum memory for a replica's call log (log lines and faults). The oldest records are evicted
+/// first. With 256 shards, this is up to 64 MiB per node.
 pub const CALL_LOG_BYTES_MAX: usize = 256 << 10;
 
 /// Maximum number of functions for which a replica keeps metrics. Once the limit is reached,

@@ -1,6 +1,7 @@
 //! [`Refusal`]: why the state machine rejected a command without running it.
 //!
-//! A refusal is an outcome, so it is replicated and part of the digest. Nothing was written.
+//! A refusal is an outcome, so it is replicated and part of the digest. A refused command writes
+//! nothing.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -27,18 +28,18 @@ pub enum Refusal {
     SequenceForgotten,
     /// A key belongs to another shard.
     WrongShard {
-        /// The shard of that key.
+        /// The shard that owns the key.
         shard: ShardId,
     },
     /// Too many operations in total. Superseded by [`Self::TooManyReadsAndWrites`].
     TooManyOperations { operations: u64 },
-    /// Too many bytes of keys and values.
+    /// The total size of the transaction's keys and values exceeds the limit.
     TransactionTooLarge { bytes: u64 },
     /// The keys and operands of the read set are too large.
     ReadsTooLarge { bytes: u64 },
     /// The records returned by the transaction's get operations are too large.
     ResultsTooLarge {
-        /// Bytes of keys and values.
+        /// The total size of the keys and values, in bytes.
         bytes: u64,
     },
     /// A range that starts at or after its end.
@@ -53,7 +54,7 @@ pub enum Refusal {
     },
     /// The range read is older than the retained tombstones; repeat the read.
     RevisionTooOld {
-        /// The oldest revision that can be checked.
+        /// The oldest revision at which a range read can still be validated.
         oldest: Revision,
     },
     /// The lease does not exist or has expired.
@@ -93,7 +94,8 @@ pub enum Refusal {
     Locked { by: TxnId },
     /// The cross-shard attempt has already finished without effect.
     AttemptOver,
-    /// A cross-shard call ran a component that its alias no longer points to. The node retries it.
+    /// A cross-shard call ran a component that its alias no longer points to. The node retries the
+    /// call.
     ComponentChanged,
     /// The shard has reached its limit on in-flight cross-shard transactions.
     TooManyPrepared,
@@ -103,13 +105,13 @@ pub enum Refusal {
     LeaseAcrossShards,
     /// A range read spans several shards but does not specify which shard it was read from.
     RangeAcrossShards,
-    /// A cross-shard transaction gets a key after writing it.
+    /// A cross-shard transaction has a get operation on a key that it has already written.
     GetAfterWrite { key: Key },
     /// The combined number of reads and writes exceeds the limit.
     TooManyReadsAndWrites {
-        /// Keys and ranges read, including gets.
+        /// Number of keys and ranges read, including get operations.
         reads: u64,
-        /// All other operations.
+        /// Number of operations other than reads.
         writes: u64,
     },
     /// The lease belongs to a different shard.

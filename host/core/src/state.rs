@@ -1,4 +1,5 @@
-//! The state of a shard: records, components and aliases behind [`State`], and the parts in memory.
+//! The state of a shard: the records, components and aliases accessed through [`State`], and the
+//! data structures held in memory.
 //!
 //! Guarantees that the state changes only through `apply`. Out of scope: storage (`aspen-store`).
 

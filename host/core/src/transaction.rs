@@ -1,7 +1,8 @@
-//! Transactions: the reads that must still hold, and the operations that follow.
+//! Transactions: a read set to validate, and the operations to run after validation.
 //!
 //! Users build a [`WriteCommand`] directly or with [`TransactionBuilder`]. Every variant is
-//! converted to a [`Transact`] for the log. Out of scope: applying it (`apply/transact.rs`).
+//! converted to a [`Transact`] for the log. Out of scope: applying transactions
+//! (`apply/transact.rs`).
 
 mod read_set;
 mod operation;

@@ -18,18 +18,20 @@
 //! Guarantees that either all shards apply the same branch or none does. The decision is recorded
 //! only in the log of the coordinator's shard. That shard is also a participant, so it needs no
 //! extra message. The client gets its response after two round trips: the transaction is committed
-//! once decided, and a read that reaches s4 before the finish waits on the lock.
+//! once decided, and a read that reaches s4 before the finish command waits on the lock.
 //!
 //! - (1) The driver crashes or a vote is lost, so nothing is decided. A request blocked on a lock
 //!   for over 250 ms, or a leader that sees the same lock twice within a second, contacts the
 //!   leader of the coordinator's shard. Unless that leader is driving the attempt, it proposes an
-//!   abort. If a decision was logged first, the entry's outcome returns it. An abort is retained
-//!   until the attempt is too old to prepare ([`TXN_AGE_MS_MAX`](crate::limits::TXN_AGE_MS_MAX) of
-//!   entry time), so a delayed attempt cannot outlive its abort.
+//!   abort. If another decision was logged first, the abort entry returns that decision as its
+//!   outcome. An abort is retained until the attempt is too old to prepare
+//!   ([`TXN_AGE_MS_MAX`](crate::limits::TXN_AGE_MS_MAX) of entry time), so a delayed attempt cannot
+//!   be accepted after its abort record is discarded.
 //! - (2) The outcome of the decision is unknown. Like any entry, it either committed or did not.
 //!   The client retries with the same request id and gets the cached outcome or a new attempt.
-//! - (3) The driver crashes after the decision. The outcome is cached, locks resolve to a commit as
-//!   in (1), and a sweep by the coordinator's leader finishes the rest.
+//! - (3) The driver crashes after the decision. The outcome is cached, shards that hold locks learn
+//!   of the commit as in (1), and a background sweep by the coordinator's leader finishes the
+//!   transaction on the remaining shards.
 //! - (4) A message is delayed or duplicated. Each attempt and each prepare has a unique id, and a
 //!   decision lists the prepares that it covers. A prepare that arrives after its attempt has
 //!   finished is aborted; a finish for a different prepare is ignored.
@@ -40,17 +42,17 @@
 //!
 //! A transaction has the same commit time on all shards: the entry time of its decision. Each vote
 //! carries its shard's entry time, the decision advances the coordinator's time to the highest of
-//! them, and each finish advances its shard's time to the commit time. A transaction is therefore
-//! never earlier than its dependencies, and the changes up to a time `T` form a prefix of the
-//! serial order. To read that state on a shard, wait until the shard's time has passed `T` and the
-//! prepares pending at that point have finished. Any later prepare gets a later commit time. (Using
-//! only the highest vote is not enough: a coordinator with a fast clock could decide at time 9 on a
-//! transaction that commits at time 5.)
+//! those times, and each finish advances its shard's time to the commit time. A transaction's
+//! commit time is therefore never earlier than that of a transaction that it depends on, and the
+//! changes up to a time `T` form a prefix of the serial order. To read that state on a shard, wait
+//! until the shard's time has passed `T` and the prepares pending at that point have finished. Any
+//! later prepare gets a later commit time. (Using only the highest vote timestamp is not enough: a
+//! coordinator with a fast clock could decide at time 9 on a transaction that commits at time 5.)
 //!
 //! Transactions never wait while holding locks, so they cannot deadlock. An attempt that encounters
-//! a lock releases its own, waits for the holder to finish, and retries with randomized backoff.
-//! The node retries blocked calls, single-shard transactions and reads as soon as the lock is
-//! released. Lease expiration is deferred while the lease's keys are locked. When nothing is
+//! a lock releases its own locks, waits for the holder to finish, and retries with randomized
+//! backoff. The node retries blocked calls, single-shard transactions and reads as soon as the lock
+//! is released. Lease expiration is deferred while the lease's keys are locked. When nothing is
 //! locked, the overhead for a single-shard operation is one comparison with zero.
 //!
 //! Out of scope: message sequencing (`cross_shard/coordinator.rs`), applying each step

@@ -2,7 +2,8 @@
 //!
 //! Arguments and results use this format on the wire and in the log. Guarantees that decoding
 //! untrusted input is safe: depth, value count and total size are checked during decoding, and a
-//! length prefix never causes an allocation beyond the available input. Pinned by golden vectors.
+//! length prefix never causes an allocation beyond the available input. The format is pinned by
+//! golden vectors.
 //!
 //! Format: a version byte (1), a LEB128 count, then each value as a tag byte and payload. Integers
 //! are LEB128 (zigzag if signed), floats are 4 or 8 little-endian IEEE bytes, and strings and byte

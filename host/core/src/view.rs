@@ -32,7 +32,8 @@ pub trait View {
     }
 
     /// Calls `visit` with the records of `range`, ordered by key (or in reverse), until `visit`
-    /// returns false or the range ends. Collects nothing, so the caller bounds the cost.
+    /// returns false or the range ends. The scan does not buffer records; the caller limits its
+    /// cost by stopping early.
     fn scan(
         &self,
         range: &KeyRange,

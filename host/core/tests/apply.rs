@@ -41,7 +41,7 @@ fn recreated_key_restarts_at_version_one_with_a_later_revision() {
     assert_eq!(shard.numbers("a"), None);
     shard.transact(vec![], vec![set("a", "1")]);
     assert_eq!(shard.numbers("a"), Some([1, 3, 3]));
-    // Comparing revisions detects this; comparing versions does not.
+    // Comparing revisions detects that the key was recreated; comparing versions does not.
     let blind = read("a", Expectation::Version(Version::new(1)));
     assert!(matches!(shard.transact(vec![blind], vec![]), Outcome::Committed { .. }));
     let seeing = read("a", Expectation::ModRevision(Revision::new(1)));

@@ -72,8 +72,8 @@ fn each_change_records_its_cause() {
 #[test]
 fn oversized_previous_values_are_not_retained() {
     let mut shard = Shard::new();
-    // Write more keys than `shard` tracks. This disables its change check, which expects every
-    // value to be retained.
+    // Write more keys than `shard` tracks. This disables the fixture's check of change sets, which
+    // expects every value to be retained.
     shard.transact(vec![], (0..300).map(|number| set(&number.to_string(), "1")).collect());
     let large = || value_of(vec![7; VALUE_BYTES_MAX]);
     for name in ["a", "b"] {

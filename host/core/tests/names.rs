@@ -109,7 +109,7 @@ fn component_is_deleted_with_its_last_alias() {
     assert_eq!(shard.point("b", "two"), refused(Refusal::ComponentUnknown));
     assert_eq!(shard.remove("b"), removed(1));
     assert!(!shard.model.has_component(&hash("one")).unwrap());
-    // A removed component cannot be called by hash, even where it is still compiled.
+    // A removed component cannot be called by hash, even if its compiled code is still cached.
     assert_eq!(shard.call(ComponentRef::Hash(hash("one"))), refused(Refusal::ComponentUnknown));
     assert_eq!(shard.call(ComponentRef::Name(name("b"))), refused(Refusal::ComponentUnknown));
 }
@@ -166,7 +166,7 @@ fn canary_gets_its_share_of_tags_and_tags_stay_together() {
     for n in 0..100 {
         assert_eq!(goes(50, format!("{{t{n}}}/a")), goes(50, format!("b/{{t{n}}}")));
     }
-    // As the share grows, keys already on the canary remain there.
+    // As the canary percentage grows, keys already routed to the canary stay on it.
     assert!((0..1_000).all(|n| !goes(5, format!("k{n}")) || goes(6, format!("k{n}"))));
     // A different alias selects different tags.
     let other =

@@ -242,8 +242,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     /// After any sequence of changes, every shard's target consists of existing nodes and has a
-    /// live quorum, departing nodes gain no replicas, ids increase, and an unobstructed rebalance
-    /// evens out the replica counts.
+    /// live quorum, departing nodes gain no replicas, ids increase, and a rebalance that nothing
+    /// blocks evens out the replica counts.
     #[test]
     fn changes_preserve_the_map_invariants(
         nodes in 1..6u64, factor in prop::sample::select(vec![1u8, 3, 5]),

@@ -44,7 +44,8 @@ fn unsupported_profile_is_a_host_error() {
          newer version of Aspen"
     );
     assert_eq!(reported(fault), wanted);
-    // With state from a newer binary, even an entry that calls no function is not applied.
+    // If a newer binary has switched the state to an unknown profile, no entry is applied, not even
+    // one that calls no function.
     let header = aspen_core::state::Header { profile: unknown, ..shard.model.header() };
     shard.model.set_header(header);
     let transact = aspen_core::transaction::Transact::writes(vec![set("k", "v")]);

@@ -137,7 +137,8 @@ fn read_ahead_records_a_range_up_to_the_last_returned_key() {
     }
 }
 
-/// Two shards with interleaved keys. The known range stops where the earliest partial page does.
+/// Two shards with interleaved keys. The merged range is complete only up to the end of the partial
+/// page that ends first.
 #[test]
 fn read_ahead_merges_ranges_up_to_each_shards_progress() {
     let other = ShardId::new(4);

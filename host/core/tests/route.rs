@@ -1,7 +1,7 @@
 //! Key-to-shard mapping properties: even distribution, and little movement when shards are added.
 //!
-//! Keys are random, so each bound is six standard deviations wide. A uniform mapping fails about
-//! once in several hundred million runs.
+//! Keys are random, so each bound is six standard deviations wide. Even with a uniform mapping, a
+//! test fails about once in several hundred million runs.
 
 #![allow(
     clippy::unwrap_used,
@@ -13,7 +13,7 @@
 use aspen_core::placement::{ShardRouter, tag_hash};
 use proptest::prelude::*;
 
-/// Keys per test case.
+/// Number of keys per test case.
 const KEYS: u32 = 20_000;
 
 /// The failure threshold in standard deviations.

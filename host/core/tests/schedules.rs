@@ -93,7 +93,7 @@ fn schedule_remains_aligned_and_coalesces_missed_runs() {
     let due = |shard: &Shard| shard.left("s").unwrap().due.get();
     shard.tick(10_500);
     assert_eq!((shard.runs(), due(&shard)), (1, 20_000));
-    // Three due times passed without a leader.
+    // The schedule became due three times while the shard had no leader.
     shard.tick(45_000);
     assert_eq!((shard.runs(), due(&shard)), (2, 50_000));
     assert_eq!(shard.tick(49_999), Outcome::Ticked);

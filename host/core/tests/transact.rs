@@ -137,7 +137,7 @@ fn compare_decides_between_then_and_else() {
     check(Compare::CreateRevision(Less, revision(1)), false);
     check(Compare::ModRevision(Greater, revision(0)), true);
     check(Compare::Lease(Equal, LeaseId::NONE), true);
-    // An absent key counts as 0, and every comparison of its value fails.
+    // An absent key's version and revisions compare as 0, and every comparison of its value fails.
     shard.transact(vec![], vec![delete("a")]);
     for relation in [Equal, NotEqual, Less, Greater] {
         let compare = Compare::Value(relation, value_of(""));
@@ -200,7 +200,7 @@ fn range_read_detects_updates_inserts_and_deletes() {
     let since = |revision| read("p/1", Expectation::UnchangedSince(Revision::new(revision)));
     assert_eq!(conflicts(shard.check(since(3))).len(), 1);
     assert!(commits(shard.check(since(4))));
-    // A key created and deleted in between still counts as a change.
+    // A key that was created and then deleted after the read still counts as a change.
     shard.transact(vec![], vec![set("p/0", "x")]);
     shard.transact(vec![], vec![delete("p/0")]);
     assert_eq!(conflicts(shard.check(unchanged(range(), 5))).len(), 1);

@@ -62,8 +62,9 @@ fn explore(attempt: Attempt, budget: Budget, end: &mut dyn FnMut(&Attempt)) {
     }
 }
 
-/// From any intermediate state: sweeps the attempt, retries it as the client would, sweeps again,
-/// and then delivers the delayed messages.
+/// Starting from any intermediate state, resolves the attempt's orphaned locks, retries the
+/// transaction as the client would, resolves orphaned locks again, and then delivers the delayed
+/// messages.
 fn check_point_in_time(attempt: &Attempt, transact: &Transact, keys: &[Key]) {
     let committed = |reply: &Option<CoordinatorReply>| {
         let Some(CoordinatorReply::Outcome(outcome)) = reply else { return false };
@@ -116,9 +117,9 @@ fn changes(world: &World, shard: u16, after: Revision) -> impl Iterator<Item = &
     world.models[usize::from(shard)].changes(after)
 }
 
-/// From any intermediate state and under any clock skew: all shards commit with the same timestamp,
-/// later writes never get earlier timestamps, and only already prepared changes can commit at a
-/// time that their shard has passed.
+/// Checks that, from any intermediate state and under any clock skew, all shards commit with the
+/// same timestamp and later writes never get earlier timestamps. Only a transaction that is already
+/// prepared may commit with a timestamp earlier than its shard's entry time.
 fn check_times(attempt: &Attempt, keys: &[Key]) {
     let mut late = attempt.clone();
     late.run();

@@ -80,7 +80,8 @@ fn upload(name: &str, bytes: &str) -> Command {
     Command::Upload(Upload { name, bytes })
 }
 
-/// Component changes, each flagged if it alters what the reference resolves to.
+/// Returns commands that change components or aliases. Each comes with a component reference and a
+/// flag that is true if the command changes what the reference resolves to.
 fn component_changes() -> [(ComponentRef, Command, bool); 9] {
     let name = Name::new("bank").unwrap();
     let canary = |percent| {
@@ -104,8 +105,9 @@ fn component_changes() -> [(ComponentRef, Command, bool); 9] {
     ]
 }
 
-/// A cross-shard call commits only if its component is still current at the decision. If another
-/// component is activated first, the attempt aborts with no effect and the call is retried.
+/// A cross-shard call commits only if its component is still current when the decision is applied.
+/// If another component is activated first, the attempt aborts with no effect and the call is
+/// retried.
 #[test]
 fn txn_cross_shard_call_commits_only_for_the_intended_component() {
     let (a, b) = (key(0, "a"), key(1, "b"));
@@ -173,7 +175,8 @@ fn txn_retry_of_a_concluded_request_returns_the_recorded_outcome() {
     assert_eq!(world.apply(0, request, write), reported);
 }
 
-/// A late conclusion has no effect if the client has moved on or its session is closed.
+/// A late `Conclude` command has no effect if the client has already acknowledged the request or
+/// its session is closed.
 #[test]
 fn txn_late_conclusion_is_discarded() {
     let mut world = World::new();

@@ -105,7 +105,8 @@ impl Call<'_> {
             Class::Small => component.instance.instantiate(&mut self.store)?,
             Class::Large => {
                 self.charge(component.instance_fuel)?;
-                // No guest code runs here, and wasmtime's charge for data is platform-dependent.
+                // No guest code runs here, and wasmtime's charge for data segments is
+                // platform-dependent.
                 let fuel = self.store.get_fuel()?;
                 self.store.set_fuel(u64::MAX)?;
                 let instance = component.instance.instantiate(&mut self.store)?;
@@ -188,7 +189,7 @@ impl Call<'_> {
         let data = self.store.into_data();
         let is_returned = matches!(end, CallEnd::Returned(_));
         let fuel = match &end {
-            // The fuel counter is stale after a trap, so charge the full allowance.
+            // The fuel counter is stale after a trap, so charge the full fuel limit.
             CallEnd::Faulted(_) => self.fuel,
             _ => self.fuel - left,
         };

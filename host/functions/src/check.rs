@@ -1,11 +1,11 @@
 //! The upload check: the conditions that a component must meet before anything compiles it.
 //!
-//! Guarantees that an accepted component compiles in bounded time, fits the pool, imports only
-//! `aspen:function` and type-only interfaces, and exports functions with supported types. The
-//! result depends only on the bytes, so all replicas agree. Two cases found by fuzzing are rejected
-//! explicitly: a re-exported import, which wasmtime cannot compile, and two instances of one core
-//! module (and thus two memories), which compile but fail to load. Nothing is compiled here. Errors
-//! state the problem and, where possible, the remedy. `check/counts.rs` checks counts,
+//! Guarantees that an accepted component compiles in bounded time, fits in the instance pool,
+//! imports only `aspen:function` and type-only interfaces, and exports functions with supported
+//! types. The result depends only on the bytes, so all replicas agree. Two cases found by fuzzing
+//! are rejected explicitly: a re-exported import, which wasmtime cannot compile, and two instances
+//! of one core module (and thus two memories), which compile but fail to load. Nothing is compiled
+//! here. Errors state the problem and, where possible, the remedy. `check/counts.rs` checks counts,
 //! `check/world.rs` checks imports and exports, and `check/toolchain.rs` provides
 //! toolchain-specific remedies.
 
@@ -62,7 +62,8 @@ pub(crate) fn examine(bytes: &[u8]) -> Result<Findings, ComponentError> {
         imports += check_module(module, counts.modules.len(), class)?;
     }
     at_most("imported functions", imports, class.limits().imports)?;
-    // Keeps per-module totals accurate: two instances of one module would have two memories.
+    // Allow only one instance of each module, so that totals counted per module are accurate. For
+    // example, two instances of one module would have two memories.
     let mut seen = BTreeSet::new();
     let again = counts.instances.iter().any(|module| !seen.insert(module));
     at_most("instances of one core module", 1 + u64::from(again), 1)?;
@@ -95,7 +96,8 @@ fn refused(bytes: &[u8], names: &[String], source: BinaryReaderError) -> Compone
     }
 }
 
-/// The maximum length of a name quoted in an error, since the uploader controls it.
+/// The maximum length of a name quoted in an error. The limit is needed because the uploader
+/// chooses the name.
 const NAME_CHARS_MAX: usize = 200;
 
 /// Returns the name of the core function containing `offset`. Rust names include the crate.

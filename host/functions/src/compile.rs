@@ -1,4 +1,4 @@
-//! Compiles components to executable code, once per component and process.
+//! Compiles components to executable code. Each process compiles a component only once.
 //!
 //! Guarantees that only components that pass the upload check are compiled, and that code compiled
 //! on another machine is never run. Out of scope: calls, and trial compilation of expensive uploads

@@ -1,9 +1,9 @@
 //! Trial compilation of a component in a subprocess, before the upload is proposed.
 //!
-//! A component that passes the upload check can still take minutes or gigabytes to compile. The
-//! subprocess limits its own CPU time and address space, so such a component is rejected while the
-//! node keeps serving. The result is machine-dependent: it determines whether the leader proposes
-//! an upload, but never the outcome of an entry.
+//! A component that passes the upload check can still take minutes of CPU time or gigabytes of
+//! memory to compile. The subprocess limits its own CPU time and address space, so such a component
+//! is rejected while the node keeps serving. The result is machine-dependent: it determines whether
+//! the leader proposes an upload, but never the outcome of an entry.
 //!
 //! ```text
 //! node                               aspen compile-check LEVEL SECONDS MIB [DIRECTORY]
@@ -43,11 +43,11 @@ mod process;
 /// The address space that the allocator reserves at a time, in KiB.
 const ALLOCATED_AT_ONCE_KIB: u64 = 32 << 10;
 
-/// CPU time that compiling one component may take. The largest real guests take 3 s.
+/// Maximum CPU time for compiling one component. The largest real-world guests take 3 s.
 pub const COMPILE_CPU_SECONDS: u64 = 10;
 
-/// The memory limit for one compilation, including the binary: 1 GiB. Real guests use under a tenth
-/// of it.
+/// The memory limit for one compilation, including the binary: 1 GiB. Compiling a real-world guest
+/// uses less than a tenth of this limit.
 pub const COMPILE_MEMORY_MIB: u64 = 1024;
 
 /// The wall-clock timeout as a multiple of the CPU limit, to allow for other load. The client's
@@ -58,16 +58,17 @@ const WAIT_FACTOR: u64 = 2;
 const WAIT_MIN: Duration = Duration::from_secs(WAIT_FACTOR * COMPILE_CPU_SECONDS);
 
 /// A large component gets 9 times the CPU time and 3 times the memory: 90 s and 3 GiB. JavaScript
-/// and Python take about 20 s in an optimized build. The timeout is six minutes because the process
-/// runs at low priority.
+/// and Python components take about 20 s to compile in an optimized build. The timeout is six
+/// minutes because the process runs at low priority.
 const LARGE_COMPILE_TIME_FACTOR: u64 = 9;
 const LARGE_WAIT_FACTOR: u64 = 4;
 const LARGE_COMPILE_MEMORY_FACTOR: u64 = 3;
 
-/// The number of threads that compile a large component; each needs address space.
+/// The number of threads that compile a large component. Each thread uses additional address space.
 const THREADS: u32 = 4;
 
-/// The polling interval for the subprocess; an upload takes at least 50 ms.
+/// The interval at which the subprocess is polled. It is short compared with an upload, which takes
+/// at least 50 ms.
 const POLL: Duration = Duration::from_millis(5);
 
 const SIGABRT: i32 = 6;
@@ -185,7 +186,8 @@ impl CompileCheck {
         // are closed on exec.
         command.env_clear().current_dir("/");
         command.env("RAYON_NUM_THREADS", THREADS.to_string());
-        // Otherwise mimalloc reserves a GiB of address space at startup, which is the whole limit.
+        // By default, mimalloc reserves a GiB of address space at startup, which would use up the
+        // whole memory limit.
         command.env("MIMALLOC_ARENA_RESERVE", ALLOCATED_AT_ONCE_KIB.to_string());
         command
     }

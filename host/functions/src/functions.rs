@@ -32,7 +32,7 @@ pub struct Options {
     pub cache: Option<PathBuf>,
     /// The level of optimization.
     pub level: Level,
-    /// The subprocess for trial compilation of uploads. Without it, uploads are compiled in-process
+    /// The subprocess for trial compilation of uploads. If `None`, uploads are compiled in-process
     /// with no time or memory limit, which is suitable only for tests and for embedded stores with
     /// trusted components.
     pub check: Option<CompileCheck>,
@@ -88,7 +88,8 @@ impl WasmFunctions {
         all.into_iter().filter(|profile| self.runs(*profile)).collect()
     }
 
-    /// Returns an uploaded component's functions. Skips the check if it is already compiled.
+    /// Returns an uploaded component's functions. Skips the upload check if the component is
+    /// already compiled.
     pub fn describe(&self, bytes: &Bytes) -> Result<Manifest, ComponentError> {
         let component = ComponentHash::of(bytes);
         let Some(ready) = self.cache.peek(&component).flatten() else { return check(bytes) };
@@ -111,7 +112,7 @@ impl WasmFunctions {
             && self.is_compiled(hash).is_none()
         {
             let turn = turn.insert(check.turn(bytes.len(), is_given_up)?);
-            // A request from another shard or node may already have compiled it.
+            // A request from another shard or node may already have compiled the component.
             if self.is_compiled(hash).is_none() {
                 let keep = self.cache.compilers().of(Class::Small).dir.as_deref();
                 check.run(turn, self.level, bytes, keep, is_given_up)?;
@@ -153,7 +154,7 @@ impl Functions for WasmFunctions {
     }
 
     fn runs(&self, profile: ProfileId) -> bool {
-        // This is called for every entry.
+        // This method is called for every log entry, so it must be cheap.
         #[cfg(madsim)]
         if profile == crate::injected::NEXT_PROFILE {
             return self.injected.is_newer();

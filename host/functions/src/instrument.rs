@@ -2,7 +2,8 @@
 //!
 //! Native stack depth depends on the compiler and CPU: the same code reached a depth of 16,376 in
 //! one engine and 65 in another. Every core module therefore gets an extra global that counts the
-//! remaining stack slots. Each function reserves its share on entry and releases it on exit:
+//! remaining stack slots. Each function reserves the slots that it needs (its share) on entry and
+//! releases them on exit:
 //!
 //! ```text
 //! (func ...)  ==>  (func ...
@@ -13,12 +14,12 @@
 //! ```
 //!
 //! SHARE = 8 + locals + operands + body bytes / 32. The last term covers values that the optimizer
-//! hoists out of loops. Each takes 7 bytes of code and 8 bytes of frame, so 64 bytes of native
-//! stack per slot suffice for any function. Guarantees the same depth at every optimization level.
-//! Overflowing the native stack first is a host fault. The input is valid WebAssembly, because the
-//! compiler runs the upload check first. `instrument/facts.rs` computes the shares,
-//! `instrument/counter.rs` rewrites a module, and `instrument/labels.rs` determines whether a trap
-//! was caused by slot exhaustion.
+//! hoists out of loops. Each such value takes 7 bytes of code and 8 bytes of stack frame, so 64
+//! bytes of native stack per slot suffice for any function. Guarantees the same maximum call depth
+//! at every optimization level. If the native stack overflows before the slots run out, that is a
+//! host failure. The input is valid WebAssembly, because the compiler runs the upload check first.
+//! `instrument/facts.rs` computes the shares, `instrument/counter.rs` rewrites a module, and
+//! `instrument/labels.rs` determines whether a trap was caused by slot exhaustion.
 
 use wasm_encoder as encoder;
 use wasm_encoder::reencode::{Error, Reencode, ReencodeComponent};
@@ -40,7 +41,7 @@ pub(crate) fn component(bytes: &[u8]) -> Result<Vec<u8>, Error<BinaryReaderError
     Ok(component.finish())
 }
 
-/// Returns the bytes of code in a module, or in all modules of a component.
+/// Returns the size in bytes of the code in a module, or in all modules of a component.
 fn code_bytes(bytes: &[u8]) -> Result<u64, BinaryReaderError> {
     let mut code = 0;
     for payload in Parser::new(0).parse_all(bytes) {
@@ -54,7 +55,7 @@ fn code_bytes(bytes: &[u8]) -> Result<u64, BinaryReaderError> {
 /// Copies a component and instruments its core modules.
 struct Modules {
     class: Class,
-    /// Bytes of code in all modules.
+    /// Total size of the code in all modules, in bytes.
     code: u64,
     /// Index of the next module.
     next: usize,
@@ -78,7 +79,7 @@ impl ReencodeComponent for Modules {
         Ok(())
     }
 
-    /// Drops the section, as `counter.rs` does in modules.
+    /// Drops a custom section of the component, as `counter.rs` does for core modules.
     fn parse_component_custom_section(
         &mut self,
         _component: &mut encoder::Component,

@@ -41,8 +41,8 @@ fn same_names(functions: &[FunctionSignature]) -> Vec<String> {
     warnings
 }
 
-/// Returns the integers that componentize-js handles incorrectly, which are those passed in a
-/// register rather than in memory.
+/// Returns warnings about the function's integer values that componentize-js handles incorrectly.
+/// The bugs affect integers passed in a register rather than in memory.
 fn wrong_in_javascript(function: &FunctionSignature) -> Vec<String> {
     let name = &function.name;
     let mut warnings = vec![];

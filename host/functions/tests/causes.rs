@@ -27,7 +27,8 @@ fn functions_fault_distinguishes_a_panic_from_excessive_call_depth() {
     let endless = r#"(func $run (export "run") (call $run))"#;
     check(&plain(endless), GuestFault::Unreachable, too_deep);
     check(&plain(r#"(func (export "run") unreachable)"#), GuestFault::Unreachable, None);
-    // Each call uses about 12 slots. The first guest aborts before reaching the limit.
+    // Each recursive call uses about 12 stack slots. The first guest aborts before reaching the
+    // limit.
     let down = |depth: u32| {
         plain(&format!(
             r#"(func $down (param i32)

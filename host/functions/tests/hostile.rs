@@ -20,7 +20,8 @@ use aspen_core::val::Val;
 use bytes::Bytes;
 use guest::{Shard, assert_fault, plain, returned, typed, with_store};
 
-/// Runs the guest at both levels. A valid call must return the same result before and after.
+/// Runs the guest at both optimization levels. Also checks that a well-behaved call returns the
+/// same result before and after the guest runs.
 fn run(bytes: &Bytes) -> CallResult {
     let good = typed(r#"(func (export "run") (result i64) (i64.const 7))"#, "(result u64)", "");
     let results = Shard::levels().map(|mut shard| {
@@ -123,7 +124,8 @@ fn functions_guest_can_survive_a_failed_allocation() {
     assert_eq!(result.end, returned(&[Val::S32(-1)]));
 }
 
-/// Wasmtime treats growth past the declared maximum as a host failure unless it is denied first.
+/// Wasmtime treats growth past the declared maximum as a host failure unless Aspen's limiter denies
+/// the request first.
 #[test]
 fn functions_guest_may_reach_its_own_maximum() {
     let grow = |grow: &str| {
@@ -137,7 +139,7 @@ fn functions_guest_may_reach_its_own_maximum() {
     grow("table.grow 0 (ref.null func)");
 }
 
-/// Uses the maximum that the upload check allows.
+/// Uses the maximum number of tables that the upload check allows.
 #[test]
 fn functions_one_module_may_have_all_the_tables() {
     let table = "(table 20000 funcref) ".repeat(4);

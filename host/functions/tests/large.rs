@@ -24,7 +24,7 @@ fn refused(component: &Bytes, why: &str) {
     assert!(error.contains(why), "{error}");
 }
 
-/// Grows its memory by `pages` pages and returns the result.
+/// Builds a guest that grows its memory by `pages` pages and returns the result of `memory.grow`.
 fn grows(pages: usize) -> Bytes {
     let body = format!(
         r#"(memory (export "memory") 1)
@@ -88,7 +88,7 @@ fn recursion_ends_at_the_same_depth_on_every_engine() {
         padded(&plain(&body))
     };
     // The guest can use every stack slot except those reserved for 63 other modules. Each frame
-    // uses at least 11.
+    // uses at least 11 slots.
     let ends = [
         Level::Speed,
         Level::None,

@@ -22,14 +22,15 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         return Ok(());
     }
     match request {
-        // Every client needs the addresses and its own session. `redact` filters the rest.
+        // Every client needs the node addresses and its own session, so these requests require no
+        // permission. `redact` removes anything that the client may not see.
         Request::Cluster | Request::Access | Request::CallLog { .. } | Request::Lease { .. } => {
             Ok(())
         }
         Request::Components | Request::Quotas { .. } | Request::Time { .. } => Ok(()),
         Request::AddSignature { name, .. } => grant.deploy(name),
         Request::Audit { .. } | Request::SetBudget { .. } => grant.require(Permission::Admin),
-        // Ids are random, so only the client that opened the view knows its id.
+        // View ids are random, so only the client that opened the view knows its id.
         Request::CloseView { .. } => Ok(()),
         Request::Status
         | Request::Disk

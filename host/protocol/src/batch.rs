@@ -5,10 +5,10 @@
 //! reply     | format | time | response | response | ...     one per request, in order
 //! ```
 //!
-//! A batch of one is encoded as a [`Timed`] message and may hold any request. The requests of a
-//! larger batch must belong to the same [`Queue`]. A reply that holds a single error applies to the
-//! whole batch. A node never delays a batch for one of its requests: it answers that request with
-//! [`ErrorReply::Deferred`], and the client sends it again on its own.
+//! A batch with a single request is encoded as a [`Timed`] message and may hold any request. The
+//! requests of a larger batch must belong to the same [`Queue`]. A reply that holds a single error
+//! applies to the whole batch. If one request would delay the rest of its batch, the node answers
+//! that request with [`ErrorReply::Deferred`], and the client resends it separately.
 
 use aspen_core::codec::{CodecError, decode_first, encode, take};
 use aspen_core::entry::Command;
@@ -32,8 +32,8 @@ pub enum Queue {
     Writes(ShardId),
 }
 
-/// Returns a request's queue and how much it counts against [`BATCH_OPERATIONS_MAX`], or `None` if
-/// it must be sent on its own.
+/// Returns a request's queue and its weight toward [`BATCH_OPERATIONS_MAX`], or `None` if the
+/// request cannot be batched.
 pub fn queue_of(request: &Request) -> Option<(Queue, usize)> {
     let (queue, weight, reads) = match request {
         Request::Get { shard, reads, consistency: Consistency::Linearizable, .. } => {
@@ -46,7 +46,8 @@ pub fn queue_of(request: &Request) -> Option<(Queue, usize)> {
         },
         _ => return None,
     };
-    // Validating a range can read thousands of keys.
+    // Requests with range reads are not batched, because validating a range can read thousands of
+    // keys.
     let has_range = reads.iter().any(|read| matches!(read, Read::Range { .. }));
     (!has_range && request.shard() != Some(ShardId::SYSTEM)).then_some((queue, weight))
 }

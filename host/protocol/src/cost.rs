@@ -1,4 +1,5 @@
-//! The cost of a request in budget units. One unit is about the work of one small put.
+//! The cost of a request in budget units. One unit corresponds roughly to the work of one small
+//! put.
 //!
 //! A node charges [`before`] when a request arrives, and [`after`] for costs that are known only
 //! once the response is ready. Out of scope: the token bucket (`aspen-node`).
@@ -9,13 +10,13 @@ use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::Fuel;
 use aspen_core::transaction::{Operation, OperationResult, Read};
 
-/// Request or response bytes per budget unit.
+/// Number of request or response bytes that cost one budget unit.
 pub const UNIT_BYTES: u64 = 4096;
 
-/// Fuel per budget unit.
+/// Amount of fuel that costs one budget unit.
 pub const UNIT_FUEL: u64 = 1_000_000;
 
-/// Keys, operations or revisions per budget unit.
+/// Number of keys, operations or revisions that cost one budget unit.
 pub const UNIT_ITEMS: u64 = 16;
 
 /// The surcharge for a request that may read much more than it returns. It applies to range
@@ -85,8 +86,9 @@ fn revoked(result: &OperationResult) -> u64 {
     if let OperationResult::Revoked { keys } = result { *keys } else { 0 }
 }
 
-/// Returns true for the small requests that keep a client connected and its leases alive. They have
-/// a bucket of their own, so that they do not wait behind the client's other requests.
+/// Returns true for the small requests that keep a client connected and its leases alive. These
+/// requests use a separate token bucket, so that they do not wait behind the client's other
+/// requests.
 pub fn is_upkeep(request: &Request) -> bool {
     match request {
         Request::Cluster | Request::CloseView { .. } => true,

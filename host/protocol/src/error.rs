@@ -17,7 +17,7 @@ pub enum ErrorReply {
         /// The leader's id and address (`hex@host:port`), if this node knows the leader.
         leader: Option<(NodeId, String)>,
     },
-    /// This node has no replica of the shard; either its map or the client's is stale.
+    /// This node has no replica of the shard; either its placement map or the client's is stale.
     NotHere {
         /// The epoch of this node's map.
         epoch: u64,
@@ -44,7 +44,7 @@ pub enum ErrorReply {
     },
     /// The function attempted a write in a read-only query.
     QueryWrites {
-        /// The lowest key written.
+        /// The first key, in key order, that the function tried to write.
         key: Key,
     },
     /// The view was closed, timed out while idle, or was lost in a node restart.
@@ -57,7 +57,7 @@ pub enum ErrorReply {
     },
     /// The client lacks this permission.
     Denied { needs: Permission },
-    /// The client's or a prefix's budget is exhausted. Retry after `wait_ms`.
+    /// The request exceeds the budget of the client or of a key prefix. Retry after `wait_ms`.
     OverBudget { wait_ms: u64 },
     /// The client no longer has any permissions.
     NoPermission,
@@ -71,7 +71,8 @@ pub enum ErrorReply {
     JoinUsed,
     /// A historical read needs a value that the change log did not keep.
     ValueNotKept { key: Key },
-    /// The request would have delayed the rest of its batch, and had no effect. Send it on its own.
+    /// The request was not executed because it would have delayed the rest of its batch. Resend it
+    /// separately.
     Deferred,
 }
 

@@ -22,7 +22,7 @@ pub struct ClusterInfo {
     pub shards: u16,
     /// The responding node.
     pub node: NodeId,
-    /// The epoch of the placement map; 0 while a new cluster has none.
+    /// The epoch of the placement map, or 0 if the cluster is new and has no map yet.
     pub epoch: u64,
     /// The placement map.
     pub placement: Placement,
@@ -45,7 +45,8 @@ pub struct LeaseInfo {
     pub lease: LeaseId,
     /// The full TTL in milliseconds.
     pub ttl_ms: u64,
-    /// The remaining TTL on the leader's clock. At 0, the next entry expires the lease.
+    /// The remaining TTL in milliseconds, according to the leader's clock. If it is 0, the lease
+    /// expires when the next entry is applied.
     pub left_ms: u64,
     /// The attached keys, in order.
     pub keys: Vec<Key>,
@@ -58,16 +59,16 @@ pub struct Holdings {
     pub sessions: u64,
     /// Total size in bytes of the outcomes retained by the owner's sessions.
     pub session_bytes: u64,
-    /// Leases, and keys with a time to live.
+    /// Number of leases, including one for each key with a TTL.
     pub leases: u64,
     pub schedules: u64,
-    /// Aliases whose current component was deployed by the owner.
+    /// Number of aliases whose current component was deployed by the owner.
     pub names: u64,
-    /// Unfinished uploads.
+    /// Number of unfinished uploads.
     pub uploads: u64,
-    /// Prepared cross-shard transactions.
+    /// Number of prepared cross-shard transactions.
     pub prepares: u64,
-    /// Open read views on the leader.
+    /// Number of open read views on the leader.
     pub views: u64,
 }
 
@@ -80,7 +81,7 @@ pub struct ComponentInfo {
     pub bytes: u64,
     /// Entry time of the upload.
     pub uploaded: Timestamp,
-    /// The canary's component and percentage.
+    /// The canary component and the percentage of key tags routed to it.
     pub canary: Option<(ComponentHash, u8)>,
 }
 
@@ -109,19 +110,20 @@ pub struct ReplicaStatus {
     pub term: u64,
     /// The leader, as far as this replica knows.
     pub leader: Option<NodeId>,
-    /// The first entry that the log still has; earlier ones are only in a snapshot.
+    /// The index of the first entry still in the log; earlier entries have been replaced by a
+    /// snapshot.
     pub first: LogIndex,
-    /// Last entry in the log.
+    /// The index of the last entry in the log.
     pub last: LogIndex,
-    /// Last entry applied.
+    /// The index of the last entry applied.
     pub applied: LogIndex,
-    /// Last entry in the latest snapshot.
+    /// The index of the last entry in the latest snapshot.
     pub snapshot: LogIndex,
-    /// Revision after `applied`.
+    /// The shard's revision as of the last applied entry.
     pub revision: Revision,
-    /// Digest after `applied`.
+    /// The digest as of the last applied entry.
     pub digest: Digest,
-    /// Keys stored.
+    /// Number of keys stored.
     pub keys: u64,
     /// Why the replica has stopped or has not started yet.
     pub failed: Option<String>,
@@ -132,16 +134,16 @@ pub struct ReplicaStatus {
     /// The combined size of the state file, its write-ahead log and the change log segments, in
     /// bytes. Excludes memtables and the Raft log.
     pub bytes: u64,
-    /// Entries applied per second, over the last few seconds; rounded down.
+    /// Number of entries applied per second, over the last few seconds; rounded down.
     pub rate: u64,
-    /// The received and total bytes of an incoming snapshot.
+    /// For an incoming snapshot, the number of bytes received so far and the total size.
     pub receiving: Option<(u64, u64)>,
-    /// The profile of the shard's functions after `applied`.
+    /// The shard's function profile as of the last applied entry.
     pub profile: ProfileId,
     /// The last entry that the replica acknowledged, if its log has since lost that entry. The
     /// replica does not vote until it catches up.
     pub lost_up_to: Option<LogIndex>,
-    /// Milliseconds by which the shard's entry time is ahead of the node's clock.
+    /// Number of milliseconds by which the shard's entry time is ahead of the node's clock.
     pub time_ahead_ms: u64,
 }
 
@@ -154,11 +156,12 @@ pub struct DiskUse {
     pub log_max: u64,
     /// The size of the Raft log files.
     pub log_file: u64,
-    /// Stored rows, including partially filled pages, and change logs.
+    /// The size of the stored rows, including partially filled pages, plus the size of the change
+    /// logs.
     pub states: u64,
-    /// State files, their write-ahead logs, and change log segments.
+    /// The size of the state files, their write-ahead logs, and the change log segments.
     pub state_files: u64,
-    /// Snapshot files.
+    /// The size of the snapshot files.
     pub snapshots: u64,
 }
 
@@ -175,7 +178,7 @@ pub struct LeasePage {
 /// A part of a component.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComponentPart {
-    /// The total size in bytes.
+    /// The size of the complete component in bytes.
     pub total: u64,
     pub bytes: Bytes,
 }
@@ -184,11 +187,11 @@ pub struct ComponentPart {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BudgetUsage {
     pub prefix: Pattern,
-    /// Work units per second; see [`aspen_core::access::Principal::budget`].
+    /// The rate limit in work units per second; see [`aspen_core::access::Principal::budget`].
     pub budget: u32,
     pub requests: u64,
     pub units: u64,
-    /// Requests received while the budget was exhausted.
+    /// Number of requests received while the budget was exhausted.
     pub over_budget: u64,
 }
 
@@ -197,13 +200,13 @@ pub struct BudgetUsage {
 pub struct ClientUsage {
     pub key: Caller,
     pub requests: u64,
-    /// Units of work: see [`aspen_core::access::Principal::budget`].
+    /// Number of work units consumed; see [`aspen_core::access::Principal::budget`].
     pub units: u64,
-    /// The open connections of the principal.
+    /// Number of connections that the principal has open.
     pub connections: u64,
-    /// Requests denied for a missing permission.
+    /// Number of requests denied for a missing permission.
     pub denied: u64,
-    /// Requests received while the budget was exhausted.
+    /// Number of requests received while the budget was exhausted.
     pub over_budget: u64,
 }
 

@@ -11,7 +11,7 @@
 //! - `macros`, `request`: the table of requests and their replies
 //! - `authorize`: the permissions that a request needs
 //! - `redact`: the filter for responses and errors
-//! - `cost`: the budget units of a request
+//! - `cost`: the cost of a request in budget units
 //! - `batch`: several requests in one message
 //! - `audited`: the requests that the audit log records
 

@@ -79,7 +79,7 @@ macro_rules! requests {
     };
 }
 
-/// Declares a request type. With `@value`, constructs or destructures it.
+/// Declares a request type. The `@value` form constructs or destructures a value of that type.
 macro_rules! request_type {
     (@value $name:ident ($inner:ident)) => { $inner };
     (@value $($value:tt)*) => { $($value)* };
@@ -140,7 +140,8 @@ macro_rules! reply_type {
     };
 }
 
-/// Finds a request's shard. Each field is passed twice: to match its name, and to use its value.
+/// Finds a request's shard. Each field is passed twice: once to match its name, and once to use its
+/// value.
 macro_rules! target_shard {
     () => { None };
     ([$shard:expr] $($fields:tt)*) => { Some($shard) };

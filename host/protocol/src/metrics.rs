@@ -28,11 +28,11 @@ pub struct NodeMetrics {
     pub requests: Vec<RequestMetrics>,
     /// Log commit latency in microseconds, including fsync.
     pub log_commits: Histogram,
-    /// The functions whose calls the node's replicas have applied.
+    /// Metrics for the functions whose calls the node's replicas have applied.
     pub functions: Vec<FunctionStatistics>,
     /// The components that aliases point to.
     pub components: Vec<(Name, ComponentHash)>,
-    /// The principals in the access list that have sent requests.
+    /// The usage of each principal in the access list that has sent requests.
     pub clients: Vec<(Name, ClientUsage)>,
     pub activity: NodeActivity,
 }
@@ -40,17 +40,17 @@ pub struct NodeMetrics {
 /// Metrics on a node's background work and conflicts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeActivity {
-    /// Flush duration of the current replicas, in microseconds.
+    /// The duration of memtable flushes on the node's current replicas, in microseconds.
     pub flushes: Histogram,
-    /// Snapshot copy duration of the current replicas, in microseconds.
+    /// The time taken to copy snapshots of the node's current replicas, in microseconds.
     pub snapshots: Histogram,
     /// Watch lag: the time by which the end of each page trailed the shard's entry time, in
     /// microseconds.
     pub watch_lag: Histogram,
     /// Each peer's replication lag in entries, over all shards that this node leads.
     pub peer_lag: Vec<(NodeId, u64)>,
-    /// The keys that have recently caused the most conflicts. Each count starts when the key enters
-    /// the list.
+    /// The keys that have recently caused the most conflicts. Each key's conflicts are counted from
+    /// the time that it entered this list.
     pub hot_keys: Vec<(Key, u64)>,
 }
 
@@ -67,7 +67,8 @@ pub enum RequestKind {
     Call,
     /// Queries and dry runs.
     Query,
-    /// Watch pages; their latency is mostly spent waiting for a change.
+    /// Requests for a page of changes from a watch. Most of their latency is time spent waiting for
+    /// a change.
     Watch,
     /// All others.
     Other,
@@ -102,13 +103,14 @@ impl RequestKind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestMetrics {
     pub kind: RequestKind,
-    /// Successful requests.
+    /// Number of successful requests.
     pub done: u64,
-    /// Requests that conflicted and wrote nothing.
+    /// Number of requests that conflicted and wrote nothing.
     pub conflicts: u64,
-    /// Requests that the shard rejected, for example because of a limit.
+    /// Number of requests that the shard rejected, for example because of a limit.
     pub refused: u64,
-    /// Requests that failed because of a wrong leader, a missing permission or a lost quorum.
+    /// Number of requests that failed because of a wrong leader, a missing permission or a lost
+    /// quorum.
     pub failed: u64,
     /// Latency from request arrival to response, in microseconds.
     pub micros: Histogram,

@@ -13,8 +13,8 @@ pub const PROTOCOL_VERSION: u32 = 1;
 /// Proof that a join request comes from the holder of the node's key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinProof {
-    /// The key of the ticket in the node's directory. It has administrator access for as long as
-    /// the node is a member.
+    /// The key of the ticket in the node's directory. This key has administrator access for as long
+    /// as the node is a member.
     pub operator: Caller,
     /// The node's Ed25519 signature (RFC 8032) of [`JoinProof::message`].
     pub signature: Bytes,
@@ -41,7 +41,7 @@ pub struct ChangesRequest {
     /// The page size in bytes, capped at [`aspen_core::limits::CHANGES_PAGE_BYTES`]. The first
     /// change set is returned even if it exceeds this size.
     pub bytes: u32,
-    /// Milliseconds to wait if there is no change; at most
+    /// How long to wait for a change if none is available, in milliseconds; at most
     /// [`aspen_core::limits::CHANGES_WAIT_MS_MAX`].
     pub wait_ms: u32,
     /// The staleness bound.
@@ -66,7 +66,7 @@ pub enum ChangesFrom {
 pub struct Query {
     /// The shard of the call's key.
     pub shard: ShardId,
-    /// The call; its reads must be empty.
+    /// The call to run. It must have no read preconditions.
     pub call: Call,
     /// The staleness bound.
     pub consistency: Consistency,
@@ -78,18 +78,18 @@ pub struct Query {
 /// The staleness bound of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Consistency {
-    /// The read sees every write acknowledged before it started. Leader only.
+    /// The read sees every write acknowledged before it started. Only the leader can serve it.
     #[default]
     Linearizable,
     /// The read sees every write acknowledged at least `max_age_ms` earlier. Any replica can serve
     /// it, often without contacting another node.
     Stale {
-        /// The bound, measured on the serving node's clock.
+        /// The maximum staleness in milliseconds, measured on the serving node's clock.
         max_age_ms: u64,
     },
 }
 
-/// One page of a range on one shard.
+/// A request for one page of a range on one shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScanRequest {
     pub shard: ShardId,
@@ -100,10 +100,11 @@ pub struct ScanRequest {
     pub keys_only: bool,
     /// The maximum number of items, capped at [`aspen_core::limits::SCAN_ENTRIES_MAX`].
     pub limit: u32,
-    /// The page size in key and value bytes, capped at [`aspen_core::limits::SCAN_PAGE_BYTES`]. The
-    /// first entry is returned even if it exceeds this size.
+    /// The maximum total size of the page's keys and values in bytes, capped at
+    /// [`aspen_core::limits::SCAN_PAGE_BYTES`]. The first entry is returned even if it exceeds this
+    /// size.
     pub bytes: u32,
-    /// As in [`crate::Request::Get`].
+    /// Earlier reads to validate, as in [`crate::Request::Get`].
     pub reads: Vec<Read>,
     /// The staleness bound.
     pub consistency: Consistency,

@@ -28,9 +28,9 @@ pub struct Redactor<'a> {
     grant: &'a Grant,
     caller: Caller,
     owner: Owner,
-    /// The client may deploy the component that the request runs.
+    /// True if the client may deploy the component that the request runs.
     deploys: bool,
-    /// The client may dry-run the function that the request runs.
+    /// True if the client may dry-run the function that the request runs.
     dry_runs: bool,
 }
 
@@ -200,7 +200,7 @@ impl<'a> Redactor<'a> {
         all.retain(|it| {
             observes || has(Permission::Read, &it.prefix) || has(Permission::Write, &it.prefix)
         });
-        // A quota's counting cursor is a key.
+        // The cursor used to compute a quota's initial usage is a key, so it must be redacted too.
         all.iter_mut().filter_map(|it| it.cursor.as_mut()).for_each(|cursor| cursor.clear());
     }
 

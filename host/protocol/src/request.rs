@@ -62,15 +62,15 @@ requests! {
     /// Get the current state of this node and its replicas.
     Status -> Status(info::NodeStatus);
 
-    /// Change the placement map. Leader of the system group only.
-    /// Returns the map's epoch and the id of any added node. Replicas move in the background.
+    /// Change the placement map. Must be sent to the leader of the system group. Returns the map's
+    /// epoch and the id of any added node. Replicas move in the background.
     Place(change: PlacementChange) -> Placed { epoch: u64, node: Option<NodeId> };
 
-    /// Propose a command. Leader only.
-    /// Returns the encoded [`aspen_core::entry::Outcome`].
+    /// Propose a command. Must be sent to the leader. Returns the encoded
+    /// [`aspen_core::entry::Outcome`].
     Write {
         shard: ShardId,
-        /// Deduplicates retries; `None` only for [`Command::OpenSession`].
+        /// The id used to deduplicate retries; `None` only for [`Command::OpenSession`].
         request: Option<RequestId>,
         command: Command,
     } -> Outcome(Bytes);
@@ -81,8 +81,8 @@ requests! {
         shard: ShardId,
         /// The keys, at most [`aspen_core::limits::TXN_OPS_MAX`].
         keys: Vec<Key>,
-        /// Reads to validate at that revision. If one fails, the response is the outcome of a
-        /// transaction with these reads.
+        /// Earlier reads to validate at the revision at which the keys are read. If validation
+        /// fails, the response is the outcome that a transaction with these reads would have.
         reads: Vec<Read>,
         /// The staleness bound.
         consistency: Consistency,
@@ -91,10 +91,11 @@ requests! {
     /// Read one page of a range.
     Scan(scan: ScanRequest) [scan.shard] -> Page(Page) | Outcome;
 
-    /// Open a consistent view of all shards that the range may span. Leader of `shard` only. The
-    /// view lasts until a client closes it, it times out while idle, or its node stops.
+    /// Open a consistent view of all shards that the range may span. Must be sent to the leader of
+    /// `shard`. The view lasts until a client closes it, it times out while idle, or its node
+    /// stops.
     OpenView {
-        /// The shard that holds the entire range, or else shard 0.
+        /// The shard that holds the entire range, or shard 0 if the range spans several shards.
         shard: ShardId,
         /// The range to be read.
         range: KeyRange,
@@ -103,20 +104,20 @@ requests! {
     /// Close this node's part of a view.
     CloseView { view: ViewId } -> ViewClosed;
 
-    /// Run a cross-shard transaction. Leader of `shard` only.
+    /// Run a cross-shard transaction. Must be sent to the leader of `shard`.
     CrossShard {
         /// The coordinator's shard: one of the shards that the transaction touches.
         shard: ShardId,
-        /// Deduplicates retries; must belong to a session on that shard.
+        /// The id used to deduplicate retries. It must belong to a session on `shard`.
         request: RequestId,
         transact: Transact,
     } as Write;
 
-    /// Call a function that may touch keys on any shard. Leader of `shard` only.
+    /// Call a function that may touch keys on any shard. Must be sent to the leader of `shard`.
     CrossShardCall {
         /// The coordinator's shard, which holds the call's key.
         shard: ShardId,
-        /// Deduplicates retries; must belong to a session on that shard.
+        /// The id used to deduplicate retries. It must belong to a session on `shard`.
         request: RequestId,
         call: Call,
     } as Write;
@@ -124,19 +125,19 @@ requests! {
     /// Run a function without side effects.
     Query(query: parameters::Query) [query.shard] -> Query(QueryReply);
 
-    /// List the aliases and their components. Leader only.
+    /// List the aliases and their components. Must be sent to the leader.
     Components -> Components(Vec<info::ComponentInfo>);
 
-    /// List the functions of a component. Leader only.
+    /// List the functions of a component. Must be sent to the leader.
     Describe { component: ComponentRef } -> Manifest(Manifest);
 
-    /// List an alias's current and previous components. Leader only.
+    /// List an alias's current and previous components. Must be sent to the leader.
     History {
         /// The name of the alias.
         name: Name,
     } -> History(Alias);
 
-    /// List the logs of calls that logged output or faulted. Leader of `shard` only.
+    /// List the logs of calls that logged output or faulted. Must be sent to the leader of `shard`.
     CallLogs {
         shard: ShardId,
         /// Only include entries after this index.
@@ -145,19 +146,21 @@ requests! {
         of: Option<ComponentRef>,
     } -> CallLogs(Vec<CallRecord>);
 
-    /// List per-function statistics. Leader of `shard` only.
+    /// List per-function statistics. Must be sent to the leader of `shard`.
     Statistics { shard: ShardId } -> Statistics(Vec<FunctionStatistics>);
 
-    /// Change a shard's function profile. All replicas must support it. Leader of `shard` only.
+    /// Change a shard's function profile. All replicas must support it. Must be sent to the leader
+    /// of `shard`.
     SwitchProfile { shard: ShardId, profile: ProfileId } -> ProfileSwitched;
 
-    /// Get the current state of a lease. Leader only.
+    /// Get the current state of a lease. Must be sent to the leader.
     Lease { shard: ShardId, lease: LeaseId } -> Lease(Option<info::LeaseInfo>);
 
-    /// List the schedules of a shard. Leader of `shard` only.
+    /// List the schedules of a shard. Must be sent to the leader of `shard`.
     Schedules { shard: ShardId } -> Schedules(Vec<(Name, Schedule)>);
 
-    /// Have every replica hash its state as of the same entry. Leader of `shard` only.
+    /// Have every replica hash its state as of the same entry. Must be sent to the leader of
+    /// `shard`.
     Verify { shard: ShardId } -> Verifying { index: LogIndex };
 
     /// Get the state hash of this node's replica, or its progress if hashing has not finished.
@@ -168,7 +171,7 @@ requests! {
     } -> Verified(Verification);
 
     /// Get the log output of one of the caller's own calls. Returns nothing if the call logged
-    /// nothing or its output has been evicted. Leader of `shard` only.
+    /// nothing or its output has been evicted. Must be sent to the leader of `shard`.
     CallLog { shard: ShardId, request: RequestId } as CallLogs;
 
     /// Get this node's disk usage.
@@ -177,39 +180,40 @@ requests! {
     /// Read the change log of a shard, and wait for changes if there are none.
     Changes(changes: ChangesRequest) [changes.shard] -> Changes(info::ChangesPage);
 
-    /// Get the extent of a shard's change log. Leader of `shard` only.
+    /// Get the extent of a shard's change log. Must be sent to the leader of `shard`.
     ChangeLog { shard: ShardId } -> ChangeLog(ChangeLogStatus);
 
-    /// Open a historical view of `range` on a shard. Leader of `shard` only. The view has the same
-    /// lifetime as one from [`Request::OpenView`].
+    /// Open a historical view of `range` on a shard. Must be sent to the leader of `shard`. The
+    /// view has the same lifetime as one from [`Request::OpenView`].
     OpenHistorical { shard: ShardId, range: KeyRange, at: At } as OpenView;
 
-    /// Run a function against a historical state of its shard, without side effects. Leader only.
+    /// Run a function against a historical state of its shard, without side effects. Must be sent
+    /// to the leader.
     QueryHistorical { query: parameters::Query, at: At } [query.shard] as Query;
 
-    /// Wait until a shard has applied every change to `range` committed at or before `time`. Leader
-    /// of `shard` only.
-    /// No revision after the returned one has a change at or before that time.
+    /// Wait until a shard has applied every change to `range` committed at or before `time`. Must
+    /// be sent to the leader of `shard`. No revision after the returned one has a change at or
+    /// before that time.
     Watermark { shard: ShardId, range: KeyRange, time: Timestamp }
         -> Watermark { revision: Revision };
 
-    /// List a shard's leases with ids greater than `after`. Leader of `shard` only.
+    /// List a shard's leases with ids greater than `after`. Must be sent to the leader of `shard`.
     Leases { shard: ShardId, after: LeaseId } -> Leases(info::LeasePage);
 
-    /// Get part of a component, starting at byte `offset`. Leader of shard 0 only.
+    /// Get part of a component, starting at byte `offset`. Must be sent to the leader of shard 0.
     Component { component: ComponentHash, offset: u64 } -> ComponentPart(info::ComponentPart);
 
-    /// Replay the call that produced `revision` with both its original component and this one,
-    /// without side effects. Leader of `shard` only.
+    /// Replay the call that produced `revision` twice, once with its original component and once
+    /// with `component`, without side effects. Must be sent to the leader of `shard`.
     ReplayCall { shard: ShardId, revision: Revision, component: ComponentHash }
         -> ReplayedCall(Box<info::ReplayedCall>);
 
-    /// Get the access list; non-administrators see only their own part.
-    /// Epoch 0 means that there is no list and every ticket has admin access.
+    /// Get the access list; non-administrators see only the part that concerns them. Epoch 0 means
+    /// that there is no list and every ticket has admin access.
     Access -> Access { epoch: u64, list: Box<AccessList> };
 
-    /// Change the access list. Any node.
-    /// The `silent` nodes have not acknowledged the list and serve no clients until they do.
+    /// Change the access list. May be sent to any node. In the reply, `silent` lists the nodes that
+    /// have not acknowledged the new list; they serve no clients until they do.
     ChangeAccess(change: AccessChange) -> AccessChanged { epoch: u64, silent: Vec<NodeId> };
 
     /// Get per-client usage on this node.
@@ -218,39 +222,41 @@ requests! {
     /// Get this node's metrics.
     Metrics -> Metrics(Box<NodeMetrics>);
 
-    /// List a shard's quotas and their usage. Leader of `shard` only.
+    /// List a shard's quotas and their usage. Must be sent to the leader of `shard`.
     Quotas { shard: ShardId } -> Quotas(Vec<Quota>);
 
-    /// Store a publisher's signature for a component. Any node.
+    /// Store a publisher's signature for a component. May be sent to any node.
     AddSignature { name: Name, signature: Box<Signature> } -> SignatureAdded;
 
-    /// Read a page of the audit log: events with a higher number than `after`. Any node.
+    /// Read a page of the audit log: events with a higher number than `after`. May be sent to any
+    /// node.
     Audit { kind: AuditKind, after: u64 } -> Audit(Vec<(u64, AuditEvent)>);
 
-    /// Get an upper bound on the timestamps of a shard's commits so far. Leader of `shard` only.
+    /// Get an upper bound on the timestamps of a shard's commits so far. Must be sent to the leader
+    /// of `shard`.
     Time { shard: ShardId } -> Time(Timestamp);
 
     /// Add a node that supports protocol versions up to `version`. Only an administrator may omit
-    /// the proof.
-    /// The `clients` are administrators until the cluster has an access list.
+    /// the proof. The keys in `clients` have administrator access until the cluster has an access
+    /// list.
     Join { address: String, version: u32, proof: Option<JoinProof> }
         -> Joined { epoch: u64, node: NodeId, clients: Vec<Caller> };
 
     /// Limit the work units per second that each node spends on a key prefix; `None` removes the
-    /// limit. Any node.
+    /// limit. May be sent to any node.
     SetBudget { prefix: Pattern, units: Option<NonZeroU32> } -> Budgets(Vec<info::BudgetUsage>);
 
     /// Get the prefix budgets and their usage on this node.
     Budgets as SetBudget;
 
-    /// Get the changes in a shard's catalog log that are more recent than `after`. Leader of
-    /// `shard` only.
+    /// Get the changes in a shard's catalog log that are more recent than `after`. Must be sent to
+    /// the leader of `shard`.
     CatalogLog { shard: ShardId, after: Timestamp } -> CatalogLog(Vec<CatalogChange>);
 
-    /// Get the access policy. Any node.
+    /// Get the access policy. May be sent to any node.
     Policy -> Policy(Box<aspen_core::access::Policy>);
 
-    /// List the resources that each owner holds on a shard. Leader of `shard` only.
+    /// List the resources that each owner holds on a shard. Must be sent to the leader of `shard`.
     Holdings { shard: ShardId } -> Holdings(Vec<(Owner, info::Holdings)>);
 }
 

@@ -6,8 +6,9 @@
 //!         --- put b, 12:00:05 ---> s2: committed at 12:00:05, not at 12:00:03
 //! ```
 //!
-//! Guarantees that a client's commit timestamps follow its commit order across all shards. An as-of
-//! read therefore never sees a client's later write without its earlier ones.
+//! Guarantees that the timestamps of a client's commits reflect the order in which it made them,
+//! even across shards. An as-of read therefore never sees a client's later write without its
+//! earlier ones.
 
 use std::time::{Duration, UNIX_EPOCH};
 

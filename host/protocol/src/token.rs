@@ -28,7 +28,7 @@ pub enum TokenError {
 
 debug_is_text!(TokenError);
 
-/// Prints a token.
+/// Formats a token as text.
 pub(super) fn print<T: Serialize>(
     f: &mut fmt::Formatter<'_>,
     prefix: &str,

@@ -36,7 +36,7 @@ pub fn expiry(ttl_ms: Option<f64>, lease_id: Option<&str>) -> Result<Expiry, Err
     }
 }
 
-/// Returns the keys with the prefix `start` if `is_prefix`, and `start..end` otherwise.
+/// Returns the range of keys with the prefix `start` if `is_prefix`, and `start..end` otherwise.
 pub fn key_range(start: Vec<u8>, end: Option<Vec<u8>>, is_prefix: bool) -> KeyRange {
     if is_prefix {
         return KeyRange::prefix(start);
@@ -44,7 +44,8 @@ pub fn key_range(start: Vec<u8>, end: Option<Vec<u8>>, is_prefix: bool) -> KeyRa
     KeyRange { start: start.into(), end: end.map(Into::into) }
 }
 
-/// Converts a read mode and its operand: a maximum age, a revision or a time, in milliseconds.
+/// Converts a read mode and its operand. Depending on the mode, the operand is a revision, a
+/// maximum age in milliseconds, or a Unix time in milliseconds.
 pub fn read_at(mode: &str, operand: f64) -> Result<ReadAt, Error> {
     match mode {
         "latest" => Ok(ReadAt::Latest),
@@ -56,13 +57,14 @@ pub fn read_at(mode: &str, operand: f64) -> Result<ReadAt, Error> {
     }
 }
 
-/// Converts a Unix time (if `is_absolute`) or a delay to a schedule's first run.
+/// Converts a Unix time (if `is_absolute`) or a delay to the time of a schedule's first run.
 pub fn first_run(ms: f64, is_absolute: bool) -> Result<FirstRun, Error> {
     let ms = milliseconds(ms).map(|_| ms.round() as u64)?;
     Ok(if is_absolute { FirstRun::At(Timestamp::new(ms)) } else { FirstRun::After(ms) })
 }
 
-/// Expects a version or a mod revision. If neither is given, expects the key to be absent.
+/// Builds an expectation that a key has the given version or mod revision or, if neither is given,
+/// that the key is absent.
 pub fn expectation(version: Option<u64>, mod_revision: Option<u64>) -> Expectation {
     match (version, mod_revision) {
         (Some(version), _) => version.into(),

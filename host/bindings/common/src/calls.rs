@@ -19,7 +19,7 @@ pub enum CallKind {
 }
 
 impl CallKind {
-    /// Parses the name that the packages use for a kind.
+    /// Parses a call kind from the name that the language packages use for it.
     pub fn parse(name: &str, at: ReadAt, preconditions: Vec<Read>) -> Result<CallKind, Error> {
         match name {
             "call" => Ok(CallKind::Call(preconditions)),
@@ -48,7 +48,8 @@ pub struct Invocation {
 }
 
 impl Invocation {
-    /// Runs the function. Returns its error case as a value, which the caller converts by type.
+    /// Runs the function. If the function returns `Err`, the error is returned as a value for the
+    /// caller to convert according to its WIT type.
     pub async fn run(&self, client: &Client, kind: CallKind) -> Result<CallResult, Error> {
         let Invocation { component, function, key, args } = self;
         let mut effects = None;

@@ -15,8 +15,8 @@ use crate::arguments::{invalid, milliseconds};
 /// A client and, optionally, an embedded store that is closed along with the client.
 pub struct Connection {
     client: Client,
-    /// Held while the store shuts down, so that every caller of `close` waits for shutdown to
-    /// finish.
+    /// This lock is held while the store shuts down, so that every caller of `close` waits for
+    /// shutdown to finish.
     store: Arc<Mutex<Option<Embedded>>>,
     is_closed: watch::Sender<bool>,
     /// The runtime used to shut down the store if it is dropped without being closed.
@@ -66,7 +66,7 @@ impl Connection {
     pub async fn close(&self) {
         self.is_closed.send_replace(true);
         let (client, store) = (self.client(), self.store.clone());
-        // Use a separate task, so that it completes even if the caller is canceled.
+        // Use a separate task, so that the shutdown completes even if the caller is canceled.
         let closing = spawn(async move {
             let mut store = store.lock().await;
             match store.take() {

@@ -41,13 +41,15 @@ impl<T: Send + 'static> Stream<T> {
     /// Closes the stream. Does not block, so a finalizer may call it. Idempotent.
     pub fn close(&self) {
         if !self.is_closed.send_replace(true) {
-            // A pending wait holds the lock until it sees the flag.
+            // Drop the source in a separate task, because a pending read holds the lock until it
+            // notices that the stream is closed.
             let source = self.source.clone();
             self.runtime.spawn(async move { *source.lock().await = None });
         }
     }
 
-    /// Runs `step` until it completes, the stream is closed (`None`) or the client is closed.
+    /// Runs `step` until it completes or until the stream or the client is closed. Returns `None`
+    /// if the stream is closed.
     async fn until_closed<R>(
         &self,
         step: impl Future<Output = Result<Option<R>, Error>>,
@@ -139,7 +141,7 @@ enum FeedSource {
     Consumer(Box<Consumer>),
 }
 
-/// A change set and, for a watch, the token that resumes after it.
+/// A change set and, for a watch, the token for resuming the watch after that change set.
 type Delivery = (Arc<ChangeSet>, Option<String>);
 
 impl Stream<Feed> {
@@ -160,7 +162,8 @@ impl Stream<Feed> {
     ///
     /// # Errors
     ///
-    /// A token includes a range, so `range` must either match it or be unbounded.
+    /// A resume token includes a key range, so `range` must either equal that range or be
+    /// unbounded.
     pub async fn watch(
         connection: Arc<Connection>,
         range: KeyRange,
@@ -202,8 +205,8 @@ impl Stream<Feed> {
         Ok(Self::feed(connection, FeedSource::Consumer(Box::new(consumer))))
     }
 
-    /// Returns the next change set. `received` is the number that the caller has received so far.
-    /// Returns `None` if the stream is closed.
+    /// Returns the next change set. `received` is the number of change sets that the caller has
+    /// received so far. Returns `None` if the stream is closed.
     pub async fn recv(&self, received: u64) -> Result<Option<Delivery>, Error> {
         self.until_closed(async {
             let mut source = self.source.lock().await;
@@ -223,7 +226,7 @@ impl Stream<Feed> {
     }
 
     /// Commits a consumer's effects, acknowledges its change sets, and returns the revision.
-    /// Closing the stream does not interrupt a commit, because its outcome would be lost.
+    /// Closing the stream does not interrupt a commit, because the commit's outcome would be lost.
     pub async fn commit(&self, effects: Option<&Builder>, received: u64) -> Result<u64, Error> {
         let mut source = self.source.lock().await;
         let Some(Feed { source: FeedSource::Consumer(consumer), sent, .. }) = source.as_mut()

@@ -53,8 +53,8 @@ impl Attempts {
         self.0.lock().await.begin().await
     }
 
-    /// Commits an attempt, or aborts it if the callback failed. Returns false if its reads were
-    /// invalidated and it must be retried.
+    /// Commits an attempt, or aborts it if the callback failed. Returns false if the attempt's
+    /// reads were invalidated and the transaction must be retried.
     pub async fn end(&self, transaction: &Transaction, has_failed: bool) -> Result<bool, Error> {
         let result =
             if has_failed { Err(transaction.abort("the callback failed")) } else { Ok(()) };

@@ -1,6 +1,7 @@
 //! The arguments of the native methods, as prepared by `lib/arguments.js`.
 //!
-//! Convert them before starting a task: JavaScript may modify a buffer once the method returns.
+//! Convert the arguments before starting an async task, because JavaScript may modify a buffer once
+//! the method returns.
 
 use aspen_bindings::{Invocation, ScanRequest, expectation, key_range, read_at};
 use aspen_client::{Error, Expectation, KeyRange, ReadAt, ScanOptions};
@@ -22,7 +23,7 @@ impl Range {
     }
 }
 
-/// A read mode and its operand.
+/// A read mode and its operand (a maximum age, a revision or a timestamp).
 #[napi(object)]
 pub struct At {
     pub mode: String,

@@ -1,4 +1,5 @@
-//! Records and changes as objects. Versions and revisions are numbers: they stay exact up to 2^53.
+//! Converts records and changes to JavaScript objects. Versions and revisions are represented as
+//! JavaScript numbers, which are exact up to 2^53.
 
 use aspen_client::{ChangeSet, DryRun, Image, Item, LeaseId, Record, WriteOp};
 use aspen_core::ids::Name;
@@ -23,7 +24,7 @@ pub struct JsItem {
     pub record: JsRecord,
 }
 
-/// A write that is durable on a quorum.
+/// The result of a write that a quorum of replicas has made durable.
 #[napi(object)]
 pub struct Written {
     pub version: i64,
@@ -45,7 +46,7 @@ pub struct JsChangeSet {
     pub revision: i64,
     pub time_ms: i64,
     pub changes: Vec<JsChange>,
-    /// A token that resumes after this change set. Only watches provide one.
+    /// A token for resuming after this change set. Only watches provide a token.
     pub token: Option<String>,
 }
 
@@ -102,7 +103,7 @@ pub struct JsRead {
     pub version: Option<i64>,
 }
 
-/// A key that a function wrote. It has no value if it was deleted or only its TTL changed.
+/// A key that a function wrote. The value is absent if the key was deleted or only its TTL changed.
 #[napi(object, js_name = "Write")]
 pub struct JsWrite {
     pub key: Buffer,

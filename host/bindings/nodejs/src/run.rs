@@ -41,7 +41,7 @@ where
         let aborted = async {
             let Some(mut aborted) = aborted else { return pending().await };
             if aborted.wait_for(|is_aborted| *is_aborted).await.is_err() {
-                // The operation can no longer be aborted.
+                // The abort handle was dropped, so the operation can no longer be aborted.
                 pending().await
             }
         };

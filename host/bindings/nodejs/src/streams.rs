@@ -111,7 +111,8 @@ impl Feed {
     }
 }
 
-/// A terminated worker thread finalizes its objects but does not cancel their pending waits.
+/// Close the feed on drop. When a worker thread is terminated, its objects are finalized, but their
+/// pending reads are not canceled.
 impl Drop for Feed {
     fn drop(&mut self) {
         self.0.close();

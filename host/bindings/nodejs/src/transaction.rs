@@ -23,8 +23,8 @@ impl Attempts {
         run(env, abort, async move { Ok(Transaction(attempts.begin().await?)) })
     }
 
-    /// Finishes an attempt; `has_failed` means that the callback threw. Resolves to false if its
-    /// reads were invalidated and it must be retried.
+    /// Finishes an attempt; `has_failed` means that the callback threw. Resolves to false if the
+    /// attempt's reads were invalidated and the transaction must be retried.
     #[napi]
     pub fn end<'env>(
         &self,
@@ -38,7 +38,7 @@ impl Attempts {
     }
 }
 
-/// One attempt.
+/// A single attempt at a callback transaction.
 #[napi]
 pub struct Transaction(aspen_client::Transaction);
 

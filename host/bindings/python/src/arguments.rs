@@ -42,7 +42,7 @@ pub fn to_range((start, end, is_prefix): Range) -> KeyRange {
     key_range(start.0, end.map(|end| end.0), is_prefix)
 }
 
-/// A read mode and its operand.
+/// A read mode and its operand (a maximum age, a revision or a timestamp).
 pub type At = (String, f64);
 
 pub fn to_read_at((mode, operand): At) -> Result<ReadAt, Error> {

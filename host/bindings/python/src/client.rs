@@ -326,7 +326,7 @@ fn invocation((component, signature, key, args): Target<'_>) -> PyResult<Invocat
     Ok(Invocation { component, function: signature.name.clone(), key: key.0, args })
 }
 
-/// Converts a function's return value, or raises its error case as a `FunctionError`.
+/// Converts a function's return value. If the function returned `Err`, raises `FunctionError`.
 fn return_value(
     py: Python<'_>,
     component: &str,

@@ -1,9 +1,9 @@
 //! Runs futures for Python, either blocking or as asyncio futures.
 //!
-//! An asyncio future is completed on its event loop's thread. Results that arrive together share
-//! one wakeup, which takes a third of the time of separate wakeups. Guarantees that a signal
-//! interrupts a blocking wait, and that results for a closed loop are dropped. Canceling an asyncio
-//! future aborts its operation.
+//! An asyncio future is completed on its event loop's thread. Results that arrive together are
+//! delivered in a single wakeup of the loop, which takes a third as long as waking the loop for
+//! each result. Guarantees that a signal interrupts a blocking wait, and that results for a closed
+//! loop are dropped. Canceling an asyncio future aborts its operation.
 
 use std::future::Future;
 use std::mem;
@@ -26,7 +26,7 @@ pub type Reply = PyResult<Py<PyAny>>;
 /// A result that is converted to a Python object once the interpreter is available.
 pub type Deferred = Box<dyn for<'py> FnOnce(Python<'py>) -> Reply + Send>;
 
-/// Defers a conversion.
+/// Defers a conversion to a Python object until the interpreter is available.
 pub fn defer(convert: impl for<'py> FnOnce(Python<'py>) -> Reply + Send + 'static) -> Deferred {
     Box::new(convert)
 }
@@ -73,7 +73,7 @@ impl<T> ProcessLocal<T> {
         ProcessLocal { object: Some(object), process: std::process::id() }
     }
 
-    /// Returns the object; `None` in another process.
+    /// Returns the object, or `None` if called from a process other than the one that created it.
     pub fn here(&self) -> Option<&T> {
         self.object.as_ref().filter(|_| self.process == std::process::id())
     }
@@ -89,7 +89,7 @@ impl<T> ProcessLocal<T> {
 impl<T> Drop for ProcessLocal<T> {
     fn drop(&mut self) {
         if self.process != std::process::id() {
-            // The threads needed to shut it down do not exist in this process.
+            // Leak the object: the threads needed to shut it down do not exist in this process.
             mem::forget(self.object.take());
         }
     }
@@ -150,7 +150,8 @@ pub fn running_tasks(py: Python<'_>) -> PyResult<usize> {
     Ok(threads(py)?.metrics().num_alive_tasks())
 }
 
-/// Runs `work`. Returns an asyncio future if given an event loop, and the result otherwise.
+/// Runs `work`. Returns an asyncio future if given an event loop, and otherwise blocks and returns
+/// the result.
 pub fn run<F>(py: Python<'_>, event_loop: Loop<'_, '_>, work: F) -> PyResult<Py<PyAny>>
 where
     F: Future<Output = Result<Deferred, Error>> + Send + 'static,
@@ -168,7 +169,7 @@ where
 {
     let (sender, mut receiver) = mpsc::channel();
     let task = threads.spawn(async move {
-        // The receiver is gone after an interrupt.
+        // Sending fails if a signal interrupted the caller, which drops the receiver.
         let _ = sender.send(work.await);
     });
     loop {
@@ -214,7 +215,7 @@ impl EventLoop {
         EventLoop { event_loop, done: Mutex::default() }
     }
 
-    /// Completes the futures. Runs on the loop's thread.
+    /// Completes the asyncio futures whose results have arrived. Runs on the event loop's thread.
     fn drain(&self, py: Python<'_>) -> PyResult<()> {
         let done = mem::take(&mut *lock(&self.done));
         for (future, result) in done {
@@ -275,7 +276,7 @@ fn wake(py: Python<'_>, this: &Py<EventLoop>) {
         this.get().event_loop.call_method1(py, "call_soon_threadsafe", (drain,))
     };
     if call().is_err() {
-        // The loop is closed, so nothing is waiting.
+        // The event loop is closed, so nothing is waiting for these results.
         drop(mem::take(&mut *lock(&this.get().done)));
     }
 }

@@ -36,7 +36,7 @@ impl Attempts {
     }
 }
 
-/// One attempt.
+/// A single attempt at a callback transaction.
 #[pyclass(frozen, module = "aspen._aspen")]
 pub struct Transaction(ProcessLocal<aspen_client::Transaction>);
 

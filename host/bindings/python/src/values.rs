@@ -28,7 +28,7 @@ use crate::records::instance;
 
 type Object<'py> = Bound<'py, PyAny>;
 
-/// Reads the arguments of a function.
+/// Converts Python objects to function arguments according to the function's signature.
 pub fn arguments(signature: &FunctionSignature, given: &Bound<'_, PyTuple>) -> PyResult<Vec<Val>> {
     let (expected, found) = (signature.params.len(), given.len());
     if expected != found {
@@ -42,7 +42,7 @@ pub fn arguments(signature: &FunctionSignature, given: &Bound<'_, PyTuple>) -> P
     signature.params.iter().zip(given.iter()).map(read).collect()
 }
 
-/// Adds the path to an error.
+/// Adds the path of the offending value to an error message.
 fn with_path(path: &str, error: PyErr, py: Python<'_>) -> PyErr {
     let text = format!("{path}: {}", error.value(py));
     if error.is_instance_of::<PyOverflowError>(py) {
@@ -152,7 +152,8 @@ fn each<'a>(
     of: impl Fn(usize) -> (String, &'a Type),
     count: Option<usize>,
 ) -> PyResult<Vec<Val>> {
-    // Iteration would yield characters, bytes, keys without their values, or an arbitrary order.
+    // Reject iterables that would give surprising results: strings yield characters, byte strings
+    // yield bytes, mappings yield only their keys, and sets have no defined order.
     if object.is_instance_of::<PyString>()
         || object.is_instance_of::<PyBytes>()
         || object.is_instance_of::<PyByteArray>()
@@ -277,7 +278,8 @@ fn result(object: &Object<'_>, ok: Option<&Type>, err: Option<&Type>) -> PyResul
 }
 
 fn flag_set(object: &Object<'_>, flags: &[String]) -> PyResult<Val> {
-    // Iterating `{"read": False}` would set the flag.
+    // Reject strings and mappings. For example, iterating over `{"read": False}` would set the
+    // `read` flag.
     if object.is_instance_of::<PyString>() || object.cast::<PyMapping>().is_ok() {
         return type_error(object, "a set of str");
     }

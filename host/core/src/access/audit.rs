@@ -11,22 +11,23 @@ use crate::key::KeyRange;
 /// and values are JSON events.
 pub const AUDIT_PREFIX: &str = "_aspen/audit/";
 
-/// Returns true if a range is within [`AUDIT_PREFIX`]. Wider ranges do not include events.
+/// Returns true if a range is within [`AUDIT_PREFIX`]. Reading a wider range does not return audit
+/// events.
 pub fn is_audit_range(range: &KeyRange) -> bool {
     range.start.starts_with(AUDIT_PREFIX.as_bytes())
         && range.end.as_ref().is_some_and(|end| range.start <= *end)
         && range.end <= KeyRange::prefix(AUDIT_PREFIX).end
 }
 
-/// An event category. Each has its own numbering and retention, so a flood in one cannot evict the
-/// others.
+/// An event category. Each category has its own numbering and retention, so a flood of events in
+/// one category cannot evict events in the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum AuditKind {
     /// An authorized request to change permissions, membership or limits.
     Change,
     /// A principal lacked a permission.
     Denial,
-    /// An unknown key tried to connect.
+    /// A client with an unknown public key tried to connect.
     Unauthenticated,
     /// An authorized request to change an alias or a schedule.
     Deploy,
@@ -39,13 +40,15 @@ pub struct AuditEvent {
     pub time: Timestamp,
     /// The node that received the request.
     pub node: NodeId,
-    /// The principal's name at the time, or the key if it has no principal.
+    /// The principal's name at the time of the event, or the client's public key if the client is
+    /// not a principal.
     pub by: String,
-    /// The connection's initial source IP address; `None` without a socket.
+    /// The connection's initial source IP address; `None` if the connection does not use a socket.
     pub from: Option<String>,
-    /// A description, truncated to about [`crate::limits::ACCESS_EVENT_BYTES_MAX`].
+    /// A description of the event, truncated to about [`crate::limits::ACCESS_EVENT_BYTES_MAX`].
     pub what: String,
-    /// The number of identical denials that this event represents; 1 for a change.
+    /// The number of identical denials that this event represents; always 1 for an event that
+    /// records a change.
     pub count: u64,
 }
 

@@ -1,6 +1,6 @@
 //! [`Grant`]: one client's permissions, and the checks that a node performs on them.
 //!
-//! Guarantees that a denial names the narrowest sufficient permission.
+//! Guarantees that a denial reports the narrowest permission that would have allowed the request.
 
 use crate::access::permission::{Permission, RunMode, check_names};
 use crate::access::share::Tenant;
@@ -37,7 +37,7 @@ impl Grant {
         Grant { permissions, until, budget: None }
     }
 
-    /// Returns the grant with another budget.
+    /// Returns this grant with its budget replaced by `budget`.
     pub fn with_budget(self, budget: Option<u32>) -> Grant {
         Grant { budget, ..self }
     }
@@ -105,8 +105,8 @@ impl Grant {
         let component = Pattern::of_name(name.as_str());
         let wanted = Permission::Run { mode, component, function: Pattern::of_name(function) };
         self.require(wanted).map_err(|mut needs| {
-            // This function name is not valid in a permission, so the client could not decode a
-            // denial that contained it.
+            // If the function name is not valid in a permission, report a wildcard instead.
+            // Otherwise the client would be unable to decode the error.
             if let Permission::Run { function, .. } = &mut needs
                 && (function.begin().is_empty() || check_names(function).is_err())
             {
@@ -130,8 +130,9 @@ impl Grant {
         tenant
     }
 
-    /// Returns true if `keys` can be revealed to the client: it may read or write them, or they
-    /// include the pattern of one of its read or write permissions.
+    /// Returns true if `keys` can be revealed to the client. This is the case if the client may
+    /// read or write those keys, or if `keys` covers the pattern in one of the client's read or
+    /// write permissions.
     pub fn knows(&self, keys: &Pattern) -> bool {
         self.permissions.iter().any(|held| match held {
             Permission::Admin | Permission::Backup => true,
@@ -143,8 +144,8 @@ impl Grant {
     }
 
     /// Fails unless the client may list a component's functions, which requires permission to call
-    /// one of them, upload the component, or view function metrics. A client that knows a hash has
-    /// already seen the component.
+    /// one of them, upload the component, or view function metrics. A client that knows a
+    /// component's hash has already seen the component.
     pub fn describe(&self, component: &ComponentRef) -> Result<(), Permission> {
         let name = component.name().map(|name| Pattern::of_name(name.as_str()));
         let knows = |held: &Permission| match held {

@@ -38,18 +38,18 @@ pub struct AccessList {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Principal {
     pub key: Caller,
-    /// The key before the last rotation.
+    /// The key that the principal used before its most recent key rotation.
     pub previous: Option<PreviousKey>,
-    /// Sorted and deduplicated.
+    /// The principal's roles, sorted and deduplicated.
     pub roles: Vec<Name>,
     /// The time at which the key expires; `None` means never.
     pub until: Option<Timestamp>,
-    /// The limit in work units per second per node; `None` means unlimited. One unit is one
-    /// request, 4 KiB sent or received, or one million fuel.
+    /// The limit in work units per second per node; `None` means unlimited. One work unit
+    /// corresponds to one request, 4 KiB sent or received, or one million units of fuel.
     pub budget: Option<u32>,
 }
 
-/// A key that stays valid for a while after a rotation.
+/// A replaced key, which remains valid for a limited time after a key rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviousKey {
     pub key: Caller,
@@ -74,7 +74,8 @@ impl Principal {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessEvent {
     pub time: Timestamp,
-    /// The requesting principal's name at the time, or the key if it has no principal.
+    /// The requesting principal's name at the time of the change, or the client's public key if the
+    /// client is not a principal.
     pub by: String,
     /// The formatted [`AccessChange`], truncated to [`ACCESS_EVENT_BYTES_MAX`].
     pub what: String,
@@ -92,19 +93,22 @@ pub enum AccessChange {
         principal: Name,
         /// The key of a new principal; `None` for an existing principal.
         key: Option<Caller>,
-        /// If empty, the roles are unchanged.
+        /// The roles to assign. If the list is empty, the principal keeps its current roles.
         roles: Vec<Name>,
-        /// The lifetime from now in milliseconds, or unlimited. `None` leaves it unchanged.
+        /// The principal's lifetime in milliseconds from now. `Some(None)` means unlimited, and
+        /// `None` leaves the expiry time unchanged.
         lasts_ms: Option<Option<u64>>,
-        /// See [`Principal`]. `None` leaves it unchanged.
+        /// The new budget; see [`Principal`]. `None` leaves the budget unchanged.
         budget: Option<Option<u32>>,
     },
     /// Removes a principal and revokes its key. Succeeds if it does not exist.
     RemovePrincipal { principal: Name },
-    /// Restricts these aliases' functions to `keys`. If empty, the deployer's scope applies.
+    /// Restricts the functions of the aliases that match `names` to `keys`. If `keys` is empty, the
+    /// deployer's key scope applies.
     SetKeyScope { names: Pattern, keys: Vec<Pattern> },
     /// Gives a principal a new key. The current key remains valid for `overlap_ms` milliseconds. If
-    /// `key` is already current, this only shortens the overlap.
+    /// `key` is already current, the change can only shorten the period for which the previous key
+    /// remains valid.
     RotateKey { principal: Name, key: Caller, overlap_ms: u64 },
 }
 
@@ -124,7 +128,8 @@ pub enum AccessError {
          rotate {principal} --finish`"
     ))]
     Rotating { principal: Name },
-    /// Invitations cannot be rotated. Their use is tracked by key, so a new key would allow reuse.
+    /// An invitation's key cannot be rotated. Used invitations are tracked by key, so a new key
+    /// would allow the invitation to be used again.
     #[snafu(display("{principal} is an invitation: create a new one with `aspen auth invite`"))]
     Invitation { principal: Name },
     /// Only rotation can change a principal's key, so permissions are not reassigned by mistake.
@@ -139,7 +144,8 @@ pub enum AccessError {
     BadKey,
     #[snafu(display("a {of} must have {required}; to revoke all access, remove the {of}"))]
     Nothing { of: &'static str, required: &'static str },
-    /// Ensures that at least one administrator remains.
+    /// The change would reduce or cut off the requester's own administrator access. Rejecting it
+    /// ensures that at least one administrator remains.
     #[snafu(display("cannot revoke your own permissions: another administrator must do so"))]
     Own,
     /// The pattern cannot match a valid name.
@@ -176,8 +182,8 @@ impl AccessList {
         self.principals.iter().find(|(_, principal)| has(principal)).map(|(name, _)| name)
     }
 
-    /// Returns an alias's key scope, which is the union over all matching patterns. `None` means
-    /// that the deployer's scope applies.
+    /// Returns an alias's key scope, which is the union of the scopes of all patterns that match
+    /// the alias. `None` means that the deployer's scope applies.
     pub fn key_scope(&self, name: &Name) -> Option<Vec<Pattern>> {
         let name = Pattern::of_name(name.as_str());
         let mut all = self.key_scopes.iter().filter(|(names, _)| names.includes(&name)).peekable();
@@ -203,7 +209,8 @@ impl AccessList {
         })
     }
 
-    /// Returns the principals that have a permission at the time `now`, once for each key.
+    /// Returns the principals that have a permission at the time `now`. A principal is listed once
+    /// for each of its valid keys.
     pub fn holders(&self, permission: &Permission, now: Timestamp) -> Vec<(&Name, Caller)> {
         let mut holders = vec![];
         for (name, principal) in &self.principals {
@@ -226,8 +233,8 @@ impl AccessList {
             || self.signed_names().ne(next.signed_names())
     }
 
-    /// Returns true for a complete list, and false for the part that [`AccessList::only`] returns
-    /// to a non-administrator, in which no role has `admin`.
+    /// Returns true if this is the complete access list. Returns false for the partial list that
+    /// [`AccessList::only`] produces for a non-administrator, which has no role with `admin`.
     pub fn is_whole(&self) -> bool {
         self.roles.values().any(|permissions| permissions.contains(&Permission::Admin))
     }
@@ -241,7 +248,8 @@ impl AccessList {
         AccessList { roles, principals, ..AccessList::default() }
     }
 
-    /// Applies a change requested by `by` at time `now`. Returns false if it was already in effect.
+    /// Applies a change requested by `by` at time `now`. Returns false if the change was already in
+    /// effect.
     pub fn change(
         &mut self,
         change: &AccessChange,
@@ -352,7 +360,7 @@ impl AccessList {
         } else if let Some(principal) = holder {
             return KnownKeySnafu { principal }.fail();
         } else {
-            // A zero overlap revokes all earlier keys.
+            // A rotation with no overlap period is always allowed, and revokes all earlier keys.
             let has_two = until > now && held.previous.is_some_and(|it| it.until > now);
             ensure!(!has_two, RotatingSnafu { principal: principal.clone() });
             Some(PreviousKey { key: held.key, until })

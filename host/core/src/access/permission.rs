@@ -29,7 +29,7 @@ pub enum Permission {
     Write(Pattern),
     /// `call:COMPONENT:FUNCTION`, and likewise `query` or `dry-run`: run functions by alias.
     /// Functions read and write on behalf of the caller, who needs no key permissions. Running a
-    /// component by hash requires `admin`, because key scopes belong to aliases.
+    /// component by hash requires `admin`, because key scopes are defined only for aliases.
     Run { mode: RunMode, component: Pattern, function: Pattern },
     /// `deploy:NAMES`: upload components, read their logs, and create schedules under these names.
     Deploy(Pattern),
@@ -38,15 +38,16 @@ pub enum Permission {
     Sign(Pattern),
 }
 
-/// A way to run a function. Permission for one mode does not imply another. For example, a function
-/// that counts failed attempts could be bypassed in a mode that does not commit its writes.
+/// A way to run a function. Permission for one mode does not imply permission for another. For
+/// example, a function that counts failed attempts could be bypassed in a mode that does not commit
+/// its writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RunMode {
     /// `call`: the writes commit.
     Call,
-    /// `query`: reads the current state; a function that writes is rejected.
+    /// `query`: reads the current state; the query is rejected if the function writes.
     Query,
-    /// `dry-run`: the writes are discarded, or the state is historical.
+    /// `dry-run`: the writes are discarded, or the function runs against a historical state.
     DryRun,
 }
 

@@ -1,6 +1,6 @@
-//! [`Policy`]: the part of access control that a backup holds.
+//! [`Policy`]: the access control settings that are included in a backup.
 //!
-//! It contains no client keys, so a restored cluster accepts none of the old credentials.
+//! The policy contains no client keys, so a restored cluster accepts none of the old credentials.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -20,9 +20,10 @@ pub struct Policy {
     pub roles: BTreeMap<Name, Vec<Permission>>,
     /// Function key scopes, by alias pattern.
     pub key_scopes: BTreeMap<Pattern, Vec<Pattern>>,
-    /// Work units per second per node, by prefix.
+    /// The rate limit for each key prefix, in work units per second per node.
     pub budgets: BTreeMap<Pattern, NonZeroU32>,
-    /// The principals, for the operator who issues new credentials. Invitations are omitted.
+    /// The principals, listed so that an operator can issue new credentials after a restore.
+    /// Invitations are omitted.
     pub principals: BTreeMap<Name, PrincipalPolicy>,
 }
 
@@ -32,7 +33,7 @@ pub struct PrincipalPolicy {
     pub roles: Vec<Name>,
     /// The expiry time, if there is one.
     pub until: Option<Timestamp>,
-    /// Work units per second per node, if limited.
+    /// The principal's rate limit in work units per second per node, if it has one.
     pub budget: Option<u32>,
 }
 

@@ -32,7 +32,7 @@ impl From<Owner> for Tenant {
     }
 }
 
-/// Returns one tenant's share of `capacity`, which is also the size of the reserve.
+/// Returns one tenant's share of `capacity`, which is also the amount reserved for administrators.
 pub const fn share_of(capacity: usize) -> usize {
     capacity / SHARE_DIVISOR
 }
@@ -43,7 +43,7 @@ pub fn is_within_share(owner: Owner, own: usize, total: usize, capacity: usize) 
     if owner.is_admin() { total <= capacity } else { own <= share && total <= capacity - share }
 }
 
-/// The units of one resource that each owner holds.
+/// Tracks how many units of a resource each owner holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ledger {
     /// Usage by owner. Owners with no usage have no entry.
@@ -60,7 +60,8 @@ impl Ledger {
         self.total
     }
 
-    /// Returns true if `owner` may take `more` units. Taking nothing is always allowed.
+    /// Returns true if `owner` may acquire `more` additional units. A request for zero units is
+    /// always allowed.
     pub fn admits(&self, owner: Owner, more: usize, capacity: usize) -> bool {
         more == 0 || is_within_share(owner, self.held(owner) + more, self.total + more, capacity)
     }
@@ -83,8 +84,8 @@ impl Ledger {
     }
 
     /// Selects the owner to evict from, for resources that use eviction instead of rejecting
-    /// requests. Returns `owner` if it exceeds its share, or the largest holder if total usage
-    /// exceeds `capacity`.
+    /// requests. Returns `owner` if it exceeds its share, or the owner with the highest usage if
+    /// total usage exceeds `capacity`.
     pub fn excess(&self, owner: Owner, capacity: usize) -> Option<Owner> {
         if !owner.is_admin() && self.held(owner) > share_of(capacity) {
             return Some(owner);

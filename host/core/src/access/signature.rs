@@ -14,7 +14,7 @@ pub struct Signature {
     pub component: ComponentHash,
     /// The public key of the publisher.
     pub publisher: Caller,
-    /// Ed25519 (RFC 8032) over [`Signature::message`]: 64 bytes.
+    /// The 64-byte Ed25519 signature (RFC 8032) of [`Signature::message`].
     pub bytes: Bytes,
 }
 

@@ -17,7 +17,7 @@ use crate::refusal::Refusal;
 use crate::state::State;
 use crate::view::HostError;
 
-/// Runs one call from a client or a schedule (`by`).
+/// Runs one call. `by` indicates whether a client or a schedule made the call.
 pub fn run<S: State>(
     state: &mut S,
     functions: &dyn Functions,
@@ -79,7 +79,7 @@ fn cause_of(caller: Caller, component: ComponentHash, call: &Call) -> Cause {
     if call.args.len() > CALL_ARGUMENTS_KEPT_MAX {
         return Cause::Call { caller, component, function };
     }
-    // Copy the arguments, because they share a buffer with a whole batch of entries.
+    // Copy the arguments so that retaining them does not keep the whole batch's buffer alive.
     let args = Bytes::copy_from_slice(&call.args);
     Cause::CallWithArguments { caller, component, function, key, args }
 }

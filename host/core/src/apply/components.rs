@@ -4,8 +4,9 @@
 //! soon as no alias or alias history references it. Out of scope: validating components, which the
 //! leader does before proposing.
 //!
-//! The client proposes the upload, point and remove commands on each shard in turn. A call by hash
-//! checks that the component is in the state, because replicas' compilation caches may differ.
+//! The client proposes the upload, point and remove commands on each shard in turn. When a
+//! component is called by hash, it is looked up in the replicated state, because replicas'
+//! compilation caches may differ.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,8 +48,8 @@ impl Deploy<'_> {
 }
 
 /// Returns the deployer to record when a stored component gets another alias: the requesting
-/// tenant, or else the component's deployer under `source`. The hash is not enough, because
-/// deployers can share a component.
+/// tenant, or else the component's deployer under `source`. The hash alone does not identify the
+/// deployer, because several principals can deploy the same component.
 fn deployer<S: State>(
     state: &S,
     deploy: &Deploy<'_>,
@@ -175,7 +176,8 @@ pub fn remove<S: State>(state: &mut S, name: &Name) -> Result<Outcome, HostError
     Ok(Outcome::NameRemoved { existed: true, components })
 }
 
-/// True if the component is stored. Upload parts are stored with components but do not count.
+/// True if the component is stored. Returns false for the parts of a multipart upload, even though
+/// they are stored alongside components.
 pub fn exists<S: State>(state: &S, component: &ComponentHash) -> Result<bool, HostError> {
     let is_part = state.resident().uploads.parts().any(|part| part == component);
     Ok(!is_part && state.has_component(component)?)
@@ -213,8 +215,8 @@ fn check_share<S: State>(
     if !own.insert(component) {
         return Ok(None);
     }
-    // A component that is already stored needs no extra capacity, but the tenant's reference
-    // prevents its removal.
+    // A component that is already stored needs no extra capacity, but it still counts against the
+    // tenant's share, because the tenant's reference prevents its removal.
     let is_new = !state.has_component(&component)?;
     let total = |stored: u64| if is_new { stored as usize + 1 } else { 0 };
     if !is_within_share(owner, own.len(), total(header.components), COMPONENTS_MAX) {
@@ -238,8 +240,8 @@ fn is_stored_large<S: State>(state: &S, component: &ComponentHash) -> Result<boo
 }
 
 /// Drops the oldest large component that a tenant deployed under `name` from the alias's history,
-/// unless it is the current one. Returns false if there is none to drop. Without this, a few
-/// deployments would exhaust the tenant's share.
+/// unless it is the current one. Returns false if there is none to drop. If old components were
+/// never dropped, a few deployments would exhaust the tenant's share.
 pub fn forget_oldest_large<S: State>(
     state: &mut S,
     owner: Owner,
@@ -310,8 +312,8 @@ fn replace<S: State>(
     Ok(())
 }
 
-/// Removes the unreferenced `components` and returns the count. Reads the aliases only once, since
-/// there may be many.
+/// Removes those `components` that no alias references, and returns the number removed. Reads the
+/// aliases only once, since there may be many.
 fn sweep<S: State>(
     state: &mut S,
     mut components: BTreeSet<ComponentHash>,

@@ -12,7 +12,7 @@ pub struct Context {
     pub shard: ShardId,
     /// The map from keys to shards.
     pub router: ShardRouter,
-    /// Entry time.
+    /// The entry time at which the command is applied.
     pub time: Timestamp,
     /// A random number from the entry.
     pub seed: u64,
@@ -31,7 +31,8 @@ impl Context {
         self.check_reads(&transact.reads).and_then(|()| self.check_home(keys))
     }
 
-    /// Returns `WrongShard` if a read names another shard. Ranges default to this shard.
+    /// Returns `WrongShard` if a read targets another shard. A range read that does not specify a
+    /// shard is assumed to target this one.
     pub(crate) fn check_reads(&self, reads: &[Read]) -> Result<(), Refusal> {
         let foreign = reads.iter().find_map(|read| match read {
             Read::Range { shard, .. } => shard.filter(|shard| *shard != self.shard),

@@ -24,7 +24,8 @@ use crate::two_phase::{
 };
 use crate::view::{HostError, View};
 
-/// Applies a decision, with this shard's part of the transaction.
+/// Records the decision on a cross-shard transaction and applies it to this shard's part of the
+/// transaction.
 pub fn decide<S: State>(
     state: &mut S,
     context: &Context,
@@ -78,15 +79,15 @@ pub fn decide<S: State>(
 }
 
 /// True if the alias now resolves to a different component from the one that the cross-shard call
-/// ran. Checked while all locks are held, so it is atomic with the function's reads.
+/// ran. The check runs while all locks are held, so it is atomic with the function's reads.
 fn has_alias_changed(view: &impl View, ran: &FunctionRun) -> Result<bool, HostError> {
     let is_skipped = is_injected(Bug::OldComponent);
     let meant = resolve(view, &ran.named, &ran.key)?.map(|resolved| resolved.component);
     Ok(!is_skipped && meant != Some(ran.component))
 }
 
-/// Aborts an attempt that has no decision on this shard. Releases its locks and records the abort
-/// for as long as a late prepare could still be accepted.
+/// Aborts an attempt that has no decision on this shard. Releases its locks and keeps a record of
+/// the abort for as long as a late prepare could still be accepted.
 pub fn abandon<S: State>(state: &mut S, context: &Context, txn: &TxnId) {
     if state.resident().locks.decision(txn).is_some() {
         return;

@@ -11,7 +11,7 @@ use crate::refusal::Refusal;
 pub struct AppliedEntry {
     /// The encoded [`Outcome`]. The client gets the same bytes on every retry.
     pub outcome: ByteView,
-    /// The call that ran; `None` for a duplicate request.
+    /// Details of the function call that ran, if any; `None` for a duplicate request.
     pub called: Option<CallReport>,
 }
 

@@ -1,7 +1,7 @@
 //! [`evaluate`]: runs a function on a view without changing the state.
 //!
-//! Shared by `call.rs` and `query.rs`, so a query returns the same result as a log entry would. A
-//! function that accesses a locked key is refused.
+//! Shared by `call.rs` and `query.rs`, so a query returns the same result as a log entry would. The
+//! call is rejected if the function accesses a locked key.
 
 use std::sync::Arc;
 
@@ -16,8 +16,8 @@ use crate::refusal::Refusal;
 use crate::two_phase::Locks;
 use crate::view::{Alias, HostError, View};
 
-/// Runs the function without changing the state. `revision` is the revision of its writes. Returns
-/// the component that ran, and the result of the call.
+/// Runs the function without changing the state. `revision` is the revision that its writes would
+/// be assigned. Returns the component that ran, and the result of the call.
 pub(crate) fn evaluate(
     view: &dyn View,
     locks: &Locks,
@@ -83,7 +83,8 @@ pub fn resolve(
                 |alias: Arc<Alias>| Resolved { component: alias.of(name, key), alias: Some(alias) };
             view.components().alias(name)?.map(resolved)
         }
-        // A removed component may still be cached on this replica but not on others.
+        // Check the state, because a removed component may still be cached on this replica but not
+        // on others.
         ComponentRef::Hash(hash) => {
             let resolved = Resolved { component: *hash, alias: None };
             view.components().has_component(hash)?.then_some(resolved)

@@ -35,7 +35,7 @@ pub struct GuardedView<'a> {
 }
 
 impl<'a> GuardedView<'a> {
-    /// Guards `view` with `locks`.
+    /// Wraps `view` so that every read is checked against `locks`.
     pub fn new(view: &'a dyn View, locks: &'a Locks) -> Self {
         Self { view, locks, met: Cell::default() }
     }

@@ -1,10 +1,10 @@
 //! [`query()`]: runs a call without changing the state.
 //!
 //! Guarantees the same result, writes, fuel and log lines as if the call were the next entry with
-//! the same timestamp, seed and caller. Queries respect cross-shard locks: they return
-//! [`crate::refusal::Refusal::Locked`], and the client waits. Out of scope: staleness, the call's
-//! read conditions, and expiry. As with any read, an expired key is visible until the next entry
-//! removes it.
+//! the same timestamp, seed and caller. Queries respect cross-shard locks: a query that accesses a
+//! locked key returns [`crate::refusal::Refusal::Locked`], and the client waits for the lock.
+//! Out of scope: staleness, the call's read conditions, and expiry. As with any read, an expired
+//! key is visible until the next entry removes it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

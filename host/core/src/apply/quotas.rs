@@ -1,9 +1,10 @@
 //! Sets quotas, computes their initial usage, and rejects writes that would exceed them.
 //!
-//! Guarantees that no commit raises a fully counted quota's usage above the shard's share, and that
-//! writes that do not increase usage always pass. A prepared cross-shard transaction can no longer
-//! be rejected, so its growth is reserved. Reservations are not stored: the keys are locked, so the
-//! growth can be recomputed at any time.
+//! Guarantees that, once a quota's initial usage has been computed, no commit raises its usage
+//! above this shard's share of the limit. Writes that do not increase usage are always allowed. A
+//! prepared cross-shard transaction can no longer be rejected, so the usage that it will add is
+//! reserved. Reservations are not stored: the transaction's keys are locked, so the reserved amount
+//! can be recomputed at any time.
 
 use std::collections::BTreeMap;
 
@@ -60,8 +61,8 @@ pub fn check<'a, S: State>(
     check_growth(state, context, &growth(state, writes)?)
 }
 
-/// Returns a refusal unless every branch of a prepare is within quota, since the branch taken
-/// depends on other shards.
+/// Returns a refusal unless every branch of the transaction being prepared is within quota, since
+/// the branch taken depends on other shards.
 pub fn check_prepare<S: State>(
     state: &S,
     context: &Context,
@@ -89,8 +90,8 @@ fn check_growth<S: State>(
             refusal(resident.quotas.get(prefix)?, context, reserved(prefix), *more)
         })
     };
-    // When usage is far below the limit, use an upper bound on the reservations to avoid reading
-    // their keys.
+    // When usage is far below the limit, use an upper bound on the amount reserved by prepared
+    // transactions to avoid reading their keys.
     let (keys, bytes) = resident.locks.size();
     if refusal_with(&|_| Amount { keys, bytes }).is_none() {
         return Ok(None);

@@ -1,8 +1,8 @@
 //! Validates a read set against the current state.
 //!
-//! Guarantees that every failed read is reported with the current version. Assumes that the read
-//! set is within its limits. Costs one lookup per key and one scan per range, bounded by
-//! [`RANGE_READ_KEYS_MAX`].
+//! Guarantees that every read that fails validation is reported with the key's current version.
+//! Assumes that the read set is within its limits. Costs one lookup per key and one scan per range,
+//! bounded by [`RANGE_READ_KEYS_MAX`].
 
 use crate::bug::{Bug, is_injected};
 use crate::ids::Revision;

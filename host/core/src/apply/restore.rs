@@ -1,8 +1,8 @@
 //! Applies part of a backup to a shard that is not serving clients yet.
 //!
-//! Guarantees that records keep their versions and revisions, which no other command can set, and
-//! that parts are idempotent. The last part resumes lease expiry. Out of scope: reading backups
-//! (`aspen`).
+//! Guarantees that restored records keep their original versions and revisions, which no other
+//! command can set explicitly, and that applying a part twice has no further effect. Lease expiry
+//! resumes when the last part is applied. Out of scope: reading backups (`aspen`).
 
 use std::collections::BTreeSet;
 

@@ -2,7 +2,7 @@
 //!
 //! Guarantees that a run, its writes and the next due time are applied in one entry. A run that
 //! hits a cross-shard lock has no effect, and the schedule remains due. Out of scope: checking the
-//! function and its arguments. A run that cannot start is recorded with its refusal.
+//! function and its arguments. If a run cannot start, the refusal is recorded as its result.
 
 use crate::access::is_within_share;
 use crate::apply::call;

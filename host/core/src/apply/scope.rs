@@ -1,7 +1,9 @@
-//! Enforces the scope of a call: its key scope and the tag rule.
+//! Enforces the scope of a call: its key scope and, if the call is restricted to a single tag, that
+//! restriction.
 //!
 //! The scope comes from the log entry or the alias, so all replicas agree. An out-of-scope read
-//! returns nothing and faults the call. Guarantees that such keys are neither written nor revealed.
+//! returns nothing and causes the call to fault. Guarantees that out-of-scope keys are neither
+//! written nor revealed.
 
 use std::cell::RefCell;
 
@@ -11,8 +13,8 @@ use crate::key::{Key, KeyRange, Pattern};
 use crate::placement::{range_tag, tag};
 use crate::view::{Components, HostError, Record, View};
 
-/// Runs the function of `call` within the call's scope. If the call has no key scope, the keys of
-/// the component's `deployer` are its scope.
+/// Runs the function of `call` within the call's scope. If the call has no key scope, it is limited
+/// to the keys that the component's `deployer` may access.
 ///
 /// # Errors
 /// Fails only on a local error. A scope violation is returned as a fault in the result.
@@ -40,7 +42,8 @@ pub fn call_in_scope(
     Ok(called)
 }
 
-/// A view of the keys in a scope, which records the first read outside it.
+/// A view that exposes only the keys in a scope and records the first attempt to read any other
+/// key.
 struct ScopedView<'a> {
     view: &'a dyn View,
     keys: Option<&'a [Pattern]>,

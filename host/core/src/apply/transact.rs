@@ -70,8 +70,9 @@ pub fn run<S: State>(
 }
 
 /// Validates a transaction's use of leases. Each referenced lease must belong to this shard and
-/// owner, and must exist when its operation runs. The lease and key limits must also hold. A lease
-/// that backs a TTL cannot be referenced; it is removed with its key.
+/// owner, and must exist when its operation runs. The limits on the number of leases and on keys
+/// per lease must not be exceeded. A transaction cannot reference the private lease that implements
+/// a key's TTL; that lease is removed together with the key.
 fn check_leases(
     resident: &Resident,
     context: &Context,
@@ -137,9 +138,9 @@ pub fn check_grants(resident: &Resident, owner: Owner, more: usize) -> Result<()
     }
 }
 
-/// Refuses revocations that would stall the shard or produce an oversized change set. An oversized
-/// change set resets the change log, which invalidates the position of every watch and backup on
-/// the shard.
+/// Rejects lease revocations that would stall the shard or produce an oversized change set. An
+/// oversized change set resets the change log, which invalidates the position of every watch and
+/// backup on the shard.
 fn check_revoked(
     leases: &Leases,
     revoked: &BTreeSet<LeaseId>,
@@ -147,7 +148,8 @@ fn check_revoked(
 ) -> Result<(), Refusal> {
     let keys = revoked.iter().flat_map(|lease| leases.keys(*lease)).take(LEASE_KEYS_MAX + 1);
     let sizes: Vec<usize> = keys.map(|key| key.as_bytes().len()).collect();
-    // A written key may be attached to a revoked lease, and is then removed too.
+    // Count each written key twice: it may be attached to a revoked lease, in which case it is also
+    // deleted.
     let written =
         quotas::writes_of(operations).flat_map(|it| [it.bytes(), it.key().as_bytes().len()]);
     let bytes: usize =

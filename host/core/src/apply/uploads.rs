@@ -16,7 +16,8 @@ use crate::refusal::{Refusal, Resource};
 use crate::state::{State, UploadId, upload_row};
 use crate::view::HostError;
 
-/// Stores a part if it is the next one. The outcome has the number of bytes stored so far.
+/// Stores a part if it is the next one expected. The outcome reports the number of bytes stored so
+/// far.
 pub fn part<S: State>(
     state: &mut S,
     context: &Context,
@@ -53,8 +54,8 @@ pub fn part<S: State>(
     Ok(Outcome::PartStored { bytes: there })
 }
 
-/// Joins the parts and points an alias to the component. A component that is already stored needs
-/// no parts.
+/// Concatenates the uploaded parts and points an alias to the resulting component. If the component
+/// is already stored, no parts need to have been uploaded.
 pub fn finish<S: State>(
     state: &mut S,
     functions: &dyn Functions,

@@ -16,12 +16,12 @@ use crate::state::{Header, LeaseImage, State};
 use crate::transaction::{Expiry, Operation, OperationResult, WriteOp};
 use crate::view::{HostError, Record};
 
-/// Writes at one new revision.
+/// Applies writes to the state, all at a single new revision.
 pub struct Writer<'a, S: State> {
     state: &'a mut S,
     header: Header,
     revision: Revision,
-    /// Entry time.
+    /// The current entry time.
     now: Timestamp,
     /// The commit time of the changes.
     committed: Timestamp,
@@ -60,14 +60,14 @@ impl<'a, S: State> Writer<'a, S> {
         Self { owner, ..self }
     }
 
-    /// Uses the commit time of a transaction decided on another shard. Entry time has already
-    /// reached it.
+    /// Uses the commit time of a transaction decided on another shard. This shard's entry time has
+    /// already been advanced to at least that time.
     pub fn committed_at(self, committed: Timestamp) -> Self {
         Self { committed, ..self }
     }
 
-    /// Finishes the revision that `cause` created on `shard`. `outcome` receives the shard's
-    /// revision and returns bytes to include in the digest.
+    /// Finishes the revision that `cause` created on `shard`. The `outcome` callback receives the
+    /// shard's revision and returns bytes to include in the digest.
     pub fn finish(
         mut self,
         shard: ShardId,
@@ -104,7 +104,7 @@ impl<'a, S: State> Writer<'a, S> {
         }
     }
 
-    /// Returns the state with the writes so far.
+    /// Returns the state, including the writes applied so far.
     pub fn state(&self) -> &S {
         self.state
     }
@@ -171,7 +171,7 @@ impl<'a, S: State> Writer<'a, S> {
         before.version
     }
 
-    /// Moves a key from its current lease to the one given by `expiry`, and returns that lease.
+    /// Moves a key from its current lease to the one given by `expiry`, and returns the new lease.
     fn attach(&mut self, key: &Key, held: LeaseId, expiry: Expiry) -> LeaseId {
         let wanted = match expiry {
             Expiry::Keep => return held,
@@ -209,7 +209,7 @@ impl<'a, S: State> Writer<'a, S> {
         self.state.resident_mut().leases.keep_alive(lease, self.now)
     }
 
-    /// Removes a lease and its keys. Returns the number of keys.
+    /// Removes a lease and deletes its keys. Returns the number of keys deleted.
     pub fn end_lease(&mut self, lease: LeaseId) -> Result<u64, HostError> {
         self.digest.number(4).number(lease.get());
         let keys = self.state.resident_mut().leases.end(lease);

@@ -11,8 +11,8 @@
 //! time, and messages may arrive in any order.
 //!
 //! Out of scope: recovery after the driver stops; locks and decisions are replicated, so any leader
-//! can resume from them. Also out of scope is `Command::Conclude`: if a request ends without a
-//! decision, that command logs its outcome before the client is answered.
+//! can use them to complete the transaction. Also out of scope is `Command::Conclude`: if a request
+//! ends without a decision, that command logs its outcome before the client is answered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,8 +35,8 @@ pub enum Event {
     /// A shard did not answer in time. It may have prepared, or may do so later.
     Silent(ShardId),
     /// The coordinator's shard applied the decision. Carries the encoded outcome and the decision
-    /// now stored for this attempt. `None` means that the driver does not know whether it was
-    /// applied.
+    /// now stored for this attempt. `None` means that the driver does not know whether the decision
+    /// was applied.
     Decided(Option<(Bytes, Option<Decision>)>),
     /// A shard applied the decision.
     Finished(ShardId),
@@ -49,7 +49,8 @@ pub enum Action {
     Prepare(ShardId, Prepare),
     /// Propose the decision on the coordinator's shard, then report the outcome.
     Decide(Decide),
-    /// Propose the finish on this shard until it is applied, then report completion.
+    /// Propose the finish command on this shard, retrying until it is applied, then report
+    /// completion.
     Finish(ShardId, Finish),
     /// Propose removing the record of this attempt from the coordinator's shard.
     Forget,
@@ -62,7 +63,8 @@ pub enum Action {
 pub enum CoordinatorReply {
     /// An encoded outcome, as for a single-shard transaction.
     Outcome(Bytes),
-    /// Another transaction holds a lock on this shard. Nothing was written; retry once it finishes.
+    /// Another transaction holds a lock on this shard. Nothing was written; retry once that
+    /// transaction finishes.
     Locked(ShardId, TxnId),
     /// This shard did not respond. Nothing was written.
     Silent(ShardId),
@@ -95,19 +97,20 @@ enum Phase {
 
 impl Coordinator {
     /// Creates an attempt for `split`, which must include the coordinator's shard. On commit, the
-    /// client receives `answer`, or the operation results if it is `None`.
+    /// client receives `answer`, or the operation results if `answer` is `None`.
     pub fn new(txn: TxnId, split: Split, answer: Option<CommitReply>) -> Self {
         assert!(split.parts.contains_key(&txn.coordinator), "the coordinator is a participant");
         let (owner, answers, time, unfinished) = Default::default();
         Self { txn, owner, split, answer, answers, time, phase: Phase::Preparing, unfinished }
     }
 
-    /// Charges the prepares to the share of `owner` instead of an administrator's.
+    /// Counts the prepares against the resource share of `owner` instead of the administrators'
+    /// share.
     pub fn owned_by(self, owner: Owner) -> Self {
         Self { owner, ..self }
     }
 
-    /// Returns the first actions.
+    /// Returns the actions that start the attempt.
     pub fn begin(&self) -> Vec<Action> {
         let txn = self.txn;
         let prepare = |(shard, part): (&ShardId, &Transact)| {
@@ -156,8 +159,8 @@ impl Coordinator {
         }
     }
 
-    /// Tallies the votes. Returns the decision to propose or, if the votes do not allow one, the
-    /// reply to send to the client.
+    /// Tallies the votes. Returns the decision to propose or, if the votes do not allow a decision,
+    /// the reply to send to the client.
     fn count(&self) -> Result<Decide, CoordinatorReply> {
         let mut votes: BTreeMap<ShardId, Vote> = BTreeMap::new();
         let (mut conflicts, mut conflict_at) = (Conflicts::default(), None);
@@ -176,7 +179,7 @@ impl Coordinator {
                     found.into_iter().for_each(|conflict| conflicts.add(conflict));
                 }
                 Ok(Outcome::Refused(Refusal::Locked { by })) => locked = Some((*shard, by)),
-                // When the coordinator's shard returns this outcome, the request was already
+                // Any other outcome from the coordinator's shard means that the request was already
                 // applied or never will be.
                 _ if *shard == self.txn.coordinator => {
                     return Err(CoordinatorReply::Outcome(bytes.clone()));

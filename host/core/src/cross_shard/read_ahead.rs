@@ -6,10 +6,10 @@
 //! run 3   get a, get b, put a, put b: returned     reads { a, b }, writes { a, b }
 //! ```
 //!
-//! A run stops at the first read that has not been fetched ([`ReadAhead::need`]). The driver
-//! fetches it and reruns the function. Functions are deterministic, so each run gets at least as
-//! far as the last. Guarantees that [`ReadAhead::reads`] covers everything a run observed,
-//! including absent keys in ranges, and nothing beyond the last key that a scan returned.
+//! The function runs until it reads data that has not been fetched yet ([`ReadAhead::need`]). The
+//! driver fetches that data and reruns the function. Functions are deterministic, so each run gets
+//! at least as far as the last. Guarantees that [`ReadAhead::reads`] covers everything a run
+//! observed, including absent keys in ranges, and nothing beyond the last key that a scan returned.
 //! Validating these reads makes the run atomic. Out of scope: how and how often reads are fetched.
 
 use std::cell::{Cell, RefCell};
@@ -58,9 +58,10 @@ struct ScanProgress {
     items: Vec<(Key, Record)>,
     /// The part of the range that has not been fetched yet.
     rest: Option<KeyRange>,
-    /// The fetched pieces, each with its shard and revision.
+    /// The subranges fetched so far, each with its shard and the revision at which it was read.
     pieces: Vec<(KeyRange, ShardId, Revision)>,
-    /// The number of items returned to a run. Exceeds the item count if the run read past the end.
+    /// The number of items returned to the function. This exceeds the number of fetched items if
+    /// the function tried to read past the last one.
     reported: Cell<usize>,
 }
 
@@ -76,7 +77,7 @@ impl ReadAhead {
         self.need.take()
     }
 
-    /// Adds the record of a key.
+    /// Adds the fetched record for a key; `None` means that the key is absent.
     pub fn knows_key(&mut self, key: Key, record: Option<Record>) -> Result<(), Refusal> {
         self.bytes += key.as_bytes().len();
         self.bytes += record.as_ref().map_or(0, |record| record.value.as_bytes().len());
@@ -149,7 +150,7 @@ impl ReadAhead {
         if self.bytes > READ_BYTES_MAX { Err(Refusal::CallReadsTooLarge { bytes }) } else { Ok(()) }
     }
 
-    /// Returns all reads that the runs observed.
+    /// Returns the read set: everything that the function has read in any of its runs.
     pub fn reads(&self) -> Vec<Read> {
         let keys = self.records.iter().map(|(key, record)| Read::key(key.clone(), record));
         let ranges = self.scans.iter().flat_map(ScanProgress::reported_pieces);
@@ -175,7 +176,8 @@ impl ReadAhead {
 }
 
 impl ScanProgress {
-    /// Returns the record of a key that a run has scanned. Later items are not in the read set.
+    /// Returns the record of a key that this scan has returned to the function. Items that were
+    /// fetched but not returned are ignored, because they are not in the read set.
     fn record(&self, key: &Key) -> Option<&Record> {
         let scanned = &self.items[..self.reported.get().min(self.items.len())];
         let order =
@@ -183,7 +185,7 @@ impl ScanProgress {
         scanned.binary_search_by(order).ok().map(|at| &scanned[at].1)
     }
 
-    /// Returns the pieces up to the last item that a run observed.
+    /// Returns the fetched subranges, up to the last item that the function observed.
     fn reported_pieces(&self) -> impl Iterator<Item = (KeyRange, ShardId, Revision)> {
         let last = self.reported.get().checked_sub(1).and_then(|at| self.items.get(at));
         let reported = move |range: &KeyRange| match last {
@@ -230,7 +232,8 @@ impl View for ReadAhead {
             }
         }
         match &scan.rest {
-            // The function will be rerun, and may stop on the next page.
+            // The function will be rerun once the next page is fetched, and its scan may end within
+            // that page.
             Some(rest) => Err(self.needs(Need::Page { rest: rest.clone(), reverse })),
             None => {
                 scan.reported.set(usize::MAX);

@@ -62,7 +62,8 @@ impl Split {
         Ok(split)
     }
 
-    /// Returns a shard's part. Every part has an else branch if the transaction does.
+    /// Returns the part of the transaction that runs on `shard`. Every part has an else branch if
+    /// the transaction does.
     fn part(&mut self, shard: ShardId, whole: &Transact) -> &mut Transact {
         self.parts.entry(shard).or_insert_with(|| Transact {
             otherwise: whole.otherwise.as_ref().map(|_| vec![]),
@@ -77,7 +78,7 @@ impl Split {
         self
     }
 
-    /// Returns the shards of all parts.
+    /// Returns all shards that participate in the transaction.
     pub fn shards(&self) -> impl Iterator<Item = ShardId> {
         self.parts.keys().copied()
     }

@@ -25,8 +25,9 @@ use crate::view::Record;
 /// An entry in a shard's log: a command, plus every other input that determines its outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The leader's clock reading when it proposed the entry. Entry time is the highest stamp so
-    /// far, unless a command has carried a later time from another shard: see [`Command::follows`].
+    /// The leader's clock reading when it proposed the entry. Entry time is the highest such
+    /// timestamp so far, unless a command has carried a later time from another shard: see
+    /// [`Command::follows`].
     pub stamp: Timestamp,
     /// A random number for guests, drawn by the leader that proposed the entry.
     pub seed: u64,
@@ -34,7 +35,7 @@ pub struct Entry {
     pub caller: Caller,
     /// The client's principal; `None` for an administrator or a node.
     pub tenant: Option<Tenant>,
-    /// Deduplicates retries. `None` only for inherently idempotent commands.
+    /// The id used to deduplicate retries. `None` only for inherently idempotent commands.
     pub request: Option<RequestId>,
     pub command: Command,
 }
@@ -52,9 +53,10 @@ pub enum Command {
     Upload(Upload),
     /// Stores a part of a component that is too large for one entry.
     UploadPart(UploadPart),
-    /// Assembles the parts and points an alias to the component. Before this is proposed, the
-    /// leader and replicas read, validate and compile their stored parts. Applying it concatenates
-    /// the parts, verifies the hash, stores the component, updates the alias and removes the parts.
+    /// Assembles the parts and points an alias to the component. Before this command is proposed,
+    /// the leader and the other replicas each read the stored parts, then validate and compile the
+    /// component. Applying the command concatenates the parts, verifies the hash, stores the
+    /// component, updates the alias and removes the parts.
     FinishUpload {
         name: Name,
         /// The hash of the complete component.
@@ -103,20 +105,20 @@ pub enum Command {
     /// quota. Proposed by the leader.
     Tick,
     /// Changes the shard's function profile. Proposed by the leader once every replica has reported
-    /// support for it.
+    /// support for the new profile.
     SwitchProfile(ProfileId),
-    /// Makes each replica hash its state as of this entry; only entry time changes. Proposed by the
-    /// leader at a client's request.
+    /// Makes each replica hash its state as of this entry. The only effect on the state is to
+    /// advance entry time. Proposed by the leader at a client's request.
     Verify,
     /// Records the end of an outage and gives clients time to renew leases before any expire.
     /// Proposed by the leader before any other command.
     Resume {
-        /// The outage in milliseconds, capped at the time since the last entry.
+        /// The duration of the outage in milliseconds, capped at the time since the last entry.
         gap_ms: u64,
     },
     /// Changes the retention limits of the shard's change log.
     Retain(Retention),
-    /// Only advances entry time. Proposed by the leader.
+    /// Has no effect other than advancing entry time. Proposed by the leader.
     Noop,
     /// Loads part of a backup into a shard that is not yet serving clients.
     Restore(Box<RestoredPart>),
@@ -157,7 +159,8 @@ impl Command {
         }
     }
 
-    /// Returns how much the command counts against [`BATCH_OPERATIONS_MAX`].
+    /// Returns the number of operations that this command counts as for the purposes of
+    /// [`BATCH_OPERATIONS_MAX`].
     pub fn weight(&self) -> usize {
         let is_get = |operation: &Operation| matches!(operation, Operation::Get(_));
         match self {
@@ -173,7 +176,7 @@ impl Command {
     }
 
     /// For a step of a cross-shard transaction, returns the time that another shard has already
-    /// reached. Entry time advances to it.
+    /// reached. Applying the command advances this shard's entry time to at least that time.
     pub fn follows(&self) -> Option<Timestamp> {
         match self {
             Command::Decide(_) if is_injected(Bug::IgnoreVotes) => None,
@@ -233,11 +236,11 @@ pub struct Upload {
 pub struct UploadPart {
     /// The hash of the complete component.
     pub component: ComponentHash,
-    /// The total size in bytes.
+    /// The size of the complete component in bytes.
     pub total: u64,
     /// The byte offset of this part.
     pub offset: u64,
-    /// Up to [`crate::limits::UPLOAD_PART_BYTES_MAX`] bytes.
+    /// The contents of this part, at most [`crate::limits::UPLOAD_PART_BYTES_MAX`] bytes.
     pub bytes: Bytes,
 }
 
@@ -248,11 +251,11 @@ pub struct RestoredPart {
     pub revision: Revision,
     /// Leases granted after the restore are numbered above this one.
     pub last_lease: LeaseId,
-    /// Includes every lease that the records use. Each is due at [`Self::DUE`] plus its remaining
-    /// TTL.
+    /// The leases to restore, including every lease that the records use. Each lease's expiry time
+    /// is expressed as [`Self::DUE`] plus its remaining TTL.
     pub leases: Vec<LeaseImage>,
     pub records: Vec<(Key, Record)>,
-    /// Set only in the last part.
+    /// The schedules to restore. Set only in the last part.
     pub schedules: Vec<(Name, Schedule)>,
     /// Records which tenant deployed each of an alias's components. Set only in the last part.
     pub deployers: Vec<(Name, ComponentHash, Tenant)>,

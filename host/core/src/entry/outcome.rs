@@ -32,7 +32,7 @@ pub enum Outcome {
         time: Timestamp,
         /// True if all reads were valid and `then` ran; false if `otherwise` ran.
         succeeded: bool,
-        /// One per operation, in order.
+        /// The result of each operation, in order.
         results: Vec<OperationResult>,
     },
     /// A read failed validation; nothing was written.
@@ -40,7 +40,7 @@ pub enum Outcome {
         /// The revision of the shard at which the conflicts were found.
         revision: Revision,
         /// Every read that failed validation, in read set order. For a range read, each changed key
-        /// is listed separately. At most [`crate::limits::CONFLICTS_MAX`] in total.
+        /// is listed separately. The list has at most [`crate::limits::CONFLICTS_MAX`] elements.
         conflicts: Vec<ConflictError>,
     },
     /// The function returned; its writes are committed.
@@ -49,7 +49,7 @@ pub enum Outcome {
         revision: Revision,
         /// The result (zero or one value), to be decoded with [`crate::val::decode_vals`].
         values: Bytes,
-        /// Fuel used.
+        /// The amount of fuel that the call used.
         fuel: Fuel,
         /// The number of keys written.
         writes: u32,
@@ -58,21 +58,21 @@ pub enum Outcome {
     Aborted {
         /// The error's payload (zero or one value), to be decoded with [`crate::val::decode_vals`].
         error: Bytes,
-        /// Fuel used.
+        /// The amount of fuel that the call used.
         fuel: Fuel,
     },
     /// The function failed; it wrote nothing.
     Faulted {
         /// The kind of failure.
         fault: GuestFault,
-        /// Fuel charged: the call's entire allowance.
+        /// The amount of fuel charged, which for a fault is the call's entire fuel limit.
         fuel: Fuel,
     },
     /// The component is stored, and its alias points to it.
     Uploaded { component: ComponentHash },
     /// The part was stored, or ignored as out of order.
     PartStored {
-        /// The bytes stored so far: the offset of the next part.
+        /// The number of bytes stored so far, which is also the offset of the next part.
         bytes: u64,
     },
     /// The alias points to the component.
@@ -94,13 +94,13 @@ pub enum Outcome {
         /// True if the schedule existed.
         existed: bool,
     },
-    /// The shard locked and voted on its part of a cross-shard transaction.
+    /// The shard locked the keys in its part of a cross-shard transaction and cast this vote.
     Prepared(Vote),
     /// The decision on a cross-shard transaction.
     Decided(Decision),
     /// The decision was applied by this entry or an earlier one.
     Finished,
-    /// Due leases expired; the entry had no other effect.
+    /// Any leases that were due have expired; the entry had no other effect.
     Ticked,
     /// The shard's functions now run with this profile.
     ProfileSwitched { profile: ProfileId },
@@ -148,16 +148,16 @@ impl Outcome {
         }))
     }
 
-    /// True if encoded bytes are a refusal. Does not decode the rest.
+    /// True if `bytes` is an encoded refusal. Only the variant index is examined.
     pub fn is_refusal(bytes: &[u8]) -> bool {
         // The index of `Refused` follows the format version; a golden vector pins both.
         bytes.get(1) == Some(&0)
     }
 
-    /// True if an encoded outcome is a commit or a function's own result. The host does not add any
-    /// keys to such outcomes. Decodes only the header.
+    /// True if an encoded outcome is a commit or a function's own result. Such outcomes contain no
+    /// keys added by the host. Decodes only the header.
     pub fn is_result(encoded: &[u8]) -> bool {
-        // The variants `Committed`, `Returned` and `Aborted`; golden vectors pin them.
+        // These are the indexes of `Committed`, `Returned` and `Aborted`; golden vectors pin them.
         matches!(encoded.get(1), Some(2 | 4 | 5))
     }
 
@@ -201,7 +201,7 @@ pub struct QueryReply {
     pub dry_run: Option<DryRun>,
 }
 
-/// Everything that a function did.
+/// The reads, writes and log output of a function.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DryRun {
     /// The keys that the function read and their versions, ordered by key; at most

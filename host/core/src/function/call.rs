@@ -17,18 +17,18 @@ pub struct Call {
     /// The routing key. The function may access only keys on the same shard.
     pub key: Key,
     pub component: ComponentRef,
-    /// The exported function, in WIT spelling (`record-purchase`).
+    /// The name of the exported function as written in WIT, such as `record-purchase`.
     pub function: String,
     /// The arguments, encoded by [`crate::val::encode_vals`].
     pub args: Bytes,
-    /// The function runs only if all of these hold.
+    /// The call's preconditions. The function runs only if all of them hold.
     pub reads: Vec<Read>,
     /// Set by the node that receives the call, which overwrites whatever the client sent.
     pub scope: CallScope,
 }
 
 /// The keys that a call may touch, and its principal. The scope is part of the log entry, so all
-/// replicas enforce the same one. The default restricts nothing.
+/// replicas enforce the same restrictions. The default scope is unrestricted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallScope {
     /// The alias's key scope from the access list; `None` allows every key.
@@ -45,7 +45,7 @@ impl Call {
         Self { key, component, function, args, reads: vec![], scope: CallScope::default() }
     }
 
-    /// Checks the limits on bytes and reads.
+    /// Checks that the call's size and read set are within their limits.
     pub fn check(&self) -> Result<(), Refusal> {
         if self.args.len() > VALS_BYTES_MAX {
             return Err(Refusal::ArgumentsTooLarge { bytes: self.args.len() as u64 });

@@ -2,8 +2,9 @@
 //!
 //! Guarantees that each call is recorded once, under its log index. Indexes are the same on every
 //! replica, so a reader can resume on a different replica. The call log is not replicated: it is in
-//! memory, bounded, and reset on restart. A cross-shard call is recorded at its decision entry,
-//! which describes what the call did. Out of scope: queries, which bypass the log.
+//! memory, bounded, and reset on restart. A cross-shard call is recorded under the entry that holds
+//! its commit decision, which describes what the call did. Out of scope: queries, which bypass the
+//! log.
 //!
 //! [`CallReport`]: diagnostic information about a call.
 
@@ -25,9 +26,9 @@ use crate::limits::{CALL_LOG_BYTES_MAX, FUNCTIONS_COUNTED_MAX};
 pub struct CallRecord {
     /// The shard that ran or decided the call.
     pub shard: ShardId,
-    /// The call's entry in that shard's log.
+    /// The index of the call's entry in that shard's log.
     pub index: LogIndex,
-    /// Entry time.
+    /// The entry time of the call.
     pub time: Timestamp,
     /// The client that sent the request.
     pub caller: Caller,
@@ -60,10 +61,11 @@ impl CallRecord {
 /// Logs and metrics for the calls that a replica has applied since it opened. Log lines and faults
 /// are kept in a ring buffer of [`CALL_LOG_BYTES_MAX`] per shard. Counts and histograms are kept
 /// per function. Times come from the node's clock. A reader can resume at a new leader without gaps
-/// or duplicates, provided that process has been running long enough.
+/// or duplicates, provided that the new leader has been running long enough to have recorded those
+/// calls.
 #[derive(Debug, Default)]
 pub struct CallLog {
-    /// Each record is paired with its request id. Scheduled calls have none.
+    /// Each record is paired with its request id. Scheduled calls have no request id.
     notes: VecDeque<(Option<RequestId>, CallRecord)>,
     bytes: usize,
     bytes_by_caller: BTreeMap<Caller, usize>,
@@ -145,7 +147,7 @@ pub struct CallReport {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CallEndKind {
     Returned,
-    /// The function returned the error case of its `result`.
+    /// The function returned `Err`.
     Aborted,
     Faulted(GuestFault),
 }

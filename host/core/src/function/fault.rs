@@ -12,8 +12,9 @@ use crate::ids::ShardId;
 use crate::key::{Key, Pattern};
 use crate::limits::{TXN_BYTES_MAX, TXN_OPS_MAX, VALS_BYTES_MAX};
 
-/// The prefix of a call's final log line when it gives the cause of a fault. The host adds one for
-/// faults that it can explain. A guest can log one before trapping, as the SDK does on panic.
+/// The prefix of a call's final log line when it gives the cause of a fault. The host adds such a
+/// line for faults that it can explain. A guest can also log such a line before trapping, as the
+/// SDK does on panic.
 pub const CAUSE: &str = "failed: ";
 
 /// The prefix of the cause that the host reports for [`GuestFault::OutOfFuel`].
@@ -47,7 +48,7 @@ pub enum GuestFault {
     /// The guest accessed a key on another shard.
     WrongShard {
         key: Key,
-        /// The shard of that key.
+        /// The shard that owns the key.
         shard: ShardId,
     },
     /// The result exceeds the size limit.

@@ -3,7 +3,8 @@
 //! This repository has five implementations: wasmtime (`aspen-functions`), a replay recorder
 //! (`aspen-node`), [`NoFunctions`], and native code in this crate's tests and in the golden scripts
 //! (`tests/src/script`). Each must guarantee that the result depends only on the input and the
-//! view, that guest failures are a [`CallEnd`], and that only local failures are a [`HostError`].
+//! view, that guest failures are reported as a [`CallEnd`], and that only local failures are
+//! reported as a [`HostError`].
 
 use std::mem;
 
@@ -31,9 +32,9 @@ pub struct CallInput<'a> {
     pub shard: ShardId,
     pub router: ShardRouter,
     /// The revision of the call's writes; `None` in a cross-shard call, where each shard assigns
-    /// its own at commit.
+    /// its own revision at commit.
     pub revision: Option<Revision>,
-    /// Entry time.
+    /// The entry time of the call.
     pub time: Timestamp,
     /// A random number from the entry.
     pub seed: u64,
@@ -49,9 +50,9 @@ pub struct CallInput<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallResult {
     pub end: CallEnd,
-    /// Fuel used. A fault is charged the call's entire budget.
+    /// The amount of fuel used. A call that faults is charged its entire fuel limit.
     pub fuel: Fuel,
-    /// The writes, one per key, in key order. Empty unless the call returned.
+    /// The writes, one per key, in key order. Empty unless the call returned successfully.
     pub writes: Vec<WriteOp>,
     /// Log lines, limited in size and not replicated.
     pub log: Vec<String>,
@@ -60,7 +61,7 @@ pub struct CallResult {
 }
 
 impl CallResult {
-    /// Takes the log lines. After a fault, the last one gives the cause.
+    /// Takes the log lines. After a fault, the last line gives the cause.
     pub fn take_lines(&mut self) -> Vec<String> {
         let mut lines = mem::take(&mut self.log);
         lines.extend(self.cause.take().map(|cause| format!("{CAUSE}{cause}")));
@@ -73,7 +74,7 @@ impl CallResult {
 pub enum CallEnd {
     /// The function returned this result (zero or one encoded value).
     Returned(Bytes),
-    /// The function returned the error case of its `result` (zero or one encoded value).
+    /// The function returned `Err` with this payload (zero or one encoded value).
     Aborted(Bytes),
     Faulted(GuestFault),
     /// The call was not started.
@@ -85,7 +86,8 @@ pub trait Functions: Send + Sync {
     /// Runs one call to completion on this thread.
     fn call(&self, view: &dyn View, input: &CallInput<'_>) -> Result<CallResult, HostError>;
 
-    /// True if this binary supports the profile. If not, replicas that need it stop applying.
+    /// True if this binary supports the profile. A replica stops applying entries if its shard uses
+    /// an unsupported profile.
     fn runs(&self, profile: ProfileId) -> bool;
 
     /// Signals that a component was stored, so that it can be precompiled on another thread.

@@ -13,7 +13,7 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// Counts a value.
+    /// Records a value in the histogram.
     pub fn count(&mut self, value: u64) {
         let bucket = match value.checked_ilog2() {
             None | Some(0 | 1) => value as usize,
@@ -52,7 +52,7 @@ impl Histogram {
         self.sum
     }
 
-    /// Returns the number of values below two to the power of `power`, which is 2 or more.
+    /// Returns the number of values below two to the power of `power`. `power` must be at least 2.
     pub fn below(&self, power: u32) -> u64 {
         let buckets = 4 * (power as usize - 1);
         self.counts.iter().take(buckets).sum()
@@ -64,7 +64,7 @@ impl Histogram {
     }
 
     /// Returns the upper bound of the bucket that contains this quantile, or 0 if the histogram is
-    /// empty. `permille` is 0 to 1,000.
+    /// empty. `permille` gives the quantile in thousandths, from 0 to 1,000.
     pub fn quantile(&self, permille: u64) -> u64 {
         let wanted = (self.total() * permille).div_ceil(1000);
         let mut seen = 0;

@@ -37,7 +37,7 @@ impl Manifest {
 /// One exported function.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FunctionSignature {
-    /// Name in WIT spelling.
+    /// The function's name as written in WIT.
     pub name: String,
     /// Parameters in order.
     pub params: Vec<Field>,
@@ -56,7 +56,7 @@ impl FunctionSignature {
 /// A function parameter or a record field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Field {
-    /// Name in WIT spelling.
+    /// The name as written in WIT.
     pub name: String,
     pub ty: Type,
 }

@@ -16,16 +16,17 @@ use crate::ids::ComponentHash;
 pub struct FunctionStatistics {
     pub component: ComponentHash,
     pub function: String,
-    /// Calls that returned.
+    /// Number of calls that returned successfully.
     pub returned: u64,
-    /// Calls in which the function returned an error.
+    /// Number of calls in which the function returned an error.
     pub aborted: u64,
     /// Faults by kind, each with an example and a count.
     pub faulted: Vec<(GuestFault, u64)>,
-    /// Fuel used by calls that did not fault. A fault is always charged the entire budget.
+    /// Fuel used by calls that did not fault. Calls that fault are excluded because they are always
+    /// charged the entire fuel limit.
     pub fuel: Histogram,
-    /// Apply time per call on the responding node, in microseconds. For a cross-shard call, the
-    /// duration of its last run on the node that ran it.
+    /// The time taken to apply each call on the responding node, in microseconds. For a cross-shard
+    /// call, this is the duration of the function's final run, measured on the node that ran it.
     pub micros: Histogram,
 }
 

@@ -1,4 +1,4 @@
-//! [`Caller`]: the key of the client that sent a request. [`Owner`]: its principal.
+//! [`Caller`]: the key of the client that sent a request. [`Owner`]: that client's principal.
 //!
 //! Out of scope: authentication, which the encrypted connection provides (`aspen-net`).
 
@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::ids::hex::hex;
 use crate::ids::name::Name;
 
-/// The client that sent a request: the connection's ed25519 public key, or all zeros in-process.
+/// The client that sent a request: the connection's ed25519 public key, or all zeros for an
+/// in-process client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Caller([u8; 32]);
 
@@ -17,7 +18,7 @@ pub struct Caller([u8; 32]);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CallerPrincipal {
     pub name: Name,
-    /// Sorted and deduplicated.
+    /// The principal's roles, sorted and deduplicated.
     pub roles: Vec<Name>,
 }
 
@@ -31,7 +32,8 @@ pub struct CallerPrincipal {
 pub struct Owner(u64);
 
 impl Owner {
-    /// All administrators, the nodes, and every client of a cluster without an access list.
+    /// The owner shared by all administrators, the nodes, and every client of a cluster without an
+    /// access list.
     pub const ADMIN: Owner = Owner(0);
 
     /// Returns the owner for a principal that is not an administrator.

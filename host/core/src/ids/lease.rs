@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Guarantees that leases on different shards cannot be confused. An id without a shard (0 in the
-//! upper bits) is meaningful only on its own shard. It belongs to a TTL, which clients never
-//! reference, or to a lease granted by an early build.
+//! upper bits) is meaningful only on its own shard. Such an id identifies either the private lease
+//! behind a TTL, which clients never reference, or a lease granted by an early build.
 
 use std::fmt;
 use std::str::FromStr;
@@ -24,7 +24,7 @@ use crate::error_text::debug_is_text;
 )]
 pub struct LeaseId(u64);
 
-/// The width of the lease number. The remaining bits hold the shard.
+/// The width of the lease number in bits. The remaining bits hold the shard.
 const NUMBER_BITS: u32 = 48;
 
 /// The error for a string that is not a valid lease id.
@@ -62,14 +62,14 @@ impl LeaseId {
         Self(self.0 & ((1 << NUMBER_BITS) - 1))
     }
 
-    /// Returns the shard, if the id names one.
+    /// Returns the lease's shard, if the id encodes one.
     pub fn shard(self) -> Option<ShardId> {
         let shard = u16::try_from((self.0 >> NUMBER_BITS).checked_sub(1)?);
         shard.ok().map(ShardId::new)
     }
 }
 
-/// Prints `7:2`, or `l2` for an id without a shard, or `0` for none.
+/// Formats the id as `7:2`, as `l2` if it has no shard, or as `0` if there is no lease.
 impl fmt::Display for LeaseId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let number = self.number().0;

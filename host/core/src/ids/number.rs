@@ -172,7 +172,7 @@ impl Timestamp {
         Self(self.0.saturating_sub(ms))
     }
 
-    /// Returns the milliseconds from `earlier` to this time; 0 if `earlier` is later.
+    /// Returns the number of milliseconds from `earlier` to this time; 0 if `earlier` is later.
     pub const fn since(self, earlier: Timestamp) -> u64 {
         self.0.saturating_sub(earlier.0)
     }

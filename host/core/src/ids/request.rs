@@ -13,7 +13,7 @@ use crate::ids::number::{SessionId, ShardId, Timestamp};
 /// many times it is received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestId {
-    /// The session; it was opened on the same shard.
+    /// The session, which must have been opened on the shard that receives the request.
     pub session: SessionId,
     /// The 1-based sequence number within the session. Requests in flight may arrive in any order.
     pub sequence: u64,

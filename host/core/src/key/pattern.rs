@@ -13,8 +13,9 @@ use crate::limits::KEY_BYTES_MAX;
 
 /// An exact or prefix match on keys or names.
 ///
-/// Written as the printed key, with a trailing `*` for a prefix. A lone `*` matches everything; a
-/// literal `*` is written `\x2a`. Serialized as this string.
+/// A pattern is written in the same way as a printed key, with a trailing `*` for a prefix. A lone
+/// `*` matches everything; a literal `*` is written `\x2a`. Patterns are serialized in this text
+/// format.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Pattern {
@@ -64,7 +65,7 @@ impl Pattern {
         // decoded.
         let longest = range.start.len().min(KEY_BYTES_MAX);
         let mut bytes = alike.take(longest).take_while(|(start, end)| start == end).count();
-        // A longer prefix matches fewer keys.
+        // Extend the prefix as far as possible, because a longer prefix matches fewer keys.
         while bytes < longest && ends_within(range, &KeyRange::prefix(begin(bytes + 1))) {
             bytes += 1;
         }

@@ -1,8 +1,8 @@
 //! The initial placement map, and changes to it.
 //!
-//! A change (adding or removing a node, moving a replica, or rebalancing) sets targets atomically.
-//! Replicas then move in the background. After a crash, the shard's next leader resumes the move
-//! from the map.
+//! A change (adding or removing a node, moving a replica, or rebalancing) atomically updates the
+//! target nodes of the affected shards. Replicas then move in the background. After a crash, the
+//! shard's next leader resumes the move from the map.
 //!
 //! Guarantees that a change is rejected if it would leave a shard without a quorum, and that
 //! replica counts per node differ by at most one after `initial` and `rebalance`. Decisions depend
@@ -21,7 +21,7 @@ use crate::placement::map::{PlacedNode, Placement, Replicas};
 /// A change to the placement map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PlacementChange {
-    /// Add a node. Each under-replicated shard gets a replica on it.
+    /// Add a node. Each under-replicated shard gets a replica on the new node.
     AddNode {
         /// The key and address of the node, `hex@host:port`.
         address: String,
@@ -66,7 +66,7 @@ pub enum PlacementError {
         /// The address of that node.
         address: String,
     },
-    /// The node is the last one.
+    /// The node cannot be removed because it is the only node in the cluster.
     #[snafu(display("{node} is the only node and cannot be removed"))]
     OnlyNode { node: NodeId },
     /// Too few nodes are responding.
@@ -77,7 +77,7 @@ pub enum PlacementError {
         /// The node to be removed.
         node: NodeId,
         shard: ShardId,
-        /// Replicas on responding nodes.
+        /// Number of replicas on responding nodes.
         working: usize,
         /// The total number of replicas.
         of: usize,
@@ -134,8 +134,8 @@ impl Placement {
         Ok(Placement { factor, last_node, nodes, shards })
     }
 
-    /// Applies a change, given the `alive` nodes. Repeating a completed or ongoing change has no
-    /// effect. Returns the added node, if any.
+    /// Applies a change. `alive` is the set of nodes that are responding. Repeating a completed or
+    /// ongoing change has no effect. Returns the added node, if any.
     pub fn change(
         &mut self,
         change: &PlacementChange,
@@ -267,8 +267,8 @@ impl Placement {
         Ok(())
     }
 
-    /// Adds missing replicas, and sets targets that balance the counts with as few moves as
-    /// possible.
+    /// Adds missing replicas, and chooses target nodes that balance the number of replicas per node
+    /// with as few moves as possible.
     fn rebalance(&mut self, alive: &BTreeSet<NodeId>) {
         // Skip shards with a move in progress.
         let settled: Vec<bool> = self.shards.iter().map(Replicas::is_settled).collect();
@@ -294,7 +294,8 @@ impl Placement {
                 Some((gain, at, *from, *to))
             };
             let steps = self.shards.iter().enumerate().filter_map(step);
-            // Pick the largest difference, breaking ties by lowest shard.
+            // Pick the move between the nodes whose replica counts differ the most. Break ties in
+            // favor of the lowest-numbered shard.
             let best = steps.max_by_key(|(gain, at, ..)| (*gain, std::cmp::Reverse(*at)));
             let Some((_, at, from, to)) = best else { return };
             let target = &mut self.shards[at].target;

@@ -14,8 +14,8 @@
 //!
 //! Node addresses in the placement map have the format `hex@host:port`.
 //!
-//! The host is an IP address, or a name that is resolved on each connection attempt. Only the key
-//! identifies the node. Out of scope: the address type (`aspen-net`).
+//! The host is an IP address, or a name that is resolved on each connection attempt. A node is
+//! identified by its public key alone. Out of scope: the address type (`aspen-net`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -45,7 +45,8 @@ pub struct Placement {
 pub struct PlacedNode {
     /// The key and address of the node, `hex@host:port`.
     pub address: String,
-    /// True while the node is draining. It gets no new replicas and is removed once it has none.
+    /// True while the node is draining. A draining node receives no new replicas and is removed
+    /// once all its replicas have moved.
     pub leaves: bool,
 }
 
@@ -56,7 +57,7 @@ pub struct Replicas {
     pub now: Vec<NodeId>,
     /// The nodes that should have a replica.
     pub target: Vec<NodeId>,
-    /// The number of changes to `now`; 0 means unchanged since bootstrap.
+    /// The number of times that the `now` field has changed since the cluster was bootstrapped.
     pub changes: u64,
 }
 

@@ -2,9 +2,9 @@
 //!
 //! The shard is the jump consistent hash of the SeaHash of the key's *tag*. The tag is the content
 //! of the first non-empty `{...}`, or else the whole key, so keys with the same tag are colocated.
-//! Guarantees that the mapping never changes (golden vectors), and that growing from n to n+1
-//! shards moves only 1/(n+1) of the tags, all to the new shard. Source: Lamping and Veach, "A Fast,
-//! Minimal Memory, Consistent Hash Algorithm", 2014.
+//! Guarantees that the mapping never changes (it is pinned by golden vectors), and that growing
+//! from n to n+1 shards moves only 1/(n+1) of the tags, all to the new shard. Source: Lamping and
+//! Veach, "A Fast, Minimal Memory, Consistent Hash Algorithm", 2014.
 
 use snafu::{Snafu, ensure};
 
@@ -92,7 +92,8 @@ impl ShardRouter {
     }
 }
 
-/// The paper's algorithm. IEEE 754 double division is bit-exact on every machine.
+/// The jump consistent hash algorithm of Lamping and Veach. IEEE 754 double division is bit-exact
+/// on every machine.
 fn jump(mut hash: u64, buckets: u16) -> u16 {
     let (mut bucket, mut next) = (0i64, 0i64);
     while next < i64::from(buckets) {

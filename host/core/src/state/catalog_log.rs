@@ -19,8 +19,8 @@ use crate::state::quota::QuotaLimit;
 use crate::state::schedule::Schedule;
 use crate::view::Alias;
 
-/// The row that holds [`CatalogItem::Dropped`]. Changes have higher numbers, in chronological
-/// order.
+/// The row that holds [`CatalogItem::Dropped`]. Changes are stored in higher-numbered rows, in
+/// chronological order.
 const HORIZON_ROW: u64 = 0;
 
 /// The recent changes to a shard's catalog.
@@ -54,7 +54,7 @@ pub enum CatalogItem {
 }
 
 impl CatalogLog {
-    /// Appends a change, and drops the oldest ones beyond [`CATALOG_LOG_BYTES_MAX`].
+    /// Appends a change, and drops the oldest changes if the log exceeds [`CATALOG_LOG_BYTES_MAX`].
     pub fn append(&mut self, change: CatalogChange) {
         let row = self.rows.last_key_value().map_or(HORIZON_ROW, |(row, _)| *row) + 1;
         self.restore(row, change);
@@ -78,14 +78,14 @@ impl CatalogLog {
         self.rows.iter()
     }
 
-    /// Takes the rows that have changed since the last call and need to be persisted. `None`
-    /// deletes the row.
+    /// Takes the rows that have changed since the last call and need to be persisted. A value of
+    /// `None` means that the row must be deleted.
     pub fn take_changes(&mut self) -> Vec<(u64, Option<CatalogChange>)> {
         let changed = std::mem::take(&mut self.changed).into_iter();
         changed.map(|row| (row, self.rows.get(&row).cloned())).collect()
     }
 
-    /// Adds a stored row.
+    /// Restores a row that was loaded from storage.
     pub fn restore(&mut self, row: u64, change: CatalogChange) {
         if row != HORIZON_ROW {
             self.bytes += encode(&change).len();

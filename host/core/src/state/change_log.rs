@@ -6,9 +6,10 @@
 //!                           horizon: 400
 //! ```
 //!
-//! Change sets are discarded in parts, by age and size. Retention depends only on the Raft log, so
-//! replicas agree on the horizon: every replica returns the same changes or reports that they were
-//! discarded. This metadata is held in memory; the storage layer holds the change sets.
+//! Change sets are grouped into parts, and the oldest part is discarded when the log exceeds its
+//! age or size limit. Retention depends only on the Raft log, so replicas agree on the horizon:
+//! every replica returns the same changes or reports that they were discarded. This metadata is
+//! held in memory; the storage layer holds the change sets.
 
 use std::collections::VecDeque;
 
@@ -18,10 +19,11 @@ use crate::change::ChangeSet;
 use crate::ids::{Revision, Timestamp};
 use crate::limits::{CHANGE_LOG_BYTES_DEFAULT, CHANGE_LOG_MS_DEFAULT, CHANGE_LOG_PARTS};
 
-/// Retention limits. Changes are kept until either is exceeded; 0 disables the change log.
+/// Retention limits. Changes are kept until either limit is exceeded; a limit of 0 disables the
+/// change log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
-    /// Milliseconds of entry time.
+    /// Maximum age of a change, in milliseconds of entry time.
     pub ms: u64,
     /// Maximum size in bytes, counting keys, old and new values, and
     /// [`crate::limits::CHANGE_OVERHEAD_BYTES`] per change.
@@ -46,11 +48,11 @@ pub struct ChangeLog {
 /// Change sets that are discarded together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Part {
-    /// The last revision.
+    /// The revision of the last change set in this part.
     last: Revision,
-    /// Entry time of the first change set's entry.
+    /// The entry time at which this part's first change set was recorded.
     begun: Timestamp,
-    /// Entry time of the last change set's entry.
+    /// The entry time at which this part's last change set was recorded.
     ended: Timestamp,
     bytes: u64,
 }
@@ -63,7 +65,7 @@ pub struct ChangeLogStatus {
     pub horizon: Revision,
     /// Entry time of the horizon: all later changes are kept.
     pub horizon_time: Timestamp,
-    /// The bytes counted against the retention limit.
+    /// The number of bytes counted against the retention limit.
     pub bytes: u64,
 }
 
@@ -105,7 +107,8 @@ impl ChangeLog {
         }
     }
 
-    /// Records a change set at entry time `now`, discarding the oldest if over the limit.
+    /// Records a change set at entry time `now`, discarding the oldest change sets if the retention
+    /// limit is exceeded.
     pub fn record(&mut self, set: &ChangeSet, now: Timestamp) {
         let bytes = set.bytes() as u64;
         let Retention { ms, bytes: bytes_max } = self.retention;
@@ -148,7 +151,7 @@ impl ChangeLog {
     }
 
     /// Enforces retention at entry time `now`. The newest part may exceed the size limit, so a
-    /// large change set can be kept for the full period.
+    /// large change set can be kept for the full retention period.
     pub fn forget(&mut self, now: Timestamp) {
         let Retention { ms, bytes } = self.retention;
         while let Some(oldest) = self.parts.front().copied()

@@ -5,8 +5,9 @@
 //! uploads and parts, change log extent, quotas and counters. The hash is independent of the
 //! state's implementation and of how often it was stored and loaded.
 //!
-//! A digest ([`crate::digest::Digest`]) is cheap and covers what was computed; this hash covers
-//! what is stored. Out of scope: change sets, hash comparison and Raft membership.
+//! A digest ([`crate::digest::Digest`]) is cheap and covers the results of applying entries,
+//! whereas this hash covers the stored data. Out of scope: change sets, hash comparison and Raft
+//! membership.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -44,7 +45,7 @@ impl fmt::Display for StateHash {
 pub enum Verification {
     /// The replica is reading its state.
     Running {
-        /// Keys read so far.
+        /// Number of keys read so far.
         keys: u64,
         /// The total number of keys.
         of: u64,
@@ -57,7 +58,8 @@ pub enum Verification {
         applied: LogIndex,
     },
     /// The hash is unavailable: the replica opened after the entry, skipped it by installing a
-    /// snapshot, or evicted the result (it keeps [`crate::limits::VERIFICATIONS_MAX`]).
+    /// snapshot, or evicted the result (it keeps at most [`crate::limits::VERIFICATIONS_MAX`]
+    /// results).
     Unknown,
     /// The replica has failed or does not exist. A corrupt row counts as a failure.
     Failed { reason: String },
@@ -84,8 +86,8 @@ enum Part {
     CatalogChange = 17,
 }
 
-/// Hashes a state. Calls `continues` with the number of keys read so far, and stops with `None` if
-/// it returns false. Every row is read, so any corrupt row causes an error.
+/// Hashes a state. Calls `continues` with the number of keys read so far, and returns `None` early
+/// if that callback returns false. Every row is read, so any corrupt row causes an error.
 pub fn hash_state(
     view: &dyn View,
     resident: &Resident,

@@ -6,10 +6,10 @@
 //!      set a, lease l1       set b, lease l1
 //! ```
 //!
-//! A key's TTL is a private lease, granted by the write and removed with the key. Expiration
-//! depends only on entry time and happens only when an entry is applied, so all replicas agree and
-//! reads never consult a clock. The leader proposes [`crate::entry::Command::Tick`] when
-//! something is due and there are no other entries.
+//! A key's TTL is implemented as a private lease, which is granted when the key is written and
+//! removed together with the key. Expiration depends only on entry time and happens only when an
+//! entry is applied, so all replicas agree and reads never consult a clock. The leader proposes
+//! [`crate::entry::Command::Tick`] when something is due and there are no other entries.
 //!
 //! Clients cannot renew leases while a shard is unavailable. The first entry after an outage
 //! ([`crate::entry::Command::Resume`]) restores the lost time, up to ten seconds per lease:
@@ -39,7 +39,8 @@ use crate::limits::{LEASE_KEYS_MAX, LEASE_RESUME_MS, LEASES_MAX};
 pub struct Leases {
     by_id: BTreeMap<LeaseId, Lease>,
     by_due: BTreeSet<(Timestamp, LeaseId)>,
-    /// One set for all leases: a per-lease set would allocate eleven slots, usually for one key.
+    /// The attached keys of all leases. A separate set for each lease would allocate space for
+    /// eleven keys, although most leases have only one.
     attached: BTreeSet<(LeaseId, Key)>,
     held: Ledger,
     changed: LeaseChanges,
@@ -56,7 +57,7 @@ struct Lease {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseImage {
     pub lease: LeaseId,
-    /// The time to live after a grant or a renewal, in milliseconds.
+    /// The time to live that the lease receives when it is granted or renewed, in milliseconds.
     pub ttl_ms: u64,
     /// The entry time at which the lease expires.
     pub due: Timestamp,
@@ -70,7 +71,7 @@ pub struct LeaseImage {
 pub type LeaseChanges = BTreeMap<LeaseId, Option<LeaseImage>>;
 
 impl Leases {
-    /// Adds a lease. The caller must have checked capacity.
+    /// Adds a lease. The caller must have checked that the lease limit has not been reached.
     pub fn grant(&mut self, image: LeaseImage) {
         assert!(self.has_capacity_for(1), "more than {LEASES_MAX} leases");
         let before = self.by_id.insert(image.lease, Lease { image, keys: 0 });

@@ -5,10 +5,10 @@
 //!    counted    |  not yet    Writes behind the cursor adjust the count; it finds the rest.
 //! ```
 //!
-//! A prefix that contains a complete tag maps to one shard, which gets the full limit. Any other
-//! limit is split evenly among all shards, because shards do not know each other's usage. Quotas
-//! are held in memory; [`Quotas::take_changes`] returns the changes to persist. Out of scope:
-//! rejecting writes (`apply/quotas.rs`).
+//! A prefix that contains a complete tag maps to one shard, which gets the full limit. The limit
+//! for any other prefix is split evenly among all shards, because shards do not know each other's
+//! usage. Quotas are held in memory; [`Quotas::take_changes`] returns the changes to persist.
+//! Out of scope: rejecting writes (`apply/quotas.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -26,7 +26,7 @@ use crate::view::{HostError, View};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Amount {
     pub keys: u64,
-    /// Bytes of keys and values.
+    /// The total size of the keys and values, in bytes.
     pub bytes: u64,
 }
 
@@ -34,7 +34,7 @@ pub struct Amount {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaLimit {
     pub keys: Option<u64>,
-    /// Bytes of keys and values.
+    /// The maximum total size of the keys and values, in bytes.
     pub bytes: Option<u64>,
 }
 
@@ -54,13 +54,13 @@ pub struct Quota {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quotas {
     by_prefix: BTreeMap<Bytes, Quota>,
-    /// The prefixes whose quota has a cursor.
+    /// The prefixes of the quotas whose initial usage is still being computed.
     uncounted: BTreeSet<Bytes>,
     changed: BTreeSet<Bytes>,
 }
 
 impl Amount {
-    /// Returns the usage of a key with this value, or zero if it is absent.
+    /// Returns the quota usage of a key with this value, or zero if `value` is `None`.
     pub fn of(key: &[u8], value: Option<&Value>) -> Amount {
         let bytes = |value: &Value| (key.len() + value.as_bytes().len()) as u64;
         Amount { keys: value.is_some().into(), bytes: value.map_or(0, bytes) }
@@ -123,7 +123,7 @@ impl Quotas {
         self.by_prefix.is_empty()
     }
 
-    /// Returns the quota of exactly this prefix.
+    /// Returns the quota whose prefix is exactly `prefix`.
     pub fn get(&self, prefix: &[u8]) -> Option<&Quota> {
         self.by_prefix.get(prefix)
     }
@@ -150,7 +150,7 @@ impl Quotas {
         found
     }
 
-    /// Returns the first quota whose keys are not all counted.
+    /// Returns the first quota whose initial usage is still being computed.
     pub fn first_uncounted(&self) -> Option<&Quota> {
         self.get(self.uncounted.first()?)
     }
@@ -172,7 +172,7 @@ impl Quotas {
         self.changed.extend(self.by_prefix.remove_entry(prefix).map(|(prefix, _)| prefix));
     }
 
-    /// Accounts for a write, given the old and new values.
+    /// Updates quota usage for a write, given the key's old and new values.
     pub(crate) fn record(&mut self, key: &Key, before: Option<&Value>, after: Option<&Value>) {
         let key = key.as_bytes();
         let (before, after) = (Amount::of(key, before), Amount::of(key, after));

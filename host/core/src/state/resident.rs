@@ -21,7 +21,7 @@ use crate::two_phase::{LockChange, Locks};
 pub struct Resident {
     /// Requests and their outcomes.
     pub sessions: Sessions,
-    /// Keys that expire.
+    /// Leases and the keys attached to them.
     pub leases: Leases,
     /// Recently deleted keys.
     pub tombstones: Tombstones,
@@ -31,7 +31,7 @@ pub struct Resident {
     pub schedules: Schedules,
     /// Component uploads in progress.
     pub uploads: Uploads,
-    /// Which change sets are kept.
+    /// Metadata that tracks which change sets are retained.
     pub change_log: ChangeLog,
     /// Per-prefix storage limits.
     pub quotas: Quotas,
@@ -45,12 +45,12 @@ pub struct ResidentChanges {
     pub sessions: Vec<SessionChange>,
     pub leases: LeaseChanges,
     pub tombstones: TombstoneChanges,
-    /// [`Tombstones::horizon`].
+    /// The current value of [`Tombstones::horizon`].
     pub horizon: Revision,
     pub locks: Vec<LockChange>,
     pub schedules: Vec<ScheduleChange>,
     pub uploads: Vec<UploadChange>,
-    /// `None` if unchanged.
+    /// The change log's metadata, or `None` if it has not changed.
     pub change_log: Option<ChangeLog>,
     pub quotas: Vec<(Bytes, Option<Quota>)>,
     pub catalog_log: Vec<(u64, Option<CatalogChange>)>,

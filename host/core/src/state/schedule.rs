@@ -6,12 +6,14 @@
 //!                                        missed: run once, late; then in step again
 //! ```
 //!
-//! Only entry time determines when a schedule is due. [`crate::entry::Command::RunSchedule`]
-//! runs it as an ordinary call with its author's current permissions. A single entry applies the
-//! writes and records the run, so each run happens exactly once, even across leader changes. Missed
-//! runs are coalesced into one late run. Out of scope: cross-shard calls.
+//! Only entry time determines when a schedule is due. [`crate::entry::Command::RunSchedule`] runs
+//! it as an ordinary call with the current permissions of the principal that created the schedule.
+//! A single entry applies the writes and records the run, so each run happens exactly once, even
+//! across leader changes. Missed runs are coalesced into one late run. Out of scope: cross-shard
+//! calls.
 //!
-//! Held in memory; [`Schedules::take_changes`] returns the changes to persist with the batch.
+//! Schedules are held in memory; [`Schedules::take_changes`] returns the changes to persist with
+//! the batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +25,8 @@ use crate::ids::{Caller, ComponentHash, Name, Owner, Timestamp};
 use crate::limits::{NAME_BYTES_MAX, SCHEDULE_ARGS_BYTES_MAX, SCHEDULE_INTERVAL_MS, SCHEDULES_MAX};
 use crate::refusal::Refusal;
 
-/// Added to a paused schedule's due time so that entry time never reaches it.
+/// An offset added to a paused schedule's due time, large enough that the schedule never becomes
+/// due.
 const PAUSE_MS: u64 = 1 << 62;
 
 /// A client's request to create a schedule.
@@ -32,7 +35,7 @@ pub struct NewSchedule {
     /// The schedule's name, unique within the shard that owns the call's key. An existing schedule
     /// with this name is replaced.
     pub name: Name,
-    /// The call; its reads must be empty.
+    /// The call to run. It must have no read preconditions.
     pub call: Call,
     /// The time of the first call.
     pub first: FirstRun,
@@ -51,7 +54,7 @@ pub enum FirstRun {
 }
 
 impl NewSchedule {
-    /// Checks the limits.
+    /// Checks that the schedule and its call are within their limits.
     pub fn check(&self) -> Result<(), Refusal> {
         self.call.check()?;
         if self.call.args.len() > SCHEDULE_ARGS_BYTES_MAX {
@@ -76,7 +79,8 @@ pub struct Schedule {
     pub caller: Caller,
     /// The entry time at which the next call is due.
     pub due: Timestamp,
-    /// The interval in milliseconds; `None` removes the schedule after one call.
+    /// The interval between calls in milliseconds. If `None`, the schedule is removed after one
+    /// call.
     pub every_ms: Option<u64>,
     /// The number of calls so far.
     pub runs: u64,
@@ -84,14 +88,15 @@ pub struct Schedule {
     pub last: Option<LastRun>,
 }
 
-/// The leader's decision about a schedule that is due.
+/// The leader's decision to run or pause a schedule that is due.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduledRun {
     pub name: Name,
     /// The SHA-256 of the encoded schedule. The run is skipped if the schedule has changed since
     /// the leader computed this hash.
     pub digest: ComponentHash,
-    /// The call's scope under the current access list; `None` pauses the schedule instead.
+    /// The call's scope under the current access list. If `None`, the schedule is paused instead of
+    /// run.
     pub scope: Option<CallScope>,
 }
 
@@ -104,14 +109,15 @@ impl ScheduledRun {
 /// One run of a schedule and its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastRun {
-    /// Entry time.
+    /// The entry time of the run.
     pub time: Timestamp,
     /// How the call ended, or the refusal if it never started.
     pub ended: Result<CallEndKind, Refusal>,
 }
 
 impl Schedule {
-    /// Returns the owner derived from the author's name, even for an administrator.
+    /// Returns the schedule's owner, which is derived from the name of the principal that created
+    /// it, even if that principal is an administrator.
     pub fn owner(&self) -> Owner {
         self.call.scope.principal.as_ref().map_or(Owner::ADMIN, |author| Owner::of(&author.name))
     }
@@ -173,12 +179,13 @@ pub struct ScheduleChange {
 }
 
 impl Schedules {
-    /// True if a schedule with this name can be set.
+    /// True if a schedule with this name can be stored without exceeding the schedule limit.
     pub fn has_capacity_for(&self, name: &Name) -> bool {
         self.by_name.len() < SCHEDULES_MAX || self.by_name.contains_key(name)
     }
 
-    /// Adds or replaces a schedule. The caller must have checked capacity.
+    /// Adds or replaces a schedule. The caller must have checked the limit on the number of
+    /// schedules.
     pub fn set(&mut self, name: Name, schedule: Schedule) {
         assert!(self.has_capacity_for(&name), "more than {SCHEDULES_MAX} schedules");
         self.remove(&name);
@@ -199,7 +206,8 @@ impl Schedules {
         self.by_name.get(name)
     }
 
-    /// Returns the schedules that are due at entry time `now`, by due time and then by name.
+    /// Returns the schedules that are due at entry time `now`, ordered by due time and then by
+    /// name.
     pub fn due(&self, now: Timestamp) -> impl Iterator<Item = (&Name, &Schedule)> {
         let due = self.by_due.iter().take_while(move |(due, _)| *due <= now);
         due.filter_map(|(_, name)| self.by_name.get_key_value(name))

@@ -7,10 +7,12 @@
 //! ```
 //!
 //! A client opens a session through the log and numbers its requests. The state machine caches each
-//! outcome until the client acknowledges it, and returns it on a retry. A sequence number at or
-//! below the floor is rejected, never reapplied. The window is limited by count and size, and
-//! sessions by count and idle entry time. An owner that exceeds its share loses only its own idle
-//! sessions. Eviction depends only on the log, so all replicas agree.
+//! outcome until the client acknowledges it, and returns it on a retry. A session's floor is the
+//! sequence number up to which outcomes have been discarded; a request at or below the floor is
+//! rejected, never reapplied. The number and total size of cached outcomes are limited. The number
+//! of sessions is also limited, and idle sessions expire based on entry time. An owner that exceeds
+//! its share loses only its own idle sessions. Eviction depends only on the log, so all replicas
+//! agree.
 //!
 //! Sessions are held in memory; [`Sessions::take_changes`] returns the changes to persist with the
 //! batch. Out of scope: authentication, which relies on the connection's key (`aspen-net`).
@@ -45,16 +47,18 @@ struct Session {
     used: Timestamp,
     floor: u64,
     bytes: usize,
-    /// Ordered by sequence number. Requests mostly arrive and are acknowledged in that order.
+    /// The cached outcomes, ordered by sequence number. Requests mostly arrive and are acknowledged
+    /// in that order.
     outcomes: VecDeque<KeptOutcome>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct KeptOutcome {
     sequence: u64,
-    /// Empty if the outcome was discarded to stay within [`SESSION_BYTES_MAX`].
+    /// The encoded outcome, or empty if it was discarded to stay within [`SESSION_BYTES_MAX`].
     encoded: ByteView,
-    /// True once the outcome has been passed to storage. Most are discarded before that happens.
+    /// True once the outcome has been passed to storage. Most outcomes are discarded before that
+    /// happens.
     is_stored: bool,
 }
 
@@ -66,18 +70,20 @@ pub struct SessionImage {
     pub caller: Caller,
     /// The owner whose share the session counts against.
     pub owner: Owner,
-    /// Entry time of its last request.
+    /// The entry time of the session's most recent request.
     pub used: Timestamp,
     /// The highest sequence number whose outcome has been discarded.
     pub floor: u64,
 }
 
-/// A change to persist. Outcomes at or below a stored floor may be dropped.
+/// A session change to persist. Once a session's floor is stored, outcomes with sequence numbers at
+/// or below it may be dropped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionChange {
     /// The session was opened or used, or its floor advanced.
     Touched(SessionImage),
-    /// An outcome was cached. An empty outcome supersedes any other with the same sequence number.
+    /// An outcome was cached. An empty value marks a discarded outcome, and replaces any outcome
+    /// stored with the same sequence number.
     Kept { session: SessionId, sequence: u64, outcome: Bytes },
     /// The session was closed; remove all its data.
     Closed(SessionId),
@@ -153,7 +159,8 @@ impl Sessions {
         }
     }
 
-    /// Caches a new request's outcome and discards those that are acknowledged or do not fit.
+    /// Caches a new request's outcome and discards outcomes that the client has acknowledged or
+    /// that exceed the session's limits.
     pub fn keep(&mut self, request: &RequestId, now: Timestamp, outcome: ByteView) {
         let RequestId { session: id, sequence, acknowledged } = *request;
         // The request itself may have closed its session.
@@ -166,12 +173,14 @@ impl Sessions {
         }
         session.used = now;
         session.insert(KeptOutcome { sequence, encoded: outcome, is_stored: false });
-        // Acknowledging unused sequence numbers must not raise the floor past this request.
+        // Do not raise the floor past this request, even if the client acknowledges sequence
+        // numbers that it has not used yet.
         session.forget_to(acknowledged.saturating_sub(1).min(sequence.saturating_sub(1)));
         while session.outcomes.len() > SESSION_WINDOW {
             session.forget_to(session.outcomes[0].sequence);
         }
-        // Raising the floor here would reject earlier requests that have not arrived yet.
+        // Discard the largest outcomes without raising the floor. Raising it would reject requests
+        // with lower sequence numbers that have not arrived yet.
         while session.bytes > SESSION_BYTES_MAX
             && let Some(largest) = session.largest_except(sequence)
         {

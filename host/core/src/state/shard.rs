@@ -20,7 +20,7 @@ use crate::view::{Alias, Components, Record, View};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     pub revision: Revision,
-    /// Entry time: the highest stamp so far.
+    /// The shard's entry time: the highest timestamp in its log so far.
     pub clock: Timestamp,
     /// The chained digest of everything applied.
     pub digest: Digest,

@@ -1,11 +1,13 @@
 //! Tombstones: recently deleted keys and the revisions that deleted them.
 //!
 //! A range read asserts "no key here changed since revision r". A live key's record holds the
-//! revision of its last change; tombstones do the same for the latest [`TOMBSTONES_MAX`] deleted
-//! keys. Deletions at or before the horizon are discarded, so an older range read cannot be
-//! validated and is rejected. All of this depends only on the log, so replicas agree.
+//! revision of its last change; tombstones hold the deletion revisions of the [`TOMBSTONES_MAX`]
+//! most recently deleted keys. Deletions at or before the horizon are discarded, so an older range
+//! read cannot be validated and is rejected. All of this depends only on the log, so replicas
+//! agree.
 //!
-//! Held in memory; [`Tombstones::take_changes`] returns the changes to persist with the batch.
+//! Tombstones are held in memory; [`Tombstones::take_changes`] returns the changes to persist with
+//! the batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +42,7 @@ impl Tombstones {
         }
     }
 
-    /// Records that `key` exists again.
+    /// Removes the tombstone for `key`, which has been recreated.
     pub fn raise(&mut self, key: &Key) {
         if let Some(revision) = self.by_key.remove(key) {
             self.by_age.remove(&(revision, key.clone()));

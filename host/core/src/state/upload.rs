@@ -1,4 +1,4 @@
-//! Multipart uploads: large components arrive one part per entry.
+//! Multipart uploads: a large component is uploaded in parts, one per log entry.
 //!
 //! ```text
 //! UploadPart at 0, at 1 MiB, ...   each part is stored as a component row under its own hash
@@ -7,10 +7,10 @@
 //! ```
 //!
 //! Guarantees that a part cannot be executed as a component, because part rows start with a prefix
-//! that no component has. Parts arrive in order; each response reports the bytes stored so far, and
-//! the sender resumes from there. An upload belongs to the client that started it, so other clients
-//! cannot interfere. The metadata is held in memory; [`Uploads::take_changes`] returns the changes
-//! to persist.
+//! that no component has. Parts arrive in order; each response reports the number of bytes stored
+//! so far, and the sender resumes from that offset. An upload belongs to the client that started
+//! it, so other clients cannot interfere. The metadata is held in memory; [`Uploads::take_changes`]
+//! returns the changes to persist.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,8 @@ use crate::ids::{Caller, ComponentHash, Owner, Timestamp};
 use crate::limits::UPLOAD_IDLE_MS;
 use crate::view::{HostError, View};
 
-/// The prefix of a part's row. A component starts with a zero byte.
+/// The prefix of every row that stores an upload part. It distinguishes parts from components,
+/// which start with a zero byte.
 const PART: &[u8; 16] = b"aspen, one part\n";
 
 /// An upload's id: its sender and the hash of the complete component.
@@ -38,13 +39,13 @@ pub struct Uploads {
 /// The stored parts of an upload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadParts {
-    /// The total size in bytes.
+    /// The size of the complete component in bytes.
     pub total: u64,
-    /// Bytes stored so far.
+    /// Number of bytes stored so far.
     pub bytes: u64,
-    /// The rows of the parts, in order.
+    /// The hashes that identify the parts' rows, in upload order.
     pub parts: Vec<ComponentHash>,
-    /// Entry time of the last part.
+    /// The entry time at which the most recent part was received.
     pub touched: Timestamp,
     pub owner: Owner,
 }
@@ -88,7 +89,7 @@ impl Uploads {
         self.uploads.iter()
     }
 
-    /// Returns the rows of all parts.
+    /// Returns the hashes that identify the rows of all stored parts.
     pub fn parts(&self) -> impl Iterator<Item = &ComponentHash> {
         self.uploads.values().flat_map(|staged| &staged.parts)
     }
@@ -100,7 +101,7 @@ impl Uploads {
         held
     }
 
-    /// Records that a part was stored as row `part`. Returns the bytes stored so far.
+    /// Records that a part was stored as row `part`. Returns the number of bytes stored so far.
     pub fn add(
         &mut self,
         upload: UploadId,

@@ -73,13 +73,13 @@ impl TransactionBuilder {
         })
     }
 
-    /// Expects that a key does not exist.
+    /// Adds a precondition that the key does not exist.
     pub fn absent(self, key: impl AsRef<[u8]>) -> Self {
         self.read(key, Expectation::Absent)
     }
 
-    /// Expects that no key in a range was written or removed after the revision at which the range
-    /// was scanned.
+    /// Adds a precondition that no key in a range was written or removed after the revision at
+    /// which the range was scanned.
     pub fn unchanged(mut self, range: impl Into<KeyRange>, since: Revision) -> Self {
         self.read_set.push(Read::range(range.into(), since));
         self

@@ -9,7 +9,8 @@ use crate::key::{Key, Value};
 use crate::placement::ShardRouter;
 use crate::view::Record;
 
-/// One step of a transaction; each has one result, in order.
+/// One step of a transaction. Each operation produces one result, and results are returned in
+/// operation order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
     /// Reads a key, including the effects of earlier operations.
@@ -24,7 +25,7 @@ pub enum Operation {
     Revoke(LeaseId),
     /// Grants a lease for `ttl_ms` milliseconds of entry time. Its id encodes the shard.
     GrantNamed {
-        /// 1 to [`crate::limits::LEASE_TTL_MS_MAX`].
+        /// The TTL in milliseconds, from 1 to [`crate::limits::LEASE_TTL_MS_MAX`].
         ttl_ms: u64,
     },
 }
@@ -155,9 +156,9 @@ impl Operation {
 pub enum OperationResult {
     /// The record returned by a get.
     Got(Option<Record>),
-    /// The key's new version; 0 if an expire found no key.
+    /// The key's new version, or 0 if an expire operation found that the key does not exist.
     Written { version: Version },
-    /// The deleted version, or 0 if the key was absent.
+    /// The version that the key had when it was deleted, or 0 if the key was absent.
     Deleted { version: Version },
     /// The lease was granted.
     Granted { lease: LeaseId },

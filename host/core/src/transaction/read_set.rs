@@ -30,8 +30,8 @@ pub enum Read {
         range: KeyRange,
         /// The revision that the range was read at, on that shard.
         unchanged_since: Revision,
-        /// The shard, or `None` if the range maps to just one. A range that spans several shards
-        /// needs one read per shard.
+        /// The shard from which the range was read, or `None` if the range maps to a single shard.
+        /// A range that spans several shards needs one read per shard.
         shard: Option<ShardId>,
     },
 }
@@ -41,10 +41,11 @@ pub enum Read {
 pub enum Expectation {
     /// The key does not exist.
     Absent,
-    /// The key has this version. Does not detect delete-and-recreate, because versions restart
-    /// at 1. `Version(0)` means absent.
+    /// The key has this version. This check cannot detect that a key was deleted and recreated,
+    /// because versions restart at 1. `Version(0)` means absent.
     Version(Version),
-    /// The key was last written at this revision: the safe default.
+    /// The key was last written at this revision. This is the safe default, because it detects any
+    /// write to the key.
     ModRevision(Revision),
     /// The key was neither written nor removed after the revision, as in a range read.
     UnchangedSince(Revision),

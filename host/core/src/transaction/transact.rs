@@ -23,15 +23,19 @@ use crate::refusal::Refusal;
 use crate::transaction::operation::{Expiry, Operation, WriteOp};
 use crate::transaction::read_set::{Read, check_read_set, read_keys};
 
-/// Runs `then` if every read is still valid. If any is not, runs the optional `otherwise` branch.
+/// Runs `then` if every read is still valid. If any read is invalid, runs the optional `otherwise`
+/// branch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transact {
-    /// Checked in order, against the state before the operations. A key may occur more than once.
+    /// The reads to validate. They are checked in order, before any operation runs. A key may occur
+    /// more than once.
     pub reads: Vec<Read>,
-    /// Executed in order; each operation sees the effects of earlier ones. A key written twice gets
-    /// two versions and one revision, and the last value wins.
+    /// The operations to run if validation succeeds. They run in order, and each sees the effects
+    /// of earlier ones. If a key is written twice, its version is incremented twice, both writes
+    /// share one revision, and the last value wins.
     pub then: Vec<Operation>,
-    /// Executed if a read fails. If `None`, the outcome is a conflict that lists the failed reads.
+    /// The operations to run if a read fails validation. If `None`, the outcome is a conflict that
+    /// lists the failed reads.
     pub otherwise: Option<Vec<Operation>>,
     /// If true, a conflict returns the current records, so a retry need not reread them.
     pub return_values: bool,

@@ -81,7 +81,8 @@ pub enum WriteCommand {
     Batch { operations: Vec<Operation> },
     /// Executes all operations in order, but only if every condition holds.
     ConditionalBatch { conditions: Vec<Read>, operations: Vec<Operation> },
-    /// An etcd-style if/then/else. Commits either way; the outcome reports which branch ran.
+    /// An etcd-style if/then/else. The transaction commits whichever branch runs; the outcome
+    /// reports which branch ran.
     CompareThenElse {
         /// The comparisons, all of which must hold for `then` to run.
         compare: Vec<Read>,

@@ -18,11 +18,12 @@ pub struct Vote {
     pub reads_hold: bool,
     /// The results that the operations of `then` will have.
     pub then: Vec<OperationResult>,
-    /// The results that the operations of `otherwise` will have, if there is one.
+    /// The results that the operations of `otherwise` will have, if the transaction has that
+    /// branch.
     pub otherwise: Vec<OperationResult>,
 }
 
-/// The decision on an attempt.
+/// The decision to commit or abort one attempt at a cross-shard transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
     /// The attempt commits.
@@ -133,13 +134,15 @@ pub struct Prepare {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decide {
     pub txn: TxnId,
-    /// The decision. A commit carries the latest prepare's time, and entry time advances to it.
+    /// The decision. A commit decision carries the timestamp of the latest prepare, and the shard's
+    /// entry time advances to that timestamp.
     pub decision: Decision,
     /// The reply to the client if the transaction commits.
     pub answer: CommitReply,
 }
 
-/// Third step, on a participant: applies the decision and unlocks. A no-op if already finished.
+/// Third step, on a participant: applies the decision and releases the locks. Has no effect if the
+/// attempt has already finished on this shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finish {
     pub txn: TxnId,

@@ -6,10 +6,11 @@
 //! write               no      no       wait, so there is no deadlock.
 //! ```
 //!
-//! Guarantees that the state seen by a prepare is stable until it finishes: its reads remain valid,
-//! including absent keys in its ranges, and its results match its vote. Locks are held in memory;
-//! [`Locks::take_changes`] returns the changes to persist with the batch. Out of scope: resolving
-//! orphaned locks (`aspen-node`).
+//! Guarantees that the state seen by a prepared transaction does not change until the transaction
+//! finishes: its reads remain valid, including absent keys in its ranges, and its operations
+//! produce the results reported in its vote. Locks are held in memory; [`Locks::take_changes`]
+//! returns the changes to persist with the batch. Out of scope: resolving orphaned locks
+//! (`aspen-node`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,7 +39,7 @@ pub struct Locks {
     changed: BTreeSet<TxnId>,
 }
 
-/// A prepare that is not finished.
+/// A transaction that has been prepared on this shard but not yet committed or aborted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingPrepare {
     /// The id of this prepare on its shard; a repeated prepare gets a new one.
@@ -96,22 +97,23 @@ impl Locks {
         self.prepared.is_empty()
     }
 
-    /// Returns the number of leases that the prepares will grant, per owner.
+    /// Returns the number of leases that prepared transactions will grant if they commit, per
+    /// owner.
     pub fn leases(&self) -> &Ledger {
         &self.leases
     }
 
-    /// Returns the number of prepares per owner.
+    /// Returns the number of prepared transactions per owner.
     pub fn prepares(&self) -> &Ledger {
         &self.prepares
     }
 
-    /// Returns the number of locked keys and the total size of all prepares in bytes.
+    /// Returns the number of locked keys and the total size of all prepared transactions in bytes.
     pub fn size(&self) -> (u64, u64) {
         (self.keys.len() as u64, self.bytes.total() as u64)
     }
 
-    /// True if one more prepare of this size fits in the share of `owner`.
+    /// True if `part` can be prepared without exceeding the resource share of `owner`.
     pub fn admits(&self, owner: Owner, part: &Transact) -> bool {
         self.prepares.admits(owner, 1, PREPARED_MAX)
             && self.bytes.admits(owner, part.bytes(), PREPARED_BYTES_MAX)
@@ -205,7 +207,8 @@ impl Locks {
         self.changed.insert(txn);
     }
 
-    /// Discards a commit that every shard has applied. Aborts are retained; see [`Self::expire`].
+    /// Discards a commit decision that every shard has applied. Abort decisions are retained; see
+    /// [`Self::expire`].
     pub fn forget(&mut self, txn: &TxnId) {
         if !self.aborted.contains(txn) && self.decided.remove(txn).is_some() {
             self.changed.insert(*txn);

@@ -21,7 +21,7 @@ pub enum ValError {
     /// The format is unrecognized or too new.
     #[snafu(display("values have format {format}, but this binary supports format {FORMAT}"))]
     Format {
-        /// The first byte.
+        /// The format version found in the first byte of the input.
         format: u8,
     },
     /// An unknown tag, an out-of-range number or an invalid character.
@@ -30,10 +30,10 @@ pub enum ValError {
     /// The value is nested too deeply.
     #[snafu(display("values are nested more than {VAL_DEPTH_MAX} levels deep"))]
     Deep,
-    /// Too many values.
+    /// The number of values exceeds the limit.
     #[snafu(display("more than {VAL_NODES_MAX} values"))]
     Many,
-    /// Too many bytes.
+    /// The encoded size exceeds the limit.
     #[snafu(display("values are {bytes} bytes; the limit is {VALS_BYTES_MAX}"))]
     Large { bytes: usize },
 }

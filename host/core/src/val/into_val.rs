@@ -44,7 +44,7 @@ impl IntoPayload for () {
     }
 }
 
-/// Types that map directly to a single [`Val`] variant.
+/// Implements the conversion for types that map directly to a single [`Val`] variant.
 macro_rules! plain {
     ($($rust:ty, $case:ident, $into:expr;)*) => { $(
         impl IntoVal for $rust {
@@ -104,7 +104,8 @@ impl<T: IntoPayload, E: IntoPayload> IntoVal for Result<T, E> {
     }
 }
 
-/// Tuples, up to the arity that the standard library's traits support.
+/// Implements the conversion for tuples, up to the arity that the standard library's traits
+/// support.
 macro_rules! tuples {
     ($(($($part:ident $at:tt),+))*) => { $(
         impl<$($part: IntoVal),+> IntoVal for ($($part,)+) {

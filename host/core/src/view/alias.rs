@@ -1,6 +1,6 @@
 //! [`Alias`]: a name that points to a component.
 //!
-//! An alias remembers its previous components and may route a share of calls to a canary.
+//! An alias keeps a history of its previous components and may route a share of calls to a canary.
 //! Guarantees that all keys with the same tag use the same component. Out of scope: updating
 //! aliases (`apply/components.rs`).
 
@@ -14,8 +14,8 @@ use crate::placement::tag;
 /// A name that points to a component, with the components that it pointed to before.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alias {
-    /// The last element is the current component. At least one, at most
-    /// [`crate::limits::ALIAS_HISTORY_MAX`].
+    /// The components that the alias has pointed to, ending with the current one. The list has
+    /// between one and [`crate::limits::ALIAS_HISTORY_MAX`] elements.
     pub history: Vec<AliasTarget>,
     /// A second component that receives a percentage of the calls, selected by hashing each call's
     /// tag. The hash is seeded with the alias name, so routing is deterministic. Repointing the
@@ -28,7 +28,7 @@ pub struct Alias {
 pub struct Canary {
     /// The canary component and the client that configured it.
     pub pointed: AliasTarget,
-    /// The percentage of key tags, capped at 100.
+    /// The percentage of key tags whose calls are routed to the canary, capped at 100.
     pub percent: u8,
 }
 
@@ -36,12 +36,12 @@ pub struct Canary {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AliasTarget {
     pub component: ComponentHash,
-    /// Entry time.
+    /// The entry time of the assignment.
     pub time: Timestamp,
     /// The client that made the assignment.
     pub caller: Caller,
     /// The deployer and the keys that it could access at the time; `None` for an administrator.
-    /// This is the component's key scope unless the access list sets one for the alias.
+    /// Those keys are the component's key scope unless the access list sets one for the alias.
     pub deployer: Option<Box<Tenant>>,
 }
 

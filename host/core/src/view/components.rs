@@ -15,7 +15,7 @@ pub trait Components {
     /// Returns the bytes of a component.
     fn component(&self, hash: &ComponentHash) -> Result<Option<Bytes>, HostError>;
 
-    /// True if a component is stored. Need not read its bytes.
+    /// True if a component is stored. Implementations do not need to read the component's bytes.
     fn has_component(&self, hash: &ComponentHash) -> Result<bool, HostError> {
         Ok(self.component(hash)?.is_some())
     }

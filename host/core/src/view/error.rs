@@ -14,7 +14,7 @@ pub struct HostError {
 }
 
 impl HostError {
-    /// Wraps the cause.
+    /// Creates an error from the step that failed and its underlying cause.
     pub fn new(
         what: &'static str,
         source: impl Into<Box<dyn std::error::Error + Send + Sync>>,

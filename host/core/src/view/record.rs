@@ -11,7 +11,7 @@ use crate::key::{Key, Value};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     pub value: Value,
-    /// Writes since the key was created.
+    /// Number of writes since the key was created.
     pub version: Version,
     /// The revision at which the key was created.
     pub create_revision: Revision,

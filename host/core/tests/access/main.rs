@@ -240,7 +240,8 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
     ]
 }
 
-/// The index of a request's variant. New variants are appended and must be added to the table.
+/// The index of a request's variant. New variants are appended and must be added to this file's
+/// lists of requests.
 fn kind(request: &Request) -> u8 {
     aspen_core::codec::encode(request)[1]
 }
@@ -270,7 +271,8 @@ fn each_request_requires_exactly_its_permissions() {
             assert_eq!(authorize(&grant(&all), &request), Ok(()), "{all:?} {request:?}");
         }
     }
-    // A valid variant without its fields decodes as truncated; any other index is unknown.
+    // A valid variant index with no fields after it is reported as truncated input; any other index
+    // is reported as an unknown variant.
     let exists = |kind: &u8| {
         postcard::from_bytes::<Request>(&[*kind]) != Err(postcard::Error::SerdeDeCustom)
     };

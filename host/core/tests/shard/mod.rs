@@ -26,7 +26,7 @@ use bytes::Bytes;
 /// Placeholder component bytes for [`Native`].
 const NATIVE: &[u8] = b"native";
 
-/// The newest profile that [`Native`] knows.
+/// The newest profile that [`Native`] supports.
 pub const NEWEST_PROFILE: ProfileId = ProfileId::new(ProfileId::FIRST.get() + 1);
 
 /// Native test functions: `append` appends its input, and the others behave as their names imply.

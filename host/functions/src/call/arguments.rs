@@ -2,8 +2,9 @@
 //!
 //! Guarantees that mistyped arguments are rejected before they reach the guest.
 //!
-//! Structured arguments and results cost [`value_fuel`] in addition to the per-byte cost. Raw bytes
-//! (`func(list<u8>) -> result<list<u8>, string>`) are exempt.
+//! Structured arguments and results cost [`value_fuel`] in addition to the per-byte cost. Functions
+//! that take and return raw bytes (`func(list<u8>) -> result<list<u8>, string>`) are exempt from
+//! that charge.
 
 use aspen_core::val::{Val, decode_vals};
 use bytes::Bytes;

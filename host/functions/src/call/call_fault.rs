@@ -19,12 +19,14 @@ const TOO_MUCH_DATA: &str = "too much data is being copied";
 /// The length of the error message prefix to inspect, which is enough to include an address.
 const BEGINNING_BYTES: usize = 80;
 
-/// The number of stack frames to report; the innermost is often a helper such as `memcpy`.
+/// The number of stack frames to report. One is not enough, because the innermost frame is often a
+/// helper such as `memcpy`.
 const FUNCTIONS_NAMED_MAX: usize = 3;
 
 /// The state of a call when it failed.
 pub(super) struct CallState {
-    /// The instance was created, so an untyped error is attributed to the guest.
+    /// True if the instance was created, in which case an error of unknown type is attributed to
+    /// the guest.
     pub is_started: bool,
     /// True if the guest was denied memory. Any later abort is attributed to that denial.
     pub is_refused_memory: bool,
@@ -90,8 +92,9 @@ pub(super) fn cause(error: &wasmtime::Error, state: &CallState) -> Option<String
     }
 }
 
-/// Lists the innermost functions on the stack. When fuel runs out, this acts as a profiler sample:
-/// a function appears with probability equal to its share of the fuel.
+/// Lists the innermost functions on the stack. When fuel runs out, the list acts as a profiler
+/// sample: the probability that a function appears equals the fraction of the fuel that it
+/// consumed.
 fn running_functions(error: &wasmtime::Error) -> Option<String> {
     let frames = error.downcast_ref::<WasmBacktrace>()?.frames().iter();
     let mut names: Vec<_> = frames.filter_map(|at| function_name(at.func_name()?)).collect();
@@ -145,7 +148,8 @@ fn guest_fault(trap: Trap) -> Option<GuestFault> {
         | Trap::ListOutOfBounds
         | Trap::InvalidDiscriminant
         | Trap::UnalignedPointer => GuestFault::BadInterface,
-        // The guest tracks its own depth, so the native stack must never overflow first.
+        // The guest's call depth counter must trap before the native stack overflows, so an
+        // overflow is a host failure.
         Trap::StackOverflow | Trap::Interrupt => return None,
         _ => GuestFault::Trap,
     })

@@ -15,7 +15,7 @@ pub(crate) struct CallSlots {
     freed: Condvar,
 }
 
-/// A slot that a call holds until this is dropped.
+/// A slot held by a running call. The slot is released when this guard is dropped.
 pub(crate) struct CallSlot<'a>(&'a CallSlots);
 
 impl CallSlots {

@@ -62,7 +62,7 @@ pub(super) fn lower(val: &Val, ty: &Type) -> Option<GuestVal> {
             GuestVal::Result(Err(maybe(val, ty.as_deref())?))
         }
         (Val::Flags(set), Type::Flags(flags)) => {
-            // Require declaration order without duplicates, so that the encoding is canonical.
+            // Require flags in declaration order without duplicates, for a canonical encoding.
             let mut rest = flags.iter();
             let is_good = set.iter().all(|flag| rest.any(|declared| declared == flag));
             is_good.then(|| GuestVal::Flags(set.clone()))?
@@ -157,7 +157,7 @@ mod tests {
         text.into()
     }
 
-    /// Each value with its type, and with a similar value of another type.
+    /// Returns sample values, each with its type and a similar value of a different type.
     fn samples() -> Vec<(Val, Type, Val)> {
         let list = |ty| Type::List(Box::new(ty));
         let some = |val| Some(Box::new(val));

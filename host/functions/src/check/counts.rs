@@ -28,7 +28,7 @@ pub(super) struct Counts<'a> {
     /// Names of the exports.
     pub exports: Vec<String>,
     pub origins: Origins,
-    /// The module of each core instance.
+    /// The index of the module that each core instance instantiates.
     pub instances: Vec<u32>,
     /// The parser's nesting stack: true for a component, false for a module.
     inside: Vec<bool>,

@@ -24,7 +24,7 @@ pub enum ComponentError {
         what: &'static str,
         /// The actual count.
         found: u64,
-        /// The number allowed.
+        /// The maximum count allowed.
         limit: u64,
     },
     /// The initial memory exceeds the per-call limit.
@@ -35,7 +35,7 @@ pub enum ComponentError {
     Memory {
         /// The initial size in bytes.
         found: u64,
-        /// The bytes allowed.
+        /// The maximum size allowed, in bytes.
         limit: u64,
     },
     /// The component is not valid.
@@ -52,7 +52,7 @@ pub enum ComponentError {
     Feature {
         /// The error from wasmparser, with the offset.
         source: BinaryReaderError,
-        /// The function at that offset, if the component has names.
+        /// The name of the function at that offset, if the component includes debug names.
         function: Option<String>,
         remedy: &'static str,
     },
@@ -75,7 +75,7 @@ pub enum ComponentError {
     /// An import that Aspen does not provide.
     #[snafu(display("component imports {name:?}, which Aspen does not provide; {remedy}"))]
     ForeignImport {
-        /// The import.
+        /// The name of the import.
         name: String,
         remedy: String,
     },
@@ -85,7 +85,7 @@ pub enum ComponentError {
         wit/aspen.wit"
     ))]
     ImportType {
-        /// The interface.
+        /// The name of the imported interface.
         name: String,
         /// The signature that the component expects, or the function's name.
         function: String,

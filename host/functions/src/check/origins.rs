@@ -18,7 +18,7 @@ use super::error::{ComponentError, InvalidSnafu};
 pub(super) struct Origins {
     functions: Vec<bool>,
     instances: Vec<bool>,
-    /// An imported function that the component exports, or passes on to be exported.
+    /// An imported function that the component re-exports, either directly or indirectly.
     pub exported_import: Option<String>,
 }
 

@@ -16,7 +16,8 @@ pub(crate) enum Toolchain {
     Other,
 }
 
-/// Producer names. Interpreters are listed first because they are written in C and Rust.
+/// The producer names that identify each toolchain. Interpreters are listed first because they are
+/// written in C and Rust, so their components may name those compilers too.
 const PRODUCERS: [(&str, Toolchain); 6] = [
     ("ComponentizeJS", Toolchain::JavaScript),
     ("componentize-py", Toolchain::Python),

@@ -18,7 +18,8 @@ use super::signature::signature;
 use super::toolchain::Toolchain;
 use crate::interface::offered;
 
-/// The name prefix of Aspen's interfaces. An unknown one belongs to a different version.
+/// The name prefix of Aspen's interfaces. An unknown interface with this prefix belongs to a
+/// different version of Aspen.
 const OWN_INTERFACES: &str = "aspen:";
 
 /// Checks that Aspen provides an import with the types that the component expects.

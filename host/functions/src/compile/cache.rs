@@ -16,15 +16,16 @@ use bytes::Bytes;
 use super::compiler::{Compilers, ReadyComponent};
 use crate::profile::class::Class;
 
-/// The cache capacity: 256 components of 1 MiB each exceed a typical working set. An evicted
-/// component reloads from disk in 0.1 ms.
+/// Maximum number of cached components. At 1 MiB each, 256 components are more than a typical
+/// working set. An evicted component is reloaded from disk in 0.1 ms.
 pub const COMPONENTS_READY_MAX: usize = 256;
 
-/// The cache weight of a large component (a small one weighs 1). Its code takes 50 MiB, and 8 fill
-/// the cache.
+/// The cache weight of a large component (a small one weighs 1). A large component's compiled code
+/// takes 50 MiB, and 8 such components fill the cache.
 const LARGE_WEIGHT: usize = 32;
 
-/// The background queue's capacity; further components are compiled on first call.
+/// Maximum number of components queued for background compilation. If the queue is full, a
+/// component is compiled when it is first called.
 const WAITING_MAX: usize = 64;
 
 /// The compiled component, or `None` if it cannot run.
@@ -71,11 +72,12 @@ impl Cache {
     /// Compiles a component in the background.
     pub(crate) fn prepare(&self, hash: &ComponentHash, bytes: &Bytes) {
         let Some(worker) = &self.worker else {
-            // The first call will hit the same error and report it.
+            // Ignore any error: the first call to the component will hit it again and report it.
             let _met_at_the_call = self.get(hash, || Ok(Some(bytes.clone())));
             return;
         };
-        // If the queue is full or the thread has exited, the first call compiles instead.
+        // If the queue is full or the thread has exited, the component is compiled when it is first
+        // called.
         let _compiled_at_the_call = worker.jobs.try_send((*hash, bytes.clone()));
     }
 
@@ -106,7 +108,8 @@ impl Drop for Cache {
     fn drop(&mut self) {
         if let Some(Worker { jobs, thread }) = self.worker.take() {
             drop(jobs);
-            // If the thread panicked, the first call recompiled and reported the result.
+            // Ignore a panic in the thread: the first call to the affected component compiles it
+            // again and reports the result.
             let _answered_at_the_call = thread.join();
         }
     }
@@ -172,7 +175,8 @@ impl CacheState {
     }
 }
 
-/// A reserved slot. Dropping the claim wakes its waiters, even after a panic.
+/// A cache slot reserved for a compilation in progress. Dropping the claim wakes the threads
+/// waiting for that compilation, even after a panic.
 struct Claim<'a> {
     shared: &'a CacheState,
     hash: &'a ComponentHash,

@@ -1,8 +1,8 @@
 //! Compiled code on disk, one file for each component.
 //!
 //! Guarantees that code is loaded only if its checksum and file name match. The name is derived
-//! from the wasmtime version, profile, engine settings and component. Any other file is replaced.
-//! Compiled code is never accepted from another machine.
+//! from the wasmtime version, profile, engine settings and component. A file that fails these
+//! checks is replaced. Compiled code is never accepted from another machine.
 
 use std::hash::{Hash, Hasher};
 use std::path::{Path, PathBuf};
@@ -49,7 +49,8 @@ pub(super) fn path(engine: &Engine, dir: &Path, hash: &ComponentHash) -> PathBuf
     dir.join(format!("{key}.compiled"))
 }
 
-/// Caches code on disk. A failure only costs a recompilation.
+/// Caches compiled code on disk. If this fails, the only consequence is that the component must be
+/// compiled again later.
 pub(crate) fn store(engine: &Engine, dir: &Path, hash: &ComponentHash, code: &[u8]) {
     let path = path(engine, dir, hash);
     if let Err(error) = write(dir, &path, code) {

@@ -54,7 +54,7 @@ pub(crate) struct Compiler {
     pub engine: Engine,
     /// The host functions.
     linker: Linker<CallData>,
-    /// The directory that keeps compiled code between runs.
+    /// The directory in which compiled code is cached across restarts.
     pub dir: Option<PathBuf>,
 }
 

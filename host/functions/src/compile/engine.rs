@@ -9,18 +9,18 @@ use wasmtime::{Engine, OptLevel};
 use crate::profile::class::Class;
 use crate::profile::engine::{config, portable};
 
-/// The optimization level. A component's first call waits for compilation. On a loaded machine, 1.5
-/// MB of nested loops that pass the upload check took 140 s at `Speed` and 21 s at `None`. `None`
-/// is therefore the default; use `Speed` only for trusted components.
+/// The optimization level. A component's first call waits for compilation. On a loaded machine,
+/// compiling 1.5 MB of nested loops that pass the upload check took 140 s at `Speed` and 21 s at
+/// `None`. `None` is therefore the default; use `Speed` only for trusted components.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Level {
     /// Up to 1.4 times faster for compute-heavy functions.
     Speed,
-    /// Compiles twice as fast, and its worst-case compile time is bounded.
+    /// Compiles twice as fast as `Speed`, and its worst-case compile time is bounded.
     #[default]
     None,
-    /// Interpreted bytecode, 20 times slower. Tests use it to show that outcomes are
-    /// machine-independent. Requires the `interpreter` feature.
+    /// Interpreted bytecode, which runs 20 times slower than native code. Tests use it to show that
+    /// outcomes are machine-independent. Requires the `interpreter` feature.
     #[doc(hidden)]
     Portable,
 }
@@ -59,7 +59,8 @@ pub(super) fn engine(class: Class, level: Level) -> wasmtime::Result<Engine> {
         return Engine::new(&portable(class)?);
     }
     let level = level.of(class);
-    // The pool may not fit in a limited address space. Calls are then slower but behave the same.
+    // The instance pool may not fit in a limited address space. In that case, run without the pool;
+    // calls are slower but behave the same.
     Engine::new(&config(class, level, true)).or_else(|error| {
         tracing::warn!(%error, "cannot allocate the memory pool; calls will be slower");
         Engine::new(&config(class, level, false))

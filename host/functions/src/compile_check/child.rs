@@ -65,7 +65,8 @@ fn is_without_memory(panic: &(dyn Any + Send)) -> bool {
 /// Sets hard resource limits and lowers the process priority.
 fn limit(seconds: u64, mib: u64) -> io::Result<()> {
     let at_most = |soft: u64, hard: u64| Rlimit { current: Some(soft), maximum: Some(hard) };
-    // If the process survives the first signal, the kernel kills it a second later.
+    // The soft limit sends a signal. If the process survives it, the hard limit kills the process a
+    // second later.
     setrlimit(Resource::Cpu, at_most(seconds, seconds + 1))?;
     setrlimit(Resource::As, at_most(mib << 20, mib << 20))?;
     setrlimit(Resource::Core, at_most(0, 0))?;
@@ -87,7 +88,7 @@ fn read() -> io::Result<Vec<u8>> {
 /// Exits the process when its standard input closes.
 fn exit_on_stdin_close() -> io::Result<()> {
     let watch = || {
-        // Nothing follows the component: the read returns when the pipe is closed.
+        // No input follows the component, so this read blocks until the pipe is closed.
         let _ = io::stdin().lock().read(&mut [0]);
         std::process::exit(1);
     };

@@ -26,7 +26,7 @@ impl Process {
         let message = [&(component.len() as u64).to_le_bytes()[..], component].concat();
         let write = move || {
             let mut stdin = stdin?;
-            // This fails if the process has exited, which its status will report.
+            // The write fails if the process has exited; its exit status will give the reason.
             stdin.write_all(&message).ok().map(|()| stdin)
         };
         let thread = thread::Builder::new().name("aspen-upload".into());

@@ -21,7 +21,8 @@ use crate::profile::limits::{LOG_LINE_BYTES_MAX, LOG_LINES_MAX};
 /// The number of bytes of an oversized key to include in the fault message.
 const KEY_SHOWN_BYTES: usize = 40;
 
-/// The view of a call, without its lifetime: wasmtime's store holds only `'static` data.
+/// The view of a call, with its lifetime erased because wasmtime's store can hold only `'static`
+/// data.
 struct ErasedView(NonNull<dyn View>);
 
 impl ErasedView {
@@ -29,7 +30,8 @@ impl ErasedView {
     /// Neither the result nor its holder may outlive `view`.
     unsafe fn new(view: &dyn View) -> Self {
         let view: NonNull<dyn View + '_> = NonNull::from(view);
-        // SAFETY: only the lifetime changes, and the caller upholds the original one.
+        // SAFETY: only the lifetime changes, and the caller guarantees that the view remains valid
+        // while it is used.
         Self(unsafe { std::mem::transmute::<NonNull<dyn View + '_>, NonNull<dyn View>>(view) })
     }
 }
@@ -91,7 +93,8 @@ impl CallData {
 
     /// Validates a guest's key. Faults if its length is invalid or it belongs to another shard.
     pub(crate) fn key(&self, bytes: &[u8]) -> Result<Key, CallStop> {
-        // Check the length first, because a key from another shard is included in the outcome.
+        // Check the length first: a `WrongShard` fault includes the key in the outcome, so the key
+        // must be valid.
         let key = Key::new(bytes).map_err(|error| {
             let start = bytes[..bytes.len().min(KEY_SHOWN_BYTES)].escape_ascii();
             CallStop::Length(format!("{error}; it starts with \"{start}\""))
@@ -116,8 +119,8 @@ impl CallData {
         Err(fault.into())
     }
 
-    /// Records a log line, within limits. If the log is full, a fault's cause replaces the last
-    /// line.
+    /// Records a log line, subject to the limits on line count and length. If the log is full, a
+    /// line that gives the cause of a fault replaces the last line.
     pub(crate) fn log(&mut self, line: &str) {
         if line.starts_with(CAUSE) {
             self.log.truncate(LOG_LINES_MAX - 1);

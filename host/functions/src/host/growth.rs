@@ -13,8 +13,8 @@ use crate::profile::class::Limits;
 use crate::profile::limits::MEMORIES_MAX;
 
 /// Denies growth beyond the limits or the guest's declared maximum, based only on the requested
-/// size. Wasmtime consults this before checking the maximum itself, so growth allowed here but
-/// rejected there would look like a host failure.
+/// size. Wasmtime consults this limiter before its own check of the declared maximum, so a request
+/// that the limiter allows but wasmtime then rejects would look like a host failure.
 pub(crate) struct Growth {
     /// The limits of the component's class.
     limits: &'static Limits,
@@ -57,7 +57,8 @@ impl ResourceLimiter for Growth {
         Ok(is_allowed)
     }
 
-    /// Permitted growth failed: this machine is out of memory, but other replicas may not be.
+    /// A request within the limits failed, so this machine is out of memory. Other replicas may not
+    /// be, so this is a host failure.
     fn memory_grow_failed(&mut self, error: Error) -> wasmtime::Result<()> {
         Err(machine("growing a guest's memory", error))
     }

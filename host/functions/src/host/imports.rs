@@ -91,7 +91,7 @@ impl From<Record> for Versioned {
     }
 }
 
-/// Charges the call `fuel` plus the cost of `bytes`.
+/// Deducts `fuel`, plus the cost of copying `bytes` bytes, from the call's remaining fuel.
 fn charge(ctx: &mut Ctx<'_>, fuel: u64, bytes: usize) -> wasmtime::Result<()> {
     let price = fuel + BYTE_FUEL * bytes as u64;
     match ctx.get_fuel()?.checked_sub(price) {
@@ -100,7 +100,8 @@ fn charge(ctx: &mut Ctx<'_>, fuel: u64, bytes: usize) -> wasmtime::Result<()> {
     }
 }
 
-/// Charges for a call with this key, and returns the key if the call may use it.
+/// Charges fuel for a host call that takes this key, and returns the key if the guest may access
+/// it.
 fn key(ctx: &mut Ctx<'_>, key: &WasmList<u8>) -> wasmtime::Result<Key> {
     charge(ctx, HOST_CALL_FUEL, key.len())?;
     Ok(ctx.data().key(key.as_le_slice(&*ctx))?)
@@ -197,7 +198,8 @@ fn roles(mut ctx: Ctx<'_>, (): ()) -> wasmtime::Result<(Vec<String>,)> {
 
 fn log(mut ctx: Ctx<'_>, (line,): (WasmStr,)) -> wasmtime::Result<()> {
     charge(&mut ctx, HOST_CALL_FUEL, 0)?;
-    // The length is known only after decoding, so this is the only cost charged afterward.
+    // The line's length is known only after decoding, so this is the only cost that is charged
+    // after the work is done.
     let line = line.to_str(&ctx)?.into_owned();
     charge(&mut ctx, 0, line.len())?;
     ctx.data_mut().log(&line);

@@ -17,12 +17,12 @@ use super::overlay::{Overlay, Write};
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct ScanPage {
     pub items: Vec<(Vec<u8>, Record)>,
-    /// The page was full before the range ended.
+    /// True if the page filled up before the range ended.
     pub more: bool,
 }
 
-/// Returns a page of `range`. Calls `pay` for every key visited, with the bytes that it adds to the
-/// page. If `pay` fails, the scan stops before adding the key.
+/// Returns a page of `range`. Calls `pay` for every key visited, with the number of bytes that the
+/// key adds to the page. If `pay` fails, the scan stops before adding the key.
 pub(super) fn scan(
     overlay: &Overlay,
     view: &dyn View,

@@ -96,7 +96,7 @@ impl Reencode for Counter {
         Ok(())
     }
 
-    /// Drops the section, which holds unvalidated debug names.
+    /// Drops the custom section, which holds unvalidated debug names.
     fn parse_custom_section(
         &mut self,
         _module: &mut encoder::Module,

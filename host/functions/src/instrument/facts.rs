@@ -1,7 +1,7 @@
 //! Facts about a core module: its functions, imports and globals.
 //!
-//! Instrumentation uses them for each function's stack share, and the upload check compares them
-//! with its limits. The caller must have validated the module.
+//! Instrumentation uses these facts to compute how many stack slots each function needs, and the
+//! upload check compares them with its limits. The caller must have validated the module.
 
 use std::collections::BTreeMap;
 
@@ -13,16 +13,17 @@ use wasmparser::{
 use crate::profile::engine::features;
 use crate::profile::limits::{FRAME_SLOTS, STACK_SLOTS};
 
-/// Function body bytes per stack slot.
+/// Number of bytes of function body for which one additional stack slot is charged.
 const BODY_BYTES_PER_SLOT: usize = 32;
 
-/// Function names are truncated to this length, so that three fit on one message line.
+/// Function names are truncated to this length, so that three names fit on one line of an error
+/// message.
 const NAME_BYTES_MAX: usize = 80;
 
 /// Facts about one function of a core module.
 #[derive(Clone, Debug)]
 pub(crate) struct FunctionFacts {
-    /// Parameters and locals.
+    /// Number of parameters and locals.
     pub locals: usize,
     /// Maximum operand stack height.
     pub operands: usize,
@@ -46,9 +47,9 @@ impl FunctionFacts {
 pub(crate) struct ModuleFacts {
     /// The module's own functions, in order.
     pub functions: Vec<FunctionFacts>,
-    /// Imported functions.
+    /// Number of imported functions.
     pub imports: usize,
-    /// Imported and locally defined globals.
+    /// Number of globals, both imported and locally defined.
     pub globals: u32,
     pub(super) types: Vec<FuncType>,
     pub(super) has_global_section: bool,
@@ -56,7 +57,7 @@ pub(crate) struct ModuleFacts {
     pub(super) names: BTreeMap<u32, String>,
 }
 
-/// Reads a valid core module.
+/// Collects the facts about a core module, which must be valid.
 pub(crate) fn facts(module: &[u8]) -> Result<ModuleFacts, BinaryReaderError> {
     let mut facts = ModuleFacts::default();
     let mut type_of: Vec<u32> = vec![];

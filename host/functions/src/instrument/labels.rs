@@ -23,8 +23,8 @@ pub(super) fn labels(number: usize, slots: u32, facts: &ModuleFacts) -> NameSect
     names
 }
 
-/// Returns the trapping module's slot limit if its active calls exceed it. Each frame is a pair of
-/// module and function labels, innermost first.
+/// Returns the stack slot limit of the module that trapped, if that module's frames together exceed
+/// the limit. `frames` yields each frame's module label and function label, innermost frame first.
 pub(crate) fn slots_exceeded<'a>(
     mut frames: impl Iterator<Item = (Option<&'a str>, Option<&'a str>)>,
 ) -> Option<u32> {

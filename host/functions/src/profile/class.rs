@@ -1,9 +1,9 @@
 //! The two classes of components, and the limits of each.
 //!
 //! A component over 2 MiB is *large*: it bundles a language interpreter with the application. Large
-//! components have separate limits, a separate engine and pool, and low concurrency, so they do not
-//! starve small ones. Guarantees that the class depends only on size, so all replicas agree on it.
-//! The values are in `limits.rs`.
+//! components have separate limits, a separate engine and pool, and a low concurrency limit, so
+//! they do not starve small ones. Guarantees that the class depends only on size, so all replicas
+//! agree on it. The values are in `limits.rs`.
 
 use aspen_core::limits::{
     CALL_FUEL_MAX, COMPONENT_BYTES_MAX, GUEST_MEMORY_BYTES_MAX, GUEST_STACK_SLOTS_MAX,
@@ -33,26 +33,27 @@ pub(crate) struct Limits {
     pub bytes: usize,
     /// Maximum number of core modules; the same limit applies to core instances.
     pub core_instances: usize,
-    /// Total tables across all modules.
+    /// Maximum number of tables across all modules.
     pub tables: usize,
     /// Maximum number of functions, including imports.
     pub functions: usize,
-    /// Total function imports across all modules, from each other and from the host.
+    /// Maximum number of function imports across all modules, whether from other modules or from
+    /// the host.
     pub imports: usize,
-    /// Total globals across all modules.
+    /// Maximum number of globals across all modules.
     pub globals: usize,
-    /// Size of one function body in bytes.
+    /// Maximum size of one function body in bytes.
     pub body_bytes: usize,
     pub locals: usize,
-    /// Block nesting depth per function.
+    /// Maximum block nesting depth per function.
     pub nesting: usize,
     /// Maximum number of canonical ABI adapters between component functions and core functions.
     pub canonicals: usize,
-    /// Nested components, which may only assign types to exports.
+    /// Maximum number of nested components, which may only assign types to exports.
     pub nested: usize,
     pub memory_bytes: usize,
     pub fuel: u64,
-    /// Concurrent calls in this process.
+    /// Maximum number of concurrent calls in this process.
     pub concurrent_calls: usize,
 }
 
@@ -73,9 +74,9 @@ static SMALL: Limits = Limits {
     concurrent_calls: CONCURRENT_CALLS_MAX,
 };
 
-/// Measured on real components: JavaScript (componentize-js 0.23) is 12 MB with 12,700 functions
-/// (largest 172 KB); Python (componentize-py 0.25) is 18 MB with 38 modules, 13,700 functions
-/// (largest 427 KB) and 2,300 imports.
+/// The limits for large components, based on measurements of real ones: JavaScript (componentize-js
+/// 0.23) is 12 MB with 12,700 functions (largest 172 KB); Python (componentize-py 0.25) is 18 MB
+/// with 38 modules, 13,700 functions (largest 427 KB) and 2,300 imports.
 static LARGE: Limits = Limits {
     bytes: LARGE_COMPONENT_BYTES_MAX,
     core_instances: LARGE_CORE_INSTANCES_MAX,

@@ -25,16 +25,17 @@ use super::limits::{FRAME_SLOTS, MEMORIES_MAX, STACK_BYTES, STACK_SLOTS, WASM_ST
 /// Maximum call depth that the stack slots allow.
 const FRAMES_MAX: usize = STACK_SLOTS as usize / FRAME_SLOTS as usize;
 
-/// Instance data limit for a component or core module. Far above what the upload check allows
-/// (10,000 functions and 1,000 globals need 0.5 MiB), so the pool never affects an outcome.
+/// Maximum size of the instance data of a component or core module. This is far more than any
+/// component that passes the upload check needs (10,000 functions and 1,000 globals need 0.5 MiB),
+/// so the instance pool never affects an outcome.
 const INSTANCE_BYTES_MAX: usize = 16 << 20;
 
 /// Memory kept resident in a pool slot between calls. This is enough for a small guest, and reduces
 /// the cost of a call from 27 us to 8 us.
 const KEEP_RESIDENT_BYTES: usize = 256 << 10;
 
-/// Memory kept resident on kernels that cannot report dirty pages, where clearing it is more
-/// expensive.
+/// The amount of memory kept resident per pool slot if the kernel cannot report dirty pages, which
+/// makes clearing the memory more expensive.
 const KEEP_RESIDENT_BLIND_BYTES: usize = 128 << 10;
 
 /// The WebAssembly features that functions may use, all of them deterministic. This is a macro
@@ -76,7 +77,8 @@ pub(crate) fn config(class: Class, level: OptLevel, pool: bool) -> Config {
     config.max_wasm_stack(WASM_STACK_BYTES);
     config.async_stack_size(STACK_BYTES);
     // On some systems, copy-on-write initialization skips the fuel charge for data segments. A
-    // large component has 10 MiB of data, too much to copy per call, so it is charged separately.
+    // large component has 10 MiB of data, too much to copy per call, so it uses copy-on-write and
+    // the fuel for its data is charged separately.
     config.memory_init_cow(class == Class::Large);
     // Backtraces help diagnose guest stack overflows. They are never part of an outcome.
     config.wasm_backtrace_max_frames(NonZeroUsize::new(FRAMES_MAX));
@@ -155,7 +157,7 @@ pub(super) fn operator_cost() -> OperatorCost {
     set!(12: F32Add F32Sub F32Min F32Max F32Nearest F32Ceil F32Floor F32Trunc);
     set!(12: F64Add F64Sub F64Min F64Max F64Nearest F64Ceil F64Floor F64Trunc);
     set!(12: F64PromoteF32 F32DemoteF64);
-    // Denormal operands take 40 ns on Intel CPUs.
+    // Multiplying denormal operands takes 40 ns on Intel CPUs.
     set!(40: F32Mul F64Mul);
     set!(48: F32Div F64Div F32Sqrt F64Sqrt);
     set!(4: Call CallIndirect TableGet);
@@ -163,7 +165,7 @@ pub(super) fn operator_cost() -> OperatorCost {
     set!(100: TableSet MemoryGrow TableGrow);
     set!(200: RefFunc);
     set!(26: MemoryCopy MemoryInit TableFill TableCopy TableInit);
-    // Even an empty fill takes 65 ns on Intel CPUs.
+    // Even a zero-length `memory.fill` takes 65 ns on Intel CPUs.
     set!(90: MemoryFill);
     cost.variable.memory_grow_per_page = 255;
     cost.variable.table_fill_per_element = 4;

@@ -6,8 +6,8 @@
 
 use aspen_core::limits::{GUEST_MEMORY_BYTES_MAX, GUEST_STACK_SLOTS_MAX, TXN_OPS_MAX};
 
-/// Native stack for WebAssembly frames: 64 bytes per slot across all of a guest's core instances.
-/// Actual frames are much smaller: see `instrument.rs`.
+/// Size of the native stack for WebAssembly frames: 64 bytes per slot across all of a guest's core
+/// instances. Actual frames are much smaller: see `instrument.rs`.
 pub const WASM_STACK_BYTES: usize = 16 << 20;
 
 /// Stack size that a thread needs to run [`crate::WasmFunctions`]: the guest's stack, plus 2 MiB
@@ -21,35 +21,39 @@ pub const STACK_SLOTS: u64 = GUEST_STACK_SLOTS_MAX as u64 * CORE_INSTANCES_MAX a
 /// Fixed number of stack slots charged for every frame.
 pub const FRAME_SLOTS: u32 = 8;
 
-/// Core instances per component. wit-component generates three (module, shim, fix-up).
+/// Maximum number of core instances per component. wit-component generates three (module, shim,
+/// fix-up).
 pub const CORE_INSTANCES_MAX: usize = 4;
 
-/// Core instances per large component. componentize-py generates 38.
+/// Maximum number of core instances per large component. componentize-py generates 38.
 pub const LARGE_CORE_INSTANCES_MAX: usize = 64;
 
-/// Memories per component. The main module has one and the shims have none.
+/// Maximum number of memories per component. The main module has one and the shims have none.
 pub const MEMORIES_MAX: usize = 1;
 
-/// Tables per component.
+/// Maximum number of tables per component.
 pub const TABLES_MAX: usize = 4;
 
-/// Tables per large component.
+/// Maximum number of tables per large component.
 pub const LARGE_TABLES_MAX: usize = 8;
 
-/// Functions per component, including imports. Large real-world guests have 5,000.
+/// Maximum number of functions per component, including imports. Large real-world guests have
+/// 5,000.
 pub const FUNCTIONS_MAX: usize = 10_000;
 
-/// Functions per large component. Measured: 12,700 (JavaScript) and 13,700 (Python).
+/// Maximum number of functions per large component. A JavaScript component has 12,700 and a Python
+/// component has 13,700.
 pub const LARGE_FUNCTIONS_MAX: usize = 30_000;
 
-/// Function imports across a large component's modules. Measured: 2,300 (Python).
+/// Maximum number of function imports across a large component's modules. A Python component has
+/// 2,300.
 pub const LARGE_IMPORTS_MAX: usize = 10_000;
 
 /// Maximum number of globals per component, which ensures that the instance data fits in a pool
 /// slot. Real-world components have fewer than ten.
 pub const GLOBALS_MAX: usize = 1000;
 
-/// Globals per large component.
+/// Maximum number of globals per large component.
 pub const LARGE_GLOBALS_MAX: usize = 4_000;
 
 /// Maximum size of a function body. For maliciously crafted code, compile time is quadratic in the
@@ -57,26 +61,29 @@ pub const LARGE_GLOBALS_MAX: usize = 4_000;
 /// KiB).
 pub const BODY_BYTES_MAX: usize = 64 << 10;
 
-/// Function body size in a large component. Measured: 172 KB (JavaScript) and 427 KB (Python).
+/// Maximum size of a function body in a large component. The largest bodies measured are 172 KB
+/// (JavaScript) and 427 KB (Python).
 pub const LARGE_BODY_BYTES_MAX: usize = 512 << 10;
 
-/// Locals per function, including parameters. The most measured in a real guest is 549.
+/// Maximum number of locals per function, including parameters. The most measured in a real guest
+/// is 549.
 pub const LOCALS_MAX: usize = 1000;
 
-/// Block nesting depth per function.
+/// Maximum block nesting depth per function.
 pub const NESTING_MAX: usize = 250;
 
-/// Block nesting depth per function in a large component.
+/// Maximum block nesting depth per function in a large component.
 pub const LARGE_NESTING_MAX: usize = 1000;
 
 /// Maximum number of canonical ABI adapters per component. Each imported or exported function needs
 /// one.
 pub const CANONICALS_MAX: usize = 1000;
 
-/// Nested components per large component. One is needed to name the exported types.
+/// Maximum number of nested components per large component. One is needed to name the exported
+/// types.
 pub const LARGE_NESTED_MAX: usize = 1;
 
-/// Minimum stack slots for each core module of a large component.
+/// Minimum number of stack slots for each core module of a large component.
 pub const LARGE_LEAST_SLOTS: u64 = 256;
 
 /// Number of stack slots shared by a large component's core modules. Each module's share is
@@ -98,10 +105,11 @@ pub const WASM_PAGE_BYTES: usize = 64 << 10;
 /// node, are intended for its operator, and are not replicated.
 pub const LOG_LINES_MAX: usize = 64;
 
-/// Bytes per log line. Longer lines are truncated.
+/// Maximum length of a log line in bytes. Longer lines are truncated.
 pub const LOG_LINE_BYTES_MAX: usize = 256;
 
-/// Concurrent calls per process; further calls wait. Bounds the pool to 32 x 16 MiB.
+/// Maximum number of concurrent calls per process; further calls wait. This limits the instance
+/// pool's memory to 32 x 16 MiB.
 pub const CONCURRENT_CALLS_MAX: usize = 32;
 
 /// Maximum number of concurrent calls to large components per process. Limits their memory to 8 x

@@ -7,46 +7,48 @@
 
 use aspen_core::limits::KEY_BYTES_MAX;
 
-/// Fuel per host call. A host call was measured at 0.2 us, and a million units of fuel spent on
-/// host calls at 500 us of CPU time.
+/// Fuel charged per host call. In measurements, one host call took 0.2 us, and spending a million
+/// units of fuel on host calls took 500 us of CPU time.
 pub const HOST_CALL_FUEL: u64 = 1_000;
 
-/// Fuel per byte copied into or out of the guest.
+/// Fuel charged per byte copied into or out of the guest.
 pub const BYTE_FUEL: u64 = 4;
 
-/// Fuel per value in arguments and results, regardless of size. List elements are built
+/// Fuel charged per value in arguments and results, regardless of size. List elements are built
 /// individually, at 0.1 to 0.4 us each. A byte list on the fast path counts as one value.
 pub const VALUE_FUEL: u64 = 400;
 
-/// Fuel per byte of a `list<u8>` argument or result outside the fast path, where converting each
-/// byte to a value takes 0.03 us.
+/// Fuel charged per byte of a `list<u8>` argument or result outside the fast path, where converting
+/// each byte to a value takes 0.03 us.
 pub const SLOW_BYTE_FUEL: u64 = 28;
 
-/// Fuel to start a scan.
+/// Fuel charged to start a scan.
 pub const SCAN_FUEL: u64 = 3_000;
 
-/// Fuel per key visited by a scan.
+/// Fuel charged per key visited by a scan.
 pub const SCAN_ENTRY_FUEL: u64 = 1_500;
 
-/// Memory that a call may use for free: twice the initial memory of a Rust function.
+/// The amount of memory that a call may use without being charged fuel. This is twice the initial
+/// memory of a Rust function.
 pub const FREE_MEMORY_BYTES: usize = 2 << 20;
 
-/// Fuel per additional 64 KiB page. The OS zeroes each 4 KiB on first access, in up to 2 us, and
-/// reclaims it after the call. This cannot be charged per instruction, because most accesses hit a
-/// page that is already mapped.
+/// Fuel charged per 64 KiB page beyond the free amount. The OS zeroes each 4 KiB page on first
+/// access, which takes up to 2 us, and reclaims it after the call. This cost cannot be charged per
+/// instruction, because most accesses hit a page that is already mapped.
 pub const MEMORY_PAGE_FUEL: u64 = 48_000;
 
-/// Fuel to instantiate a large component. Instantiation runs no guest code and the engine does not
-/// charge for data, but it takes up to 1.3 ms with 38 modules.
+/// Fuel charged to instantiate a large component. Instantiation runs no guest code and the engine
+/// does not charge for data segments, but instantiation still takes up to 1.3 ms with 38 modules.
 pub const LARGE_INSTANCE_FUEL: u64 = 1_500_000;
 
-/// Fuel per data or element segment when instantiating a large component.
+/// Fuel charged per data or element segment when instantiating a large component.
 pub const SEGMENT_FUEL: u64 = 100;
 
-/// Fuel per element in a large component's table segments.
+/// Fuel charged per element in a large component's table segments.
 pub const ELEMENT_FUEL: u64 = 40;
 
-/// Data bytes per unit of fuel. Copying takes 0.1 ns per byte where mapping is unavailable.
+/// Number of bytes of data segments covered by one unit of fuel. Where memory mapping is
+/// unavailable, copying the data takes 0.1 ns per byte.
 pub const DATA_BYTES_PER_FUEL: u64 = 8;
 
 const _: () = assert!(BYTE_FUEL * KEY_BYTES_MAX as u64 > HOST_CALL_FUEL);

@@ -1,7 +1,8 @@
 //! The exact points at which a call exhausts its fuel (for each kind of work) or its stack.
 //!
 //! Each guest burns a given amount of fuel (or recurses to a given depth) and then performs one
-//! more operation. The corpus records the smallest failing amount, found by binary search.
+//! more operation. The corpus records the smallest amount or depth at which the call fails, found
+//! by binary search.
 
 use crate::guest::{typed, with_store_and};
 use crate::{Ask, Case};

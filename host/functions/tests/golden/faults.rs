@@ -1,4 +1,4 @@
-//! Every guest failure mode, and results at and above their limits.
+//! Every guest failure mode, and results whose size is at or above the limit.
 
 use bytes::Bytes;
 

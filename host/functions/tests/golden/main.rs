@@ -64,7 +64,7 @@ pub struct Case {
 pub enum Ask {
     /// One call with these arguments.
     Call(Vec<Val>),
-    /// The smallest `u32`, up to this bound, for which the call fails.
+    /// Finds the smallest `u32` argument, up to this bound, for which the call fails.
     Boundary(u32),
 }
 

@@ -51,8 +51,8 @@ pub fn add(cases: &mut Vec<Case>) {
         let component = plain(&format!(r#"(func (export "run")) {body}"#));
         cases.push(Case::new(format!("large {name}"), padded(&component)));
     }
-    // Depending on earlier usage, the final growth (255 pages, 224 of them charged) may run out of
-    // fuel.
+    // Depending on how much fuel the loop has used, the final `memory.grow` (255 pages, 224 of them
+    // charged) may run out of fuel.
     let spent = r#"(memory (export "memory") 1)
         (func (export "run") (param $left i32) (result i32)
             (loop (if (local.get $left)

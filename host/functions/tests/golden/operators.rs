@@ -1,5 +1,6 @@
-//! Every numeric operator on every pair of its interesting operands, and every load and store at
-//! unaligned addresses. Each has an exported function that returns a hash of all results.
+//! Tests every numeric operator on every pair of its interesting operands, and every load and store
+//! at unaligned addresses. Each instruction has an exported function that returns a hash of all
+//! results.
 //!
 //! Operands are loaded from memory to prevent constant folding. Results are hashed bitwise to
 //! expose differences between NaNs.
@@ -18,7 +19,7 @@ struct List {
 
 const LISTS: &[List] = &[
     List { name: "i32", ty: "i32", bits: I32 },
-    // Divisors, and values that can be divided by -1.
+    // Nonzero divisors, and dividends that can be divided by -1 without overflow.
     List {
         name: "i32-not-0",
         ty: "i32",
@@ -42,7 +43,8 @@ const LISTS: &[List] = &[
     },
     List { name: "f32", ty: "f32", bits: F32 },
     List { name: "f64", ty: "f64", bits: F64 },
-    // In-range floats: 0, -0, 1.9, the smallest denormal, and the extremes.
+    // Floats that fit in the target integer type: 0, -0, 1.9, the smallest denormal, and the
+    // extremes.
     List {
         name: "f32-s32",
         ty: "f32",
@@ -238,13 +240,13 @@ const LOADS: &str = "i32.load i64.load f32.load f64.load i32.load8_s i32.load8_u
 const STORES: &str = "i32.store i64.store f32.store f64.store i32.store8 i32.store16 i64.store8 \
     i64.store16 i64.store32";
 
-/// Bytes of memory reserved per list.
+/// Number of bytes of memory reserved per list.
 const LIST_BYTES: usize = 256;
 
 /// Scratch area for loads and stores, located after the lists.
 const PLACE: usize = LISTS.len() * LIST_BYTES;
 
-/// The bits of an expression as an `i64`.
+/// Generates code that reinterprets the bits of an expression as an `i64`.
 pub fn bits(ty: &str, expression: &str) -> String {
     match ty {
         "i32" => format!("(i64.extend_i32_u {expression})"),
@@ -267,7 +269,7 @@ fn list(name: &str) -> (usize, &'static List) {
     (at * LIST_BYTES, &LISTS[at])
 }
 
-/// A loop of `$local` over `0, 8, ... 8 * (count - 1)`.
+/// Generates a loop in which `$local` takes the values `0, 8, ... 8 * (count - 1)`.
 fn each(local: &str, count: usize, body: &str) -> String {
     format!(
         "(local.set {local} (i32.const 0))

@@ -9,7 +9,7 @@ use crate::operators::{bits, mix};
 
 const PROGRAMS: u64 = 96;
 
-/// Statements per function. Blocks nest up to two levels deep.
+/// Number of statements per function. Blocks nest up to two levels deep.
 const STATEMENTS: usize = 24;
 
 const TYPES: [&str; 4] = ["i32", "i64", "f32", "f64"];
@@ -200,7 +200,7 @@ fn locals(from: usize) -> String {
     text
 }
 
-/// A hash of all locals.
+/// Generates an expression that hashes all locals.
 fn all_locals() -> String {
     let each = |ty: &&'static str| {
         let ty = *ty;

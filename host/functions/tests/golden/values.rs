@@ -25,7 +25,8 @@ const TYPES: &str = r#"
         (field "colors" (list (tuple $enum $few)))))
     (export $deep "deep" (type $deep'))"#;
 
-/// Memory, a realloc that never frees, and a hash of memory.
+/// Core module definitions for a memory, a `realloc` that never frees, and a function that hashes
+/// the memory.
 const CORE: &str = r#"(memory (export "m") 4) (global $next (mut i32) (i32.const 1024))
     (func (export "realloc") (param i32 i32 i32 i32) (result i32) (local $at i32)
         (local.set $at (i32.and (i32.add (global.get $next) (i32.sub (local.get 2) (i32.const 1)))

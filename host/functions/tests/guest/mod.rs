@@ -43,7 +43,7 @@ pub fn with_store_and(body: &str, params: &str) -> Bytes {
     wasm(&format!(include_str!("store.wat"), body = body, params = params))
 }
 
-/// Pads the component into the large class with a custom section of zeros.
+/// Pads the component with a custom section of zeros so that it counts as a large component.
 pub fn padded(component: &Bytes) -> Bytes {
     let mut bytes = component.to_vec();
     let mut size = COMPONENT_BYTES_MAX as u32 + 2;
@@ -63,7 +63,7 @@ pub fn wasm(text: &str) -> Bytes {
     wat::parse_str(text).unwrap_or_else(|error| panic!("{error}\n{text}")).into()
 }
 
-/// A shard with functions.
+/// A test shard that can run WebAssembly functions.
 pub struct Shard {
     pub functions: WasmFunctions,
     pub model: Model,

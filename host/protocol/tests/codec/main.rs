@@ -1,5 +1,5 @@
 //! Golden vectors for entries, outcomes and messages. Stored logs and running clusters depend on
-//! these encodings; a failure means that data from an older binary is no longer readable.
+//! these encodings; a test failure here means that data from an older binary is no longer readable.
 
 #![allow(
     clippy::unwrap_used,
