@@ -24,17 +24,17 @@ impl Admin<'_> {
         self.client.link().cluster().await
     }
 
-    /// Returns each node's status, or `Err` if it does not respond.
+    /// Returns each node's status, or `Err` for a node that does not respond.
     pub async fn status(self) -> Vec<(PeerAddr, Result<NodeStatus, Error>)> {
         self.send_to_all_nodes(request::Status).await
     }
 
-    /// Returns each node's disk usage, or `Err` if it does not respond.
+    /// Returns each node's disk usage, or `Err` for a node that does not respond.
     pub async fn disk_usage(self) -> Vec<(PeerAddr, Result<DiskUse, Error>)> {
         self.send_to_all_nodes(request::Disk).await
     }
 
-    /// Returns each node's metrics, or `Err` if it does not respond.
+    /// Returns each node's metrics, or `Err` for a node that does not respond.
     pub async fn metrics(self) -> Vec<(PeerAddr, Result<NodeMetrics, Error>)> {
         let all = self.send_to_all_nodes(request::Metrics).await.into_iter();
         all.map(|(node, metrics)| (node, metrics.map(|metrics| *metrics))).collect()

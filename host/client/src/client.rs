@@ -25,7 +25,7 @@ use crate::link::Link;
 use crate::options::Options;
 use crate::session::Session;
 
-/// Longer timeouts are clamped to this, so that deadlines do not overflow.
+/// Maximum timeout. Longer timeouts are clamped to this value so that deadlines do not overflow.
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// How long a client that failed to connect waits for its connections to close.
@@ -50,7 +50,7 @@ struct Inner {
     cluster: u128,
     /// One lock per shard, so that opening a session does not block other shards.
     sessions: BTreeMap<ShardId, RwLock<Option<Arc<Session>>>>,
-    /// The socket that this client owns, to be closed with it.
+    /// The socket that this client owns. It is closed when the client is closed.
     socket: Option<Arc<IrohTransport>>,
 }
 

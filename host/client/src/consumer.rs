@@ -40,8 +40,8 @@ pub use progress::ConsumerProgress;
 /// The key prefix of all consumers.
 const TAG: &str = "{consumer/";
 
-/// An idle cursor is advanced after this many takeover timeouts, so that its position stays within
-/// change log retention.
+/// Number of takeover timeouts after which an idle cursor is advanced, so that its position stays
+/// within the retained part of the change log.
 const IDLE_TAKEOVERS: u32 = 6;
 
 /// The maximum time before an idle cursor is advanced.
@@ -55,12 +55,14 @@ pub struct ConsumerOptions {
     pub from: WatchFrom,
     /// Include the previous record with each change.
     pub before: bool,
-    /// The takeover delay after a worker stops without calling [`Consumer::close`].
+    /// How long other workers wait before taking over from a worker that stopped without calling
+    /// [`Consumer::close`].
     pub takeover_timeout: Duration,
 }
 
 impl Default for ConsumerOptions {
-    /// Starts now, omits previous records, and takes over after 10 s.
+    /// By default, a consumer starts at the current position, omits previous records, and has a
+    /// takeover timeout of 10 s.
     fn default() -> Self {
         Self { from: WatchFrom::Now, before: false, takeover_timeout: Duration::from_secs(10) }
     }
@@ -119,7 +121,7 @@ enum PendingChanges {
     /// No change sets are pending.
     Done,
     Open,
-    /// The commit of their effects failed with a conflict.
+    /// Committing the effects of the pending change sets failed with a conflict.
     Conflicted,
 }
 
@@ -172,8 +174,8 @@ impl Client {
 impl Consumer {
     /// Returns the next change set, waiting until this worker is active and a change is available.
     ///
-    /// Can be retried after an error. If this worker loses ownership before committing, the change
-    /// set is redelivered to the new owner.
+    /// The call can be retried after an error. If this worker loses ownership before committing,
+    /// the change set is redelivered to the new owner.
     ///
     /// # Errors
     /// `FailedPrecondition` if the consumer is paused, was taken over or has a different range.
@@ -371,7 +373,8 @@ fn last_version(commit: &Commit) -> Result<Version, Error> {
     }
 }
 
-/// Filters out consumer keys. Otherwise two consumers would react to each other's cursors forever.
+/// Filters out changes to the keys in which consumers store their state. Otherwise two consumers
+/// would react to each other's cursors forever.
 fn without_consumers(mut set: ChangeSet) -> Option<ChangeSet> {
     set.changes.retain(|change| !is_consumer_key(change.key.as_bytes()));
     (!set.changes.is_empty()).then_some(set)

@@ -175,7 +175,7 @@ impl Error {
         Self::invalid("a revision cannot be used across several shards; specify a timestamp")
     }
 
-    /// A response is undecodable or has the wrong type.
+    /// Creates the error for a response that cannot be decoded or has the wrong type.
     pub(crate) fn protocol() -> Self {
         Self::new(ErrorKind::Internal, "invalid response from the node").after_ambiguous_attempt()
     }
@@ -226,12 +226,13 @@ impl Error {
         self
     }
 
-    /// Classifies the error of a request that modifies state.
+    /// Converts the error of a write to `OutcomeUnknown` if a node may have executed the request.
     pub(crate) fn in_write(self) -> Self {
         if self.0.is_ambiguous { Self::unknown(self) } else { self }
     }
 
-    /// Like [`Self::in_write`], for requests whose validity depends on the state of the cluster.
+    /// Like [`Self::in_write`], but also converts `InvalidArgument` to `FailedPrecondition`. Used
+    /// for requests whose validity depends on the state of the cluster.
     pub(crate) fn in_reconfiguration(mut self) -> Self {
         if self.kind() == ErrorKind::InvalidArgument {
             self.0.kind = ErrorKind::FailedPrecondition;

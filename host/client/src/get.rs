@@ -14,7 +14,8 @@ use crate::options::{ReadAt, ScanOptions};
 use crate::reads::Records;
 
 impl Client {
-    /// Returns a key's value, version and revisions, or `None` if it does not exist. Linearizable.
+    /// Returns a key's value, version and revisions, or `None` if it does not exist. The read is
+    /// linearizable.
     ///
     /// # Errors
     /// `InvalidArgument` if the key is empty or too long.
@@ -32,9 +33,9 @@ impl Client {
 
     /// Atomically reads up to [`aspen_core::limits::TXN_OPS_MAX`] keys.
     ///
-    /// A cross-shard read queries each shard twice. Under constant writes it falls back to a
-    /// transaction, which is subject to [`aspen_core::limits::RESULTS_BYTES_MAX`]. A historical
-    /// read fetches one key at a time.
+    /// A cross-shard read queries each shard twice. If the keys keep changing, the read falls back
+    /// to a transaction, which is subject to [`aspen_core::limits::RESULTS_BYTES_MAX`]. A
+    /// historical read fetches one key at a time.
     ///
     /// ```no_run
     /// # use aspen_client::{Client, Error, ReadAt};
@@ -45,8 +46,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `InvalidArgument` if there are no keys, or if a stale or revision read spans shards.
-    /// `Compacted` if the requested history is no longer retained.
+    /// `InvalidArgument` if there are no keys, or if a stale read or a read at a specific revision
+    /// spans shards. `Compacted` if the requested history is no longer retained.
     pub async fn get_many(
         &self,
         keys: impl IntoIterator<Item: AsRef<[u8]>>,

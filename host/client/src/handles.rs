@@ -1,6 +1,6 @@
 //! Handles that group the operations other than data access.
 //!
-//! Each feature module adds its own methods to them.
+//! Each feature module adds its own methods to these handles.
 
 use crate::client::Client;
 

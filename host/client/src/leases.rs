@@ -15,11 +15,12 @@ use crate::handles::Leases;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
     pub shard: ShardId,
-    /// The lease id, which includes the shard: `7:2`.
+    /// The lease id, which includes the shard, for example `7:2`.
     pub id: LeaseId,
 }
 
-/// Attaches a key: `client.put_expiring(key, value, lease.into())`.
+/// Converts a lease to an expiry, so that a key can be attached to the lease:
+/// `client.put_expiring(key, value, lease.into())`.
 impl From<Lease> for Expiry {
     fn from(lease: Lease) -> Expiry {
         Expiry::Lease(lease.id)
@@ -36,8 +37,9 @@ fn millis(ttl: Duration) -> u64 {
 }
 
 impl Leases<'_> {
-    /// Grants a lease on the shard that owns `near`, which need not exist. The lease expires `ttl`
-    /// (1 ms to ten years) after it was granted or last renewed, and its keys are then deleted.
+    /// Grants a lease on the shard that owns the key `near`. That key need not exist. The lease
+    /// expires `ttl` (1 ms to ten years) after it was granted or last renewed, and its keys are
+    /// then deleted.
     ///
     /// ```no_run
     /// # async fn example(client: aspen_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -87,7 +89,7 @@ impl Leases<'_> {
         self.client.send(lease.shard, request).await
     }
 
-    /// Returns a shard's leases with ids above `after`, including those that back TTLs, and a
+    /// Returns a shard's leases with ids above `after`, including those that implement TTLs, and a
     /// timestamp no earlier than any commit that preceded this call.
     pub async fn list(
         self,

@@ -33,9 +33,9 @@ use crate::error::{Error, ErrorKind};
 use crate::link::batches::OpenBatches;
 use crate::link::routing::{RoutingTable, Target};
 
-/// Initial retry backoff; doubles up to [`PAUSE_MAX`], with jitter.
+/// Initial retry backoff. It doubles up to [`PAUSE_MAX`], with jitter.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
-/// Longest pause between attempts: a leader election takes about a second.
+/// Maximum pause between attempts. For comparison, a leader election takes about a second.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Routes requests to the cluster.
@@ -56,7 +56,7 @@ pub struct Link {
 #[derive(Clone)]
 enum Attempt {
     Done(Response),
-    /// Retry, immediately if `pause` is false.
+    /// Retry the request, after a backoff if `pause` is true and immediately otherwise.
     Retry {
         pause: bool,
         why: Reason,
@@ -82,17 +82,18 @@ struct SentAttempt {
     result: Attempt,
 }
 
-/// The reason an attempt failed, for the final error.
+/// The reason an attempt failed. It is used in the error that is returned if no attempt succeeds.
 #[derive(Clone)]
 struct Reason {
     text: String,
-    /// True if a node reported the reason, which takes precedence over other nodes' timeouts.
+    /// True if a node reported the reason. Such a reason takes precedence over a timeout from
+    /// another node.
     is_reported: bool,
 }
 
 impl Reason {
-    /// Returns the more informative reason. An attempt interrupted by the deadline provides little
-    /// information.
+    /// Returns whichever of this reason and `earlier` is more informative. An attempt interrupted
+    /// by the deadline provides little information.
     fn or_earlier(self, earlier: Option<Reason>, deadline: Instant) -> Reason {
         let is_better = |earlier: &Reason| {
             if earlier.is_reported == self.is_reported {
@@ -161,8 +162,8 @@ impl Link {
         self.attempt
     }
 
-    /// Sends a request to the leader of `shard`, retrying until the timeout. Timeouts shorter than
-    /// `min_timeout` are raised to it.
+    /// Sends a request to the leader of `shard`, retrying until the timeout. The timeout is at
+    /// least `min_timeout`.
     pub async fn send_to_leader(
         self: &Arc<Self>,
         shard: ShardId,
@@ -200,7 +201,7 @@ impl Link {
         self.request(Target::Freshest(shard), self.attempt + wait, request).await
     }
 
-    /// Sends a request to any node. Timeouts shorter than `min_timeout` are raised to it.
+    /// Sends a request to any node. The timeout is at least `min_timeout`.
     pub async fn send_to_any<R: TypedRequest>(
         &self,
         min_timeout: Duration,
@@ -237,12 +238,12 @@ impl Link {
         self.table().nodes().to_vec()
     }
 
-    /// Records that this epoch exists, which makes older maps stale.
+    /// Records that the placement map has reached `epoch`, so that older maps are treated as stale.
     pub fn observe_epoch(&self, epoch: u64) {
         self.table().announce(epoch);
     }
 
-    /// Returns the newest known epoch.
+    /// Returns the newest known epoch of the placement map.
     pub fn known_epoch(&self) -> u64 {
         self.table().known_epoch()
     }
@@ -272,7 +273,8 @@ impl Link {
         reply_to::<R>(self.send(target, attempt, &request, None).await?.response)
     }
 
-    /// Boxed so that the request path is compiled once in this crate, not in every application.
+    /// The future is boxed so that the request path is compiled once in this crate, not in every
+    /// application.
     fn send<'a>(
         &'a self,
         target: Target,
@@ -292,8 +294,9 @@ impl Link {
         })
     }
 
-    /// Sets `repeated` once an attempt may have been executed without returning its result. `first`
-    /// is an attempt that was already made as part of a batch.
+    /// Sends a request, retrying as needed. Sets `repeated` once an attempt may have been executed
+    /// without returning its result. `first` is an attempt that was already made as part of a
+    /// batch.
     async fn send_with_retries(
         &self,
         target: Target,
@@ -339,7 +342,8 @@ impl Link {
                 Attempt::Throttled { refused, .. } => return Err(refused.into()),
                 Attempt::Ambiguous { why } => {
                     // Each retry adds load, so if the timeout is too short, retries with the same
-                    // timeout would also fail. Double it, as TCP does (RFC 6298, section 5.5).
+                    // timeout would also fail. Double the timeout, as TCP does (RFC 6298, section
+                    // 5.5).
                     if sent.elapsed() >= attempt {
                         attempt = attempt.saturating_mul(2);
                     }

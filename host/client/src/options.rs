@@ -14,13 +14,14 @@ pub const SCAN_BUFFER_BYTES: usize = 16 << 20;
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Options {
-    /// Timeout for an operation, including retries: 30 s. Finishing a large upload may take longer.
+    /// Timeout for an operation, including retries. The default is 30 s. Finishing a large upload
+    /// may take longer.
     ///
     /// A client has at most 1,024 writes in flight per shard, counted from the oldest unfinished
     /// one. Further writes wait (backpressure), and their timeout starts when they are sent.
     pub timeout: Duration,
-    /// Timeout of the first attempt at one node: 5 s. It doubles after each attempt that times out.
-    /// An upload, which is compiled first, gets at least 45 s.
+    /// Timeout of the first attempt at one node. The default is 5 s. The timeout doubles after each
+    /// attempt that times out. An upload, which is compiled first, gets at least 45 s.
     pub attempt_timeout: Duration,
 }
 
@@ -51,7 +52,8 @@ pub enum ReadAt {
     /// The current state. The read is linearizable; in a scan, each page is a separate read.
     #[default]
     Latest,
-    /// A state up to this old, by the responding node's clock. Any replica can serve the read.
+    /// A state that is stale by at most this duration, according to the responding node's clock.
+    /// Any replica can serve the read.
     Stale(Duration),
     /// One snapshot of the current state for a whole scan. Equivalent to `Latest` in other reads.
     Snapshot,

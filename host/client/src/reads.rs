@@ -23,7 +23,7 @@ use crate::error::Error;
 pub struct Records {
     /// The shard's revision. For a multi-shard read, the revision of one of the shards.
     pub revision: Revision,
-    /// One per key, in request order; `None` for an absent key.
+    /// One record per key, in request order; `None` for an absent key.
     pub records: Vec<Option<Record>>,
 }
 

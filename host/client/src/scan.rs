@@ -17,8 +17,8 @@
 //! - **consistent** (`Snapshot`): the scan sees one point in the strict serial order, no earlier
 //!   than the request. Opening it takes three round trips between nodes and pauses apply for about
 //!   one round trip. If a node stops, its part of the view is lost.
-//! - **historical**: the scan sees a past point in time and blocks nothing. Its cost grows
-//!   with the changes since then, which the nodes must read.
+//! - **historical**: the scan sees a past point in time and blocks nothing. Its cost grows with the
+//!   number of changes since that time, because the nodes must read them.
 //!
 //! In every mode, a range within a single tag reads only one shard.
 
@@ -58,7 +58,7 @@ pub struct ScanPage {
     pub next: Option<ScanToken>,
 }
 
-/// A [`Stream`] of the entries in a range. Dropping it closes it.
+/// A [`Stream`] of the entries in a range. Dropping the stream closes the scan.
 ///
 /// The stream is cancel safe. It resumes at the same position after an `Unavailable` or
 /// `ResourceExhausted` error, and ends after any other error.
@@ -253,7 +253,8 @@ impl Scan {
     }
 
     /// Returns up to [`SCAN_ENTRIES_MAX`] more entries, or `None` at the end of the range or the
-    /// limit. Can be retried after an error without losing its position, unless the view was lost.
+    /// limit. The call can be retried after an error without losing the current position, unless
+    /// the view was lost.
     ///
     /// # Errors
     /// `FailedPrecondition` if the snapshot expired because its node stopped or the scan was idle
@@ -331,7 +332,8 @@ impl Scan {
         Some(WatchToken::new(self.client.cluster_id(), self.range.clone(), reported))
     }
 
-    /// Closes the scan and waits until the nodes are notified. Dropping it also notifies them.
+    /// Closes the scan and waits until the nodes are notified. Dropping the scan also notifies the
+    /// nodes, but does not wait.
     pub async fn close(mut self) {
         self.close_view().await;
     }

@@ -38,7 +38,7 @@ pub trait KeyValueStore: Send + Sync {
         value: &[u8],
     ) -> impl Future<Output = Result<WriteReply, Error>> + Send;
 
-    /// Removes one key; it need not exist.
+    /// Deletes one key. It is not an error if the key does not exist.
     fn delete(&self, key: &[u8]) -> impl Future<Output = Result<WriteReply, Error>> + Send;
 
     /// Executes a single-shard or cross-shard transaction.

@@ -11,9 +11,9 @@
 //! bank.transfer("ada", "ben", 30).key("ada").call_if(reads).await?   if these still hold
 //! ```
 //!
-//! Guarantees that a wrong argument type or a missing key is a compile error. The function's own
-//! errors become [`TypedCallError::Returned`]. A function that no longer matches the module yields
-//! an error rather than a panic. Out of scope: code generation (`aspen-toolchain`).
+//! Guarantees that a wrong argument type or a missing routing key is a compile error. The
+//! function's own errors become [`TypedCallError::Returned`]. A function that no longer matches the
+//! module yields an error rather than a panic. Out of scope: code generation (`aspen-toolchain`).
 
 mod convert;
 mod error;

@@ -96,7 +96,7 @@ impl WatchOptions {
     }
 }
 
-/// A [`Stream`] of the changes in a range. Dropping it closes it.
+/// A [`Stream`] of the changes in a range. Dropping the stream closes the watch.
 ///
 /// The stream is cancel safe. It resumes at the same position after an `Unavailable` or
 /// `ResourceExhausted` error, and ends after any other error.

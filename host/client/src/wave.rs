@@ -109,7 +109,8 @@ mod tests {
         })
     }
 
-    /// Generates values of a type. Only one NaN is used, since WAVE and functions have only one.
+    /// Generates values of a type. Only one NaN value is generated, because WAVE and functions do
+    /// not distinguish between NaNs.
     pub fn any_val(ty: &Type) -> BoxedStrategy<Val> {
         let payload = |ty: &Option<Box<Type>>| match ty {
             Some(ty) => any_val(ty).prop_map(|val| Some(Box::new(val))).boxed(),

@@ -15,7 +15,7 @@ use crate::arguments::{to_key, to_value};
 use crate::client::Client;
 use crate::error::Error;
 
-/// The shard that decides a transaction.
+/// The shard that decides a transaction's outcome: its only shard, or its coordinator.
 enum Home {
     One(ShardId),
     Many { coordinator: ShardId },
@@ -37,7 +37,8 @@ pub struct Commit {
     pub revision: Revision,
     /// Entry time of the commit.
     pub time: Timestamp,
-    /// True if every read was valid. For compare/then/else, indicates which branch ran.
+    /// True if every read was valid. For a compare/then/else transaction, this indicates which
+    /// branch ran.
     pub succeeded: bool,
     /// One result per executed operation, in order.
     pub results: Vec<OperationResult>,
@@ -58,7 +59,7 @@ impl Client {
         self.write_one(WriteOp::set(to_key(key)?, value)).await
     }
 
-    /// Removes one key; it need not exist.
+    /// Deletes one key. It is not an error if the key does not exist.
     ///
     /// # Errors
     /// `OutcomeUnknown` if the write may have been applied.

@@ -34,7 +34,7 @@ pub struct Timing {
     /// The interval between a leader's heartbeats.
     pub heartbeat: Duration,
     /// After the leader's lease expires, a follower waits one to two times this long for a leader.
-    /// A vote that takes longer to persist and deliver does not count.
+    /// A vote that takes longer than this timeout to persist and deliver does not count.
     pub election: Duration,
     /// The number of entries between snapshots.
     pub snapshot_interval: u64,
@@ -96,8 +96,8 @@ impl Clock {
         self.ahead_ms.fetch_add(by_ms, Ordering::Relaxed);
     }
 
-    /// Freezes entry timestamps while the clock is behind them, so that output containing
-    /// timestamps is reproducible.
+    /// Stops entry timestamps from advancing while they are ahead of this clock, so that output
+    /// containing timestamps is reproducible.
     pub fn set_frozen(&self, is_frozen: bool) {
         self.is_frozen.store(is_frozen, Ordering::Relaxed);
     }

@@ -1,5 +1,5 @@
-//! Cross-shard transactions. A node drives those it receives from clients and resolves
-//! those that other nodes abandoned.
+//! Cross-shard transactions. A node coordinates the transactions that it receives from clients and
+//! resolves transactions that other nodes abandoned.
 //!
 //! ```text
 //! client -> leader of the coordinator's shard -> leaders of the other shards        (Propose)

@@ -13,7 +13,7 @@ pub const APPEND_BYTES_MAX: usize = 1 << 20;
 /// gets are deferred.
 pub const BATCH_READ_BYTES: usize = 1 << 20;
 
-/// Maximum entries per Raft message.
+/// Maximum number of entries per Raft message.
 pub const APPEND_ENTRIES_MAX: u64 = 1024;
 
 /// How long a leader waits for more entries before sending a follower a message that carries only
@@ -21,30 +21,31 @@ pub const APPEND_ENTRIES_MAX: u64 = 1024;
 /// or two.
 pub const COMMIT_WAIT: Duration = Duration::from_millis(5);
 
-/// Timeout for a follower to write entries. Longer than a typical disk stall.
+/// Timeout for a follower to write entries. It is longer than a typical disk stall.
 pub const APPEND_WAIT: Duration = Duration::from_secs(1);
 
 /// Chunk size for snapshot transfers.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 
-/// Rate limit for sending a snapshot, so that shards on both nodes keep making progress. A gigabyte
-/// takes 16 seconds.
+/// Rate limit for sending a snapshot, so that shards on both nodes keep making progress. At this
+/// rate, sending a gigabyte takes 16 seconds.
 pub const SNAPSHOT_BYTES_PER_SECOND: u64 = 64 << 20;
 
 /// Maximum time that a small proposal batch stays open while an earlier one is in flight. A round
-/// of replication on a local network is shorter. The limit matters if the quorum is distant or lost.
+/// of replication on a local network takes less time, so the limit matters when replicas are far
+/// apart or quorum is lost.
 pub const BATCH_WAIT: Duration = Duration::from_millis(10);
 
-/// How long a write waits for its outcome before the client is asked to retry. Shorter than the
-/// client's attempt timeout, so that the client learns the cause.
+/// How long a write waits for its outcome before the client is asked to retry. This is shorter than
+/// the client's attempt timeout, so that the client learns the cause.
 pub const WRITE_WAIT: Duration = Duration::from_secs(4);
 
-/// How long a read waits for a quorum to confirm the leader. Shorter than the client's attempt
-/// timeout.
+/// How long a read waits for a quorum to confirm the leader. This is shorter than the client's
+/// attempt timeout.
 pub const READ_WAIT: Duration = Duration::from_secs(4);
 
-/// Maximum change set bytes scanned per page, which takes tens of milliseconds. A client with a
-/// selective watch may get an empty page and request the next.
+/// Maximum number of bytes of change sets scanned per page. Scanning this much takes tens of
+/// milliseconds. A client with a selective watch may get an empty page and request the next.
 pub const CHANGES_READ_BYTES: usize = 4 << 20;
 
 /// How often a request waiting for changes checks that its replica is still fresh.
@@ -81,7 +82,8 @@ pub const ACCESS_SETTLE_WAIT: Duration = Duration::from_secs(1);
 /// log entries per interval.
 pub const AUDIT_PAUSE: Duration = Duration::from_secs(1);
 
-/// Maximum distinct denials of each kind queued for the audit log. The rest are only counted.
+/// Maximum number of distinct denials of each kind queued for the audit log. Further denials are
+/// counted but not logged individually.
 pub const AUDIT_WAITING_MAX: usize = 32;
 
 /// Window in milliseconds for deduplicating audit events. The same change arrives once per shard
@@ -92,22 +94,22 @@ pub const AUDIT_REPEAT_MS: u64 = 60_000;
 /// all conflicts is included.
 pub const HOT_KEYS_MAX: usize = 64;
 
-/// Maximum events per response, which keeps it under 1 MB.
+/// Maximum number of audit events per response. This keeps a response under 1 MB.
 pub const AUDIT_PAGE_EVENTS: usize = 1000;
 
 /// How long a node keeps trying to commit a cross-shard transaction before the client is asked to
 /// retry.
 pub const CROSS_SHARD_WAIT: Duration = Duration::from_secs(4);
 
-/// Timeout for a shard's vote.
+/// Timeout for a shard's vote in the prepare phase of a cross-shard transaction.
 pub const PREPARE_WAIT: Duration = Duration::from_secs(3);
 
 /// How long the coordinating node tries to deliver a transaction's decision to a shard before
 /// leaving delivery to the background sweep.
 pub const FINISH_WAIT: Duration = Duration::from_secs(5);
 
-/// How long a request waits on a lock before the node queries the transaction's decision. Longer
-/// than a transaction normally takes.
+/// How long a request waits on a lock before the node queries the transaction's decision. This is
+/// longer than a transaction normally takes.
 pub const LOCK_RESOLVE_DELAY: Duration = Duration::from_millis(250);
 
 /// How long a read or write waits for cross-shard transactions that block it.
@@ -138,11 +140,11 @@ pub const HEAVY_PAUSE_FACTOR: u32 = 4;
 /// add up until other clients' heavy calls timed out.
 pub const HEAVY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// How long a heavy call queues before the client is asked to retry. Shorter than the client's
-/// attempt timeout.
+/// How long a heavy call queues before the client is asked to retry. This is shorter than the
+/// client's attempt timeout.
 pub const HEAVY_WAIT: Duration = Duration::from_secs(4);
 
-/// After this long without other work, more heavy calls may run concurrently.
+/// How long there must be no other work before more heavy calls are allowed to run concurrently.
 pub const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 /// Concurrency multiplier for heavy calls when there is no other work. This keeps the apply loop
@@ -150,13 +152,14 @@ pub const IDLE_AFTER: Duration = Duration::from_secs(1);
 /// delay while the admitted calls finish.
 pub const IDLE_CONCURRENCY: usize = 4;
 
-/// Maximum queued heavy calls per node.
+/// Maximum number of queued heavy calls per node.
 pub const WAITING_MAX: usize = 1024;
 
-/// Maximum queued heavy calls per caller on a node.
+/// Maximum number of queued heavy calls per caller on a node.
 pub const WAITING_OF_CALLER_MAX: usize = 256;
 
-/// Maximum principals in a node's usage metrics, since each needs its own time series.
+/// Maximum number of principals in a node's usage metrics. Each principal needs its own time
+/// series.
 pub const CLIENTS_MEASURED_MAX: usize = 50;
 
 /// Number of recently called functions whose cost is cached, at about 300 bytes each.
@@ -197,12 +200,12 @@ pub const VIEW_STEP_WAIT: Duration = Duration::from_secs(2);
 pub const VIEW_STEP_PAUSES: [Duration; 3] =
     [Duration::ZERO, Duration::from_millis(250), Duration::from_millis(500)];
 
-/// How often a leader sweeps for abandoned cross-shard transactions. A transaction found twice is
-/// considered abandoned.
+/// How often a leader sweeps for abandoned cross-shard transactions. A transaction found by two
+/// consecutive sweeps is considered abandoned.
 pub const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often a leader checks for expired leases and due schedules. Either may be late by this
-/// interval plus the entry's latency.
+/// How often a leader checks for expired leases and due schedules. An expiry or scheduled call may
+/// be late by this interval plus the time needed to commit its entry.
 pub const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The interval between expiry checks is at least this value times the number of shards. Above 100
@@ -230,11 +233,12 @@ pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
 /// locally measured elapsed time, which drifts by less than a millisecond.
 pub const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Clock check interval until a quorum responds. Allows several tries during the first election.
+/// Interval between clock checks until a quorum has responded. It is short enough to allow several
+/// attempts during the first election.
 pub const CLOCK_RETRY: Duration = Duration::from_millis(100);
 
-/// Timeout for reading a peer's clock. No longer than the election timeout, in case a node is down.
-/// A reading is off by at most half the round-trip time.
+/// Timeout for reading a peer's clock. It is no longer than the election timeout, in case a node is
+/// down. A reading is off by at most half the round-trip time.
 pub const CLOCK_WAIT: Duration = Duration::from_millis(250);
 
 /// Controls how much entry time is slowed while it is ahead of the nodes' clocks: it loses one
@@ -243,7 +247,7 @@ pub const CLOCK_WAIT: Duration = Duration::from_millis(250);
 pub const CLOCK_SLEW_DIVISOR: u64 = 16;
 
 /// The shortest outage that counts as a service gap, after which leases receive a grace period.
-/// Shorter than a leader failover.
+/// This is shorter than a leader failover.
 pub const SERVICE_GAP_MIN: Duration = Duration::from_millis(500);
 
 /// How long a leader waits for a quorum when it tries to resume service after an outage.
@@ -263,8 +267,8 @@ pub const BALANCING_INTERVAL: Duration = Duration::from_secs(1);
 /// across three nodes takes 40 s, and clients rarely encounter a shard without a leader.
 pub const BALANCING_PAUSE: Duration = Duration::from_millis(200);
 
-/// Pause after a failed leadership transfer. Long enough for any election triggered by the transfer
-/// to finish.
+/// Pause after a failed leadership transfer. It is long enough for any election triggered by the
+/// transfer to finish.
 pub const BALANCING_BACKOFF: Duration = Duration::from_secs(10);
 
 /// Maximum number of entries by which a replica may lag and still be the target of a leadership
@@ -274,7 +278,7 @@ pub const BALANCING_LAG_MAX: u64 = APPEND_ENTRIES_MAX;
 /// How often a node reconciles its replicas with the placement map during a move.
 pub const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Reconciliation interval when nothing is moving. Checking 256 shards takes about 100 us.
+/// Reconciliation interval when no replica is being moved. Checking 256 shards takes about 100 us.
 pub const RECONCILE_IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// After a full reconciliation pass finds no work, this many passes check only the system group. If
@@ -283,20 +287,22 @@ pub const RECONCILE_IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// [`RECONCILE_IDLE_INTERVAL`] intervals.
 pub const RECONCILE_IDLE_PASSES: u32 = 10;
 
-/// Maximum shards that a leader copies concurrently. Each copy reads the shard's entire state.
+/// Maximum number of shards that a leader copies concurrently. Each copy reads the shard's entire
+/// state.
 pub const CONCURRENT_MOVES_MAX: usize = 4;
 
 /// Maximum lag, in entries, for a replica to count as caught up during a membership change.
 pub const CAUGHT_UP_LAG_MAX: u64 = 1000;
 
-/// Maximum voters in the system group. Five tolerate two failures, and more would only slow it
-/// down. The other nodes are learners.
+/// Maximum number of voters in the system group. Five voters tolerate two failures, and more would
+/// only slow the group down. The other nodes are learners.
 pub const SYSTEM_VOTERS_MAX: usize = 5;
 
-/// Timeout for a placement map update. Allows for an election with a lost message.
+/// Timeout for a placement map update. It allows time for an election in which a message is lost.
 pub const MAP_WAIT: Duration = Duration::from_secs(4);
 
-/// Polling interval while waiting for a new cluster. Longer than a commit takes.
+/// Polling interval while waiting for a new cluster to become ready. It is longer than a commit
+/// takes.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Timeout before a shard's first election is retried. All shards in a new cluster hold elections
@@ -324,8 +330,8 @@ pub const PARTS_POLL: Duration = Duration::from_millis(20);
 /// that it supports.
 pub const PEER_QUERY_WAIT: Duration = Duration::from_secs(2);
 
-/// Maximum addresses contacted per round to announce a new address: four for each of 16 members.
-/// The next round starts seconds later.
+/// Maximum number of addresses contacted per round to announce a new address: four for each of 16
+/// members. The next round starts seconds later.
 pub const ANNOUNCE_ADDRESSES_MAX: usize = 64;
 
 /// Timeout when probing for another process running as the same node.
@@ -335,7 +341,7 @@ pub const PROBE_WAIT: Duration = Duration::from_secs(2);
 /// contains the assignment.
 pub const HOST_WAIT: Duration = Duration::from_secs(2);
 
-/// Entries between snapshots. A batch counts as one entry.
+/// Number of log entries between snapshots. A batch counts as one entry.
 pub const SNAPSHOT_INTERVAL: u64 = 100_000;
 
 /// Number of entries kept in the log after a snapshot covers them, so that a node can catch up from
@@ -378,11 +384,13 @@ pub const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 /// to 1 s (`raft_config`), but the overhead of 256 idle shards stays low.
 pub const HEARTBEAT_SHARE: Duration = Duration::from_millis(2);
 
-/// Heartbeat intervals without contact after which a node is no longer considered the leader.
+/// Number of heartbeat intervals without contact after which a node is no longer considered the
+/// leader.
 pub const LEADER_SILENCE_MAX: u32 = 5;
 
-/// Maximum shards opened concurrently. Each uses a thread, and threads allocate from separate
-/// pools: opening 256 idle shards simultaneously used 10% more memory.
+/// Maximum number of shards opened concurrently. Each shard is opened on a thread, and threads
+/// allocate from separate memory pools: opening 256 idle shards simultaneously used 10% more
+/// memory.
 pub const CONCURRENT_OPENS_MAX: usize = 4;
 
 /// The time over which the rate of applied entries is measured.
@@ -409,15 +417,16 @@ pub const FETCH_RETRY: Duration = Duration::from_secs(1);
 /// replica tries all other nodes before it asks this node again.
 pub const SNAPSHOT_BOOST: Duration = Duration::from_secs(15);
 
-/// How long a superseded snapshot is kept for a replica to fetch its next chunk. Limited because
-/// the file uses disk space.
+/// How long a superseded snapshot is kept for a replica to fetch its next chunk. The time is
+/// limited because the file uses disk space.
 pub const OUTGOING_KEEP: Duration = Duration::from_secs(30);
 
-/// Maximum prefixes with a budget. A node matches each request's keys against all of them.
+/// Maximum number of prefixes with a budget. A node matches each request's keys against all of
+/// them.
 pub const BUDGETS_MAX: usize = 256;
 
-/// How long a request waits for its budget before the client must retry. Well below the client's
-/// attempt timeout.
+/// How long a request waits for its budget before the client must retry. This is well below the
+/// client's attempt timeout.
 pub const BUDGET_WAIT: Duration = Duration::from_secs(1);
 
 /// Token bucket capacity, expressed as the time that it takes to refill. Fuel and response bytes
@@ -425,8 +434,8 @@ pub const BUDGET_WAIT: Duration = Duration::from_secs(1);
 /// before the first one is charged.
 pub const BUDGET_BURST: Duration = Duration::from_millis(100);
 
-/// Minimum units per second for keep-alives and sessions. A client with a tiny budget must still be
-/// able to open sessions and renew a few leases.
+/// Minimum budget, in work units per second, for keep-alives and sessions. A client with a tiny
+/// budget must still be able to open sessions and renew a few leases.
 pub const UPKEEP_UNITS_MIN: u32 = 100;
 
 /// Maximum bytes of unsent large responses per tenant on a node.

@@ -119,7 +119,7 @@ async fn status_reports_a_clock_that_is_an_hour_off() {
     store.close().await;
 }
 
-/// If the marker remained, a restarted node would serve every client listed in its directory.
+/// If the marker file remained, a restarted node would serve every client listed in its directory.
 #[tokio::test(flavor = "multi_thread")]
 async fn first_access_list_removes_the_marker_file() {
     let directory = tempfile::tempdir().unwrap();
@@ -134,7 +134,8 @@ async fn first_access_list_removes_the_marker_file() {
     store.close().await;
 }
 
-/// Each operation passes its initial check before the other commits.
+/// Covers the race in which a join and an upgrade each pass their initial check before the other
+/// commits.
 #[tokio::test(flavor = "multi_thread")]
 async fn join_and_protocol_upgrade_are_serialized() {
     let directory = tempfile::tempdir().unwrap();

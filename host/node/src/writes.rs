@@ -25,7 +25,7 @@ use crate::peer::ComponentSource;
 use crate::replica::{Replica, ReplicaError};
 use crate::replication::{LocalNode, local_leader};
 
-/// Proposes a client's commands together and returns the result of each.
+/// Proposes a client's commands together and returns the result of each command.
 ///
 /// A write that was sent on its own (`may_wait` is true) waits for admission and for locks. A write
 /// that is part of a batch is deferred instead.
@@ -167,8 +167,8 @@ async fn check_upload(
     }
 }
 
-/// Proposes a heavy call. It counts as running until its outcome is known, even if the client
-/// disconnects.
+/// Proposes a heavy call. For admission control, the call counts as running until its outcome is
+/// known, even if the client disconnects.
 async fn propose_heavy(
     replica: &Arc<Replica>,
     entries: EntryBatch,

@@ -34,7 +34,7 @@ impl Admin<'_> {
         Ok((epoch, *list))
     }
 
-    /// Returns per-client usage for each node, or `Err` if it does not respond.
+    /// Returns per-client usage for each node, or `Err` for a node that does not respond.
     pub async fn usage(self) -> Vec<(PeerAddr, Result<Vec<ClientUsage>, Error>)> {
         self.send_to_all_nodes(request::Usage).await
     }
@@ -47,11 +47,12 @@ impl Admin<'_> {
     }
 
     /// Releases a principal's sessions, read views, schedules and unfinished uploads, shard by
-    /// shard. With `leases`, also revokes its leases and TTLs, which deletes their keys. Requires
-    /// the `admin` permission.
+    /// shard. If `leases` is true, also revokes the principal's leases and TTLs, which deletes
+    /// their keys. Requires the `admin` permission.
     ///
     /// # Errors
-    /// `OutcomeUnknown` if some shards may have been updated; repeat the request to finish.
+    /// `OutcomeUnknown` if some shards may have been updated; repeat the request to update the
+    /// remaining shards.
     pub async fn release(self, owner: Owner, leases: bool) -> Result<(), Error> {
         let command = Command::Release { owner, leases };
         self.client
@@ -76,7 +77,8 @@ impl Admin<'_> {
             .map(drop)
     }
 
-    /// Returns prefix budgets and their usage for each node, or `Err` if it does not respond.
+    /// Returns prefix budgets and their usage for each node, or `Err` for a node that does not
+    /// respond.
     pub async fn budgets(self) -> Vec<(PeerAddr, Result<Vec<BudgetUsage>, Error>)> {
         self.send_to_all_nodes(request::Budgets).await
     }
@@ -87,7 +89,8 @@ impl Admin<'_> {
         self.client.link().send_to_any(Duration::ZERO, request::Audit { kind, after }).await
     }
 
-    /// Registers a publisher's signature, so that aliases that require one accept the component.
+    /// Registers a publisher's signature for a component, so that the component can be assigned to
+    /// an alias that requires a signature.
     pub async fn add_signature(self, name: &str, signature: Signature) -> Result<(), Error> {
         let request =
             request::AddSignature { name: to_name(name)?, signature: Box::new(signature) };

@@ -19,7 +19,8 @@ use crate::handles::Admin;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Admin<'_> {
-    /// Adds the node at `address` and returns its id. Under-replicated shards get a replica on it.
+    /// Adds the node at `address` and returns its id. Under-replicated shards get a replica on the
+    /// new node.
     pub async fn add_node(self, address: &PeerAddr) -> Result<NodeId, Error> {
         Ok(self.send_join(address, None).await?.0)
     }
@@ -84,8 +85,8 @@ impl Admin<'_> {
         self.place(PlacementChange::Move { shard, from, to }).await.map(|_| ())
     }
 
-    /// Balances replica counts across nodes. Skips shards with a move in progress; call again once
-    /// it completes.
+    /// Balances replica counts across nodes. Skips shards with a move in progress; call this method
+    /// again after those moves complete.
     pub async fn rebalance(self) -> Result<(), Error> {
         self.place(PlacementChange::Rebalance).await.map(|_| ())
     }

@@ -1,4 +1,5 @@
-//! Profiles: the execution settings for functions. Like code and input, they affect outcomes.
+//! Profiles: the execution settings for functions. A call's outcome depends on the profile as well
+//! as on the code and its input.
 
 use aspen_core::ids::{NodeId, ProfileId, ShardId};
 use aspen_protocol::{NodeStatus, request};
@@ -58,7 +59,7 @@ impl Admin<'_> {
     ///
     /// # Errors
     /// `FailedPrecondition` if a replica does not support the profile. `OutcomeUnknown` if some
-    /// shards may have been updated; repeat the request to finish.
+    /// shards may have been updated; repeat the request to update the remaining shards.
     pub async fn switch_profile(self, profile: ProfileId) -> Result<(), Error> {
         let switched = self.client.update_all_shards(|shard| async move {
             self.client

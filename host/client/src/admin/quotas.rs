@@ -1,6 +1,7 @@
 //! Quotas: limits on the keys and bytes stored under a prefix.
 //!
-//! Changes are applied shard by shard. After an error, repeat the request to finish.
+//! Changes are applied shard by shard. After an error, repeat the request to update the remaining
+//! shards.
 
 use std::collections::BTreeMap;
 
@@ -20,9 +21,11 @@ pub struct QuotaUsage {
     pub limit: QuotaLimit,
     /// The sum over all shards, each sampled at a different time.
     pub used: Amount,
-    /// The fullest shard's usage as a percentage of its share. That shard rejects writes first.
+    /// The highest percentage that any shard has used of its share of the quota. The fullest shard
+    /// is the first to reject writes.
     pub fullest_percent: u64,
-    /// False while preexisting keys are being counted. Usage is underreported until then.
+    /// False while preexisting keys are being counted. Usage is underreported until the count
+    /// finishes.
     pub is_counted: bool,
     /// False if an interrupted change left some shards with a different limit, or none.
     pub is_everywhere: bool,
@@ -35,7 +38,8 @@ impl Admin<'_> {
     /// A prefix without a complete tag spans all shards, which share the limit equally.
     ///
     /// # Errors
-    /// `OutcomeUnknown` if some shards may have been updated; repeat the request to finish.
+    /// `OutcomeUnknown` if some shards may have been updated; repeat the request to update the
+    /// remaining shards.
     pub async fn set_quota(self, prefix: &Pattern, limit: Option<QuotaLimit>) -> Result<(), Error> {
         let command = Command::SetQuota { prefix: prefix.to_prefix(), limit };
         for (done, shard) in self.client.shards_of(&prefix.prefix_range()).into_iter().enumerate() {
@@ -45,8 +49,8 @@ impl Admin<'_> {
         Ok(())
     }
 
-    /// Returns quotas in prefix order. Observers see all of them; other clients see those on keys
-    /// that they can read or write.
+    /// Returns quotas in prefix order. Observers see all quotas; other clients see only the quotas
+    /// on keys that they can read or write.
     pub async fn quotas(self) -> Result<Vec<QuotaUsage>, Error> {
         let requests = self.client.read_all_shards(|shard| async move {
             let quotas = self.client.send(shard, request::Quotas { shard }).await?;

@@ -13,7 +13,8 @@ impl Admin<'_> {
     /// discarded immediately. After an error, repeat the request to update the remaining shards.
     ///
     /// # Errors
-    /// `OutcomeUnknown` if some shards may have been updated; repeat the request to finish.
+    /// `OutcomeUnknown` if some shards may have been updated; repeat the request to update the
+    /// remaining shards.
     pub async fn set_retention(self, retention: Retention) -> Result<(), Error> {
         let command = Command::Retain(retention);
         self.client

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use crate::error::Error;
 use crate::handles::Admin;
 
-/// Initial polling interval; doubles up to [`PAUSE_MAX`].
+/// Initial polling interval. It doubles up to [`PAUSE_MAX`].
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 /// See [`PAUSE_MIN`].
 const PAUSE_MAX: Duration = Duration::from_millis(200);
@@ -30,7 +30,7 @@ pub struct ShardVerification {
     pub shard: ShardId,
     /// The entry at which the states were hashed.
     pub index: LogIndex,
-    /// One per replica, by node.
+    /// The result for each replica, identified by its node.
     pub replicas: Vec<ReplicaVerification>,
 }
 
@@ -39,9 +39,9 @@ pub struct ShardVerification {
 pub struct ReplicaVerification {
     /// The node that has the replica.
     pub node: NodeId,
-    /// Its address, `hex@host:port`.
+    /// The node's address, in the form `hex@host:port`.
     pub address: String,
-    /// The hash of its whole state.
+    /// The hash of the replica's entire state, or the reason that no hash is available.
     pub found: Result<StateHash, VerificationError>,
 }
 
@@ -57,7 +57,7 @@ pub enum VerificationError {
     /// The replica applied no entries within the client's timeout.
     #[snafu(display("replica is lagging; its last applied entry is {}", applied.get()))]
     Lags {
-        /// The last entry that it has applied.
+        /// The last entry that the replica has applied.
         applied: LogIndex,
     },
     /// The replica read no keys within the timeout, because its node is busy verifying other
@@ -83,15 +83,15 @@ pub enum VerificationError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerifyProgress {
     pub shard: ShardId,
-    /// Keys read.
+    /// Number of keys read so far.
     pub keys: u64,
     /// Total number of keys, where known.
     pub of: u64,
 }
 
 impl ShardVerification {
-    /// Returns the hash shared by a majority of replicas. Replicas without a hash count toward the
-    /// total number of replicas.
+    /// Returns the hash shared by a majority of replicas. The majority is calculated over all
+    /// replicas, including those that reported no hash.
     pub fn majority(&self) -> Option<&StateHash> {
         let hashes = || self.replicas.iter().filter_map(|replica| replica.found.as_ref().ok());
         let count = |hash: &StateHash| hashes().filter(|other| *other == hash).count();
@@ -159,7 +159,8 @@ impl Admin<'_> {
         Ok(ShardVerification { shard, index, replicas: join_all(requests).await })
     }
 
-    /// Polls a replica until it has the hash. Retries once if the node does not respond.
+    /// Polls a replica until it has computed its state hash. Retries once if the node does not
+    /// respond.
     async fn verified(
         self,
         shard: ShardId,

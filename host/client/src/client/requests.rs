@@ -21,7 +21,7 @@ use crate::link::reply_to;
 use crate::session::Session;
 
 /// How long a node may take to respond to an upload. The leader compiles for up to 20 s, then waits
-/// that long plus 3 s for the other replicas. An earlier retry would restart the work.
+/// that long plus 3 s for the other replicas. Retrying any sooner would restart the compilation.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Timeout for an upload larger than 2 MiB. It allows six minutes for the leader to compile and
@@ -116,8 +116,8 @@ impl Client {
         Ok(self.propose_within(shard, Duration::ZERO, request).await?.0)
     }
 
-    /// Like [`Self::propose_as`], but allows the node `min_timeout` to respond. Also returns the
-    /// request id.
+    /// Like [`Self::propose_as`], but gives the node at least `min_timeout` to respond. Also
+    /// returns the request id.
     pub(crate) async fn propose_within<R: TypedRequest<Reply = Bytes>>(
         &self,
         shard: ShardId,

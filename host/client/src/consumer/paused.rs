@@ -27,9 +27,9 @@ use crate::watch::{WatchFrom, WatchOptions};
 pub struct PausedConsumer {
     pub name: String,
     cursor: Item,
-    /// The position in the old cluster.
+    /// The consumer's position in the old cluster's change log.
     position: WatchToken,
-    /// The oldest position in this cluster.
+    /// The oldest position in this cluster's change log.
     start: WatchToken,
 }
 
@@ -75,7 +75,7 @@ impl Admin<'_> {
 
 impl PausedConsumer {
     /// Calls `found`, in key order, for each key whose last write will never be delivered. After a
-    /// restore to a different shard count, that is every restored key in the range.
+    /// restore to a different shard count, this applies to every restored key in the range.
     pub async fn missed(&self, client: &Client, mut found: impl FnMut(Key)) -> Result<(), Error> {
         let open = |token: &WatchToken| token.clone().open(token.cluster()).map_err(Error::from);
         let ((range, reported), (_, start)) = (open(&self.position)?, open(&self.start)?);

@@ -21,7 +21,8 @@ macro_rules! kinds {
             /// All kinds.
             pub const ALL: &[ErrorKind] = &[$(Self::$kind),+];
 
-            /// Returns the name, which is also the exception class in Python and JavaScript.
+            /// Returns the name of this kind, which is also the name of the exception class in
+            /// Python and JavaScript.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$kind => stringify!($kind),)+

@@ -1,6 +1,7 @@
 //! Lists, describes, updates and removes aliases and their components.
 //!
-//! Changes are applied shard by shard. After a partial failure, repeat the request to finish.
+//! Changes are applied shard by shard. After a partial failure, repeat the request to update the
+//! remaining shards.
 
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::Manifest;
@@ -18,7 +19,7 @@ impl Functions<'_> {
     ///
     /// # Errors
     /// `NotFound` if the component has not been uploaded. `OutcomeUnknown` if some shards may have
-    /// been updated; repeat the request to finish.
+    /// been updated; repeat the request to update the remaining shards.
     pub async fn set_alias(self, name: &str, component: ComponentHash) -> Result<(), Error> {
         self.update_alias(&Command::Point { name: to_name(name)?, component, source: None }).await
     }
@@ -27,7 +28,8 @@ impl Functions<'_> {
     /// references. Returns false if the alias does not exist.
     ///
     /// # Errors
-    /// `OutcomeUnknown` if some shards may have been updated; repeat the request to finish.
+    /// `OutcomeUnknown` if some shards may have been updated; repeat the request to update the
+    /// remaining shards.
     pub async fn remove_alias(self, name: &str) -> Result<bool, Error> {
         let remove = &Command::RemoveName { name: to_name(name)? };
         let existed = self.client.update_all_shards(|shard| async move {
@@ -39,13 +41,13 @@ impl Functions<'_> {
         Ok(existed.await?.contains(&true))
     }
 
-    /// Routes a percentage (1 to 100) of an alias's key tags to another uploaded component, on
-    /// every shard. `None` removes the canary, as do [`Self::set_alias`] and [`Self::upload`].
-    /// Calls with the same key tag always run the same component.
+    /// Routes the calls for a percentage (1 to 100) of an alias's key tags to another uploaded
+    /// component, on every shard. `None` removes the canary, as do [`Self::set_alias`] and
+    /// [`Self::upload`]. Calls with the same key tag always run the same component.
     ///
     /// # Errors
     /// `NotFound` if the component has not been uploaded. `OutcomeUnknown` if some shards may have
-    /// been updated; repeat the request to finish.
+    /// been updated; repeat the request to update the remaining shards.
     pub async fn canary(self, name: &str, share: Option<(ComponentHash, u8)>) -> Result<(), Error> {
         self.update_alias(&Command::Canary { name: to_name(name)?, canary: share, source: None })
             .await

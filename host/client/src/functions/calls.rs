@@ -26,9 +26,9 @@ pub struct CallReply {
     pub value: Option<Val>,
     /// The shard's revision after the call.
     pub revision: Revision,
-    /// Fuel used.
+    /// Amount of fuel that the call used.
     pub fuel: Fuel,
-    /// Keys written.
+    /// Number of keys that the call wrote.
     pub writes: u32,
 }
 
@@ -39,14 +39,15 @@ pub struct QueryReply {
     pub value: Option<Val>,
     /// The shard's revision that the function saw.
     pub revision: Revision,
-    /// Fuel used.
+    /// Amount of fuel that the query used.
     pub fuel: Fuel,
 }
 
 /// The result that a call would have had.
 #[derive(Debug)]
 pub struct DryRunReply {
-    /// The reply. Its revision is the one that the writes would have had.
+    /// The reply that the call would have returned, including the revision at which it would have
+    /// committed.
     pub reply: Result<CallReply, Error>,
     /// The keys that the function read, its writes, and its log lines.
     pub effects: DryRun,
@@ -70,7 +71,7 @@ impl Client {
         self.call_if(component, function, key, args, vec![]).await
     }
 
-    /// Calls a function if every one of `reads` still holds.
+    /// Calls a function only if all of the earlier `reads` are still valid.
     ///
     /// # Errors
     /// `Conflict` if a read is no longer valid. Otherwise the same as [`Self::call`].
@@ -91,12 +92,13 @@ impl Client {
         self.propose_call(shard, write).await
     }
 
-    /// Calls a function that may access keys on any shard. The shard that owns `key` coordinates.
+    /// Calls a function that may access keys on any shard. The shard that owns `key` is the
+    /// transaction's coordinator.
     ///
     /// The function runs outside the log against the current state and commits as a cross-shard
-    /// transaction, retrying if its reads change. Like any call, it is applied atomically and
-    /// exactly once, but it is slower and may fail under contention. A scan reads all shards, up to
-    /// 16, unless a complete `{tag}` limits it to one.
+    /// transaction, retrying if the data that it read has changed. Like any call, it is applied
+    /// atomically and exactly once, but it is slower and may fail under contention. A scan reads
+    /// all shards, up to 16, unless a complete `{tag}` limits it to one.
     ///
     /// # Errors
     /// The same as [`Self::call`].
@@ -133,8 +135,8 @@ impl Client {
     /// old data.
     ///
     /// # Errors
-    /// The same as [`Self::call`], except `OutcomeUnknown`. `InvalidArgument` if the function
-    /// writes. `Compacted` if the requested history is no longer retained.
+    /// The same as [`Self::call`], except that `OutcomeUnknown` cannot occur. `InvalidArgument` if
+    /// the function writes. `Compacted` if the requested history is no longer retained.
     pub async fn query(
         &self,
         component: &str,
@@ -150,7 +152,8 @@ impl Client {
     /// Returns the result and effects that a call would have, without applying them.
     ///
     /// # Errors
-    /// `NotFound` if the function does not exist. The function's own failure is part of the reply.
+    /// `NotFound` if the function does not exist. If the function runs and fails, the failure is
+    /// reported in the reply instead.
     pub async fn dry_run(
         &self,
         component: &str,
@@ -189,7 +192,8 @@ impl Client {
 impl Functions<'_> {
     /// Replays a past call without side effects, once with its original component and once with
     /// another. Both see the same prior state, caller, timestamp and random seed. The call is
-    /// identified by the revision it created, a [`Cause::CallWithArguments`] in the change log.
+    /// identified by the revision it created, which must be recorded as a
+    /// [`Cause::CallWithArguments`] in the change log.
     ///
     /// [`Cause::CallWithArguments`]: aspen_core::change::Cause::CallWithArguments
     ///

@@ -33,8 +33,9 @@ impl Functions<'_> {
         }
     }
 
-    /// Returns the calls that logged or faulted since `position`, in entry time order, and advances
-    /// the position. `component` filters by the alias used in the call, or by `sha256:` and a hash.
+    /// Returns the calls that wrote log lines or faulted since `position`, in entry time order, and
+    /// advances the position. `component` filters by the alias used in the call, or by `sha256:`
+    /// and a hash.
     pub async fn logs(
         self,
         component: Option<&str>,

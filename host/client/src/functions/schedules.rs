@@ -99,7 +99,7 @@ impl Functions<'_> {
         Ok(paused.into_iter().map(|(name, _)| name).collect())
     }
 
-    /// Returns all schedules, sorted by name. Linearizable per shard.
+    /// Returns all schedules, sorted by name. The read of each shard is linearizable.
     pub async fn schedules(self) -> Result<Vec<(Name, Schedule)>, Error> {
         let of_shard = async |shard| self.client.send(shard, request::Schedules { shard }).await;
         let found = self.client.read_all_shards(of_shard).await?;

@@ -15,13 +15,13 @@ use crate::arguments::to_name;
 use crate::error::Error;
 use crate::handles::Functions;
 
-/// Maximum number of restarts if a shard's parts expire before the upload completes.
+/// Maximum number of times to restart an upload whose parts expired on a shard before it completed.
 const RESTARTS_MAX: u32 = 2;
 
 /// The progress of an upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UploadProgress {
-    /// Bytes delivered, summed over all shards.
+    /// Number of bytes delivered, summed over all shards.
     pub sent: u64,
     /// Total bytes to send: the component size times the shard count.
     pub total: u64,
@@ -32,7 +32,7 @@ impl Functions<'_> {
     ///
     /// # Errors
     /// `InvalidArgument` if the component is invalid or too large. `OutcomeUnknown` if some shards
-    /// may have been updated; repeat the request to finish.
+    /// may have been updated; repeat the request to update the remaining shards.
     pub async fn upload(
         self,
         name: &str,
@@ -45,7 +45,7 @@ impl Functions<'_> {
     ///
     /// # Errors
     /// `InvalidArgument` if the component is invalid or too large. `OutcomeUnknown` if some shards
-    /// may have been updated; repeat the request to finish.
+    /// may have been updated; repeat the request to update the remaining shards.
     pub async fn upload_with(
         self,
         name: &str,

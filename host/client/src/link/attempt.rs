@@ -31,7 +31,7 @@ impl Link {
     }
 
     /// Sends a batch of `count` requests once. Returns a response for each, or a failure that
-    /// applies to all of them. Abandons a leader that has been replaced.
+    /// applies to all of them. Stops waiting if the node is replaced as leader.
     pub(super) async fn round_trip(
         &self,
         target: Target,

@@ -47,7 +47,7 @@ pub(super) type Reply = Result<Response, Box<SentAttempt>>;
 #[derive(Default)]
 struct Batch {
     encoded: Vec<u8>,
-    /// The caller of each request, and the request's position in `encoded`.
+    /// For each request, the channel to its caller and its byte range in `encoded`.
     callers: Vec<(oneshot::Sender<Reply>, Range<usize>)>,
     weight: usize,
 }

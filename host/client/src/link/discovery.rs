@@ -14,7 +14,7 @@ use super::routing::Target;
 use super::{Attempt, Link, PAUSE_MAX, PAUSE_MIN};
 use crate::error::{Error, ErrorKind};
 
-/// Delay before also trying the next node; longer than a healthy nearby node's response time.
+/// Delay before also trying the next node. It is longer than a healthy nearby node's response time.
 const HEDGE_DELAY: Duration = Duration::from_millis(100);
 
 impl Link {

@@ -24,7 +24,8 @@ use tokio::time::{Instant, sleep};
 
 use super::Link;
 
-/// Time without packets before a leader is suspected; less than the shortest election.
+/// How long a leader must send no packets before the client suspects that it has failed. This is
+/// less than the duration of the shortest election.
 const SILENT_AFTER: Duration = Duration::from_millis(500);
 const _: () = assert!(KEEP_ALIVE_INTERVAL.as_millis() < SILENT_AFTER.as_millis());
 /// Number of round trips added to [`SILENT_AFTER`], because packets from a distant or overloaded
@@ -36,7 +37,8 @@ const SILENT_ROUND_TRIPS: u32 = 8;
 /// [`POLL_INTERVAL_MAX`].
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
-/// Delay before a request starts checking for packets. Nearly all requests complete sooner.
+/// How long a request waits before it starts checking that packets are still arriving from the
+/// leader. Nearly all requests complete sooner.
 const POLL_DELAY: Duration = Duration::from_millis(250);
 /// Timeout for a leader lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
@@ -121,7 +123,8 @@ mod tests {
     const ELECTED_AFTER: Duration = Duration::from_millis(800);
     const ANSWERS_AFTER: Duration = Duration::from_secs(3);
 
-    /// Two nodes: the first is a slow or dead leader, and the second takes over after a while.
+    /// A test cluster of two nodes. The first is a slow or dead leader, and the second takes over
+    /// after a delay.
     struct TwoNodes {
         nodes: [PeerAddr; 2],
         started: Instant,
@@ -184,7 +187,7 @@ mod tests {
     }
 
     /// Sends a request to the first node. Returns the elapsed time, the number of times the second
-    /// node was polled, and `repeated`.
+    /// node was polled, and the response's `repeated` flag.
     async fn send(is_first_dead: bool, round_trip: Duration) -> (Duration, usize, bool) {
         let (link, transport) = link(is_first_dead, round_trip, Duration::from_secs(5));
         let delivery =

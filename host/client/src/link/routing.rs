@@ -48,12 +48,13 @@ impl Target {
 
 /// The routing table. Invariant: `nodes` is never empty.
 pub struct RoutingTable {
-    /// The epoch of the map that `nodes` and `replicas` came from; 0 before the first map.
+    /// The epoch of the map that `nodes` and `replicas` came from, or 0 if no map has been fetched
+    /// yet.
     epoch: u64,
     /// The epoch of a map that is known to exist but has not been fetched yet.
     announced: u64,
     nodes: Vec<PeerAddr>,
-    /// Each shard's replicas at that epoch; empty before the first map.
+    /// Each shard's replicas as of `epoch`. Empty until the first placement map is fetched.
     replicas: BTreeMap<ShardId, Vec<PeerAddr>>,
     leaders: BTreeMap<ShardId, PeerAddr>,
     /// The last time each node failed to respond.
@@ -89,7 +90,8 @@ impl RoutingTable {
         self.leaders.get(&shard).is_some_and(|leader| leader != node)
     }
 
-    /// Returns the shard's replicas other than `node`. Before the first map, considers all nodes.
+    /// Returns the shard's replicas other than `node`. Until the first placement map is fetched,
+    /// every node is treated as a replica.
     pub fn other_replicas(&self, shard: ShardId, node: &PeerAddr) -> Vec<PeerAddr> {
         let replicas = self.replicas.get(&shard).unwrap_or(&self.nodes);
         replicas.iter().filter(|replica| *replica != node).copied().collect()
@@ -100,12 +102,12 @@ impl RoutingTable {
         self.leaders.extend(shards.iter().map(|shard| (*shard, *node)));
     }
 
-    /// Records that this epoch exists, which makes older maps stale.
+    /// Records that the placement map has reached `epoch`, so that older maps are treated as stale.
     pub fn announce(&mut self, epoch: u64) {
         self.announced = self.announced.max(epoch);
     }
 
-    /// Returns the newest known epoch.
+    /// Returns the newest known epoch of the placement map.
     pub fn known_epoch(&self) -> u64 {
         self.epoch.max(self.announced)
     }
@@ -126,8 +128,9 @@ impl RoutingTable {
     }
 
     /// Returns the next node for a request that any replica can serve, and adds it to `tried`.
-    /// Every node is tried before any is retried, with recently failed nodes last. The shared
-    /// rotation is not enough, because concurrent requests also advance it.
+    /// Every node is tried before any is retried, with recently failed nodes last. Each request
+    /// needs its own `tried` list, because concurrent requests also advance the table's round-robin
+    /// position.
     pub fn next_untried(&self, target: Target, tried: &mut Vec<PeerAddr>) -> PeerAddr {
         let replicas = target.shard().and_then(|shard| self.replicas.get(&shard));
         let nodes = replicas.filter(|replicas| !replicas.is_empty()).unwrap_or(&self.nodes);
@@ -152,7 +155,7 @@ impl RoutingTable {
         nodes
     }
 
-    /// Keeps using a node that responded.
+    /// Makes a node that responded the current node, so that later requests are sent to it.
     pub fn prefer(&mut self, node: &PeerAddr) {
         self.current = self.present(*node);
     }

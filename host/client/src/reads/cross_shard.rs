@@ -23,8 +23,8 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::reads::Records;
 
-/// Number of lock-free attempts. Two reads take about 2 ms, so at 300 writes per second half of the
-/// attempts succeed.
+/// Number of times to try reading without locks before falling back to a transaction. Two reads
+/// take about 2 ms, so at 300 writes per second half of the attempts succeed.
 const OPTIMISTIC_ATTEMPTS: u32 = 4;
 
 /// The records of keys; `None` for an absent key.
@@ -46,7 +46,8 @@ impl Client {
         self.read_locked(keys).await
     }
 
-    /// Reads every part, then validates the reads; `None` if a key was written in between.
+    /// Reads the keys on each shard, then validates the reads. Returns `None` if a key was written
+    /// between the two steps.
     async fn read_unchanged(
         &self,
         parts: &BTreeMap<ShardId, Vec<Key>>,

@@ -54,7 +54,7 @@ impl Drop for Fetch {
 
 impl PageSize {
     /// Returns the page size for this shard count. A single-page scan without prefetching requests
-    /// a roughly equal share from each shard.
+    /// a roughly equal share of the entries from each shard.
     pub fn new(shards: usize, wanted: usize, reads_ahead: bool) -> PageSize {
         let shards = shards.max(1);
         let bytes = SCAN_PAGE_BYTES.min(SCAN_BUFFER_BYTES / (2 * shards));

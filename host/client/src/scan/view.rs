@@ -91,7 +91,8 @@ impl OpenView {
         Ok(opened)
     }
 
-    /// Returns the holder of `shard`, one of the shards that the view was opened for.
+    /// Returns the node that holds the view of `shard`, which must be one of the shards that the
+    /// view was opened for.
     pub fn holder(&self, shard: ShardId) -> Holder {
         self.holders[&shard]
     }

@@ -43,7 +43,8 @@ impl Transaction {
     /// Returns the value of a key as the transaction sees it.
     ///
     /// # Errors
-    /// `Conflict` if an earlier read is no longer valid. Propagate it to trigger a retry.
+    /// `Conflict` if an earlier read is no longer valid. Return this error from the closure to
+    /// retry the transaction.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>, Error> {
         let key = to_key(key)?;
         let (shard, reads, ranges) = {
@@ -77,7 +78,8 @@ impl Transaction {
     /// [`TXN_SHARDS_MAX`], participate in the commit.
     ///
     /// # Errors
-    /// `Conflict` if an earlier read is no longer valid. Propagate it to trigger a retry.
+    /// `Conflict` if an earlier read is no longer valid. Return this error from the closure to
+    /// retry the transaction.
     pub async fn scan(
         &self,
         range: impl Into<KeyRange>,

@@ -1,7 +1,7 @@
-//! The transaction builder: expectations, writes, commit.
+//! The transaction builder, which collects expectations and writes and then commits them.
 //!
-//! Guarantees exactly one commit, or a conflict that lists every failed expectation. Out of scope:
-//! retrying conflicts (`closure.rs`).
+//! Guarantees that the transaction commits exactly once, or fails with a conflict that lists every
+//! failed expectation. Out of scope: retrying conflicts (`closure.rs`).
 
 use aspen_core::ids::Revision;
 use aspen_core::key::KeyRange;

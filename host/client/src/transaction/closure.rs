@@ -1,7 +1,7 @@
 //! Transaction closures, which are retried until they commit without a conflict.
 //!
-//! Guarantees a single commit, and backs off with jitter so that clients contending for a key make
-//! progress. Out of scope: individual attempts (`attempt.rs`).
+//! Guarantees that only one attempt commits. Retries back off with jitter so that clients
+//! contending for a key make progress. Out of scope: individual attempts (`attempt.rs`).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,11 +16,12 @@ use crate::error::{Error, ErrorKind};
 use crate::transaction::attempt::Transaction;
 use crate::transaction::read_write_set::CurrentRecords;
 
-/// Maximum attempts. With 64 clients on one key and jitter, the worst case is about 30.
+/// Maximum number of attempts per transaction. With 64 clients contending for one key and jittered
+/// backoff, the worst case is about 30 attempts.
 const ATTEMPTS_MAX: u32 = 200;
 
-/// Initial backoff limit; doubles with each attempt, up to [`PAUSE_MAX`]. The client waits a random
-/// fraction of it ("full jitter": Brooker, "Exponential Backoff and Jitter", 2015).
+/// Initial backoff limit. It doubles with each attempt, up to [`PAUSE_MAX`]. The client waits a
+/// random fraction of it ("full jitter": Brooker, "Exponential Backoff and Jitter", 2015).
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// See [`PAUSE_MIN`].
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -106,8 +107,9 @@ impl Attempts {
         Ok(Transaction::new(self.client.clone(), std::mem::take(&mut self.known)))
     }
 
-    /// Finishes an attempt with the result of its work. `None` means that its reads were
-    /// invalidated and the caller should retry, regardless of that result.
+    /// Finishes an attempt, given the result of the application's code. Returns `None` if the
+    /// attempt's reads were invalidated, in which case the caller should retry regardless of that
+    /// result.
     pub async fn end<T>(
         &mut self,
         transaction: &Transaction,

@@ -26,7 +26,7 @@ pub struct RangeRead {
 }
 
 impl RangeReads {
-    /// Returns a shard's ranges, to be validated by the next request to it.
+    /// Returns the ranges read on a shard, which the next request to that shard must validate.
     pub fn on(&self, shard: ShardId) -> Vec<RangeRead> {
         self.0.iter().filter(|read| read.shard == shard).cloned().collect()
     }
@@ -38,7 +38,7 @@ impl RangeReads {
         }
     }
 
-    /// Adds a range, merging it with those validated at the same revision.
+    /// Adds a range, merging it with the ranges that were validated at the same revision.
     pub fn add(&mut self, read: RangeRead) {
         if read.range.is_empty() {
             return;

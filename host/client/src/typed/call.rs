@@ -32,8 +32,8 @@ impl Component {
         Self { client, name: name.into() }
     }
 
-    /// Starts a call to a function that returns `result<T, E>`. For a plain `T`, `E` is
-    /// [`Infallible`].
+    /// Starts a call to a function that returns `result<T, E>`. If the function returns a plain
+    /// `T`, `E` is [`Infallible`].
     pub fn call<T, E>(&self, function: &'static str) -> Call<T, E> {
         Call { component: self.clone(), function, args: vec![], returns: PhantomData }
     }
@@ -73,7 +73,8 @@ impl<T, E> Call<T, E> {
     }
 }
 
-/// A call that is ready to run. Awaiting it runs it exactly once, even if replies are lost.
+/// A call that is ready to run. When awaited, the call is executed exactly once, even if replies
+/// are lost.
 #[derive(Debug)]
 #[must_use = "a call needs an await to run"]
 pub struct KeyedCall<T, E = Infallible> {
@@ -88,23 +89,25 @@ pub struct TypedReply<T> {
     pub value: T,
     /// The shard's revision after the call, or the revision that a query read.
     pub revision: Revision,
-    /// Fuel used.
+    /// Amount of fuel that the call used.
     pub fuel: Fuel,
-    /// Keys written.
+    /// Number of keys that the call wrote.
     pub writes: u32,
 }
 
 /// The result that a call would have had.
 #[derive(Debug)]
 pub struct TypedDryRun<T, E: Debug + 'static> {
-    /// The reply. Its revision is the one that the writes would have had.
+    /// The reply that the call would have returned, including the revision at which it would have
+    /// committed.
     pub reply: Result<TypedReply<T>, TypedCallError<E>>,
     /// The keys that the function read, its writes, and its log lines.
     pub effects: DryRun,
 }
 
 impl<T: FromPayload, E: FromPayload + Debug + 'static> KeyedCall<T, E> {
-    /// Runs the call; returns the result with revision, fuel and writes.
+    /// Runs the call and returns its result, together with the revision, the fuel used and the
+    /// number of keys written.
     pub async fn reply(self) -> Result<TypedReply<T>, TypedCallError<E>> {
         let Call { component, function, args, .. } = &self.call;
         let done = component.client.call(&component.name, function, &self.key, args).await;

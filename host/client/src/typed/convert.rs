@@ -3,7 +3,7 @@
 //! Each WIT type maps to one Rust type, the same as for [`IntoVal`](aspen_core::val::IntoVal).
 //! Named WIT types get both conversions from [`crate::wit!`]. Guarantees that
 //! `from_val(into_val(x))` is `x`, bit for bit for floats, and that a type error yields a
-//! [`Mismatch`] with its path.
+//! [`Mismatch`] that gives the path to the offending value.
 
 use std::convert::Infallible;
 
@@ -29,7 +29,7 @@ impl Mismatch {
         Self::other(expected, kind(found))
     }
 
-    /// Creates a mismatch for a missing or extra part.
+    /// Creates a mismatch for a missing or extra part of a value.
     pub(super) fn other(expected: impl Into<String>, found: impl Into<String>) -> Self {
         let (expected, found) = (expected.into(), found.into());
         Self { place: "".into(), expected: expected.into(), found: found.into() }
@@ -90,8 +90,8 @@ pub trait FromVal: Sized {
     }
 }
 
-/// A function result: a value, or `()` for none. [`Infallible`] is the error type of a function
-/// that returns no errors.
+/// A function result: a value, or `()` if the function returns nothing. [`Infallible`] is the error
+/// type of a function that returns no errors.
 pub trait FromPayload: Sized {
     /// Converts from the wire value, if any.
     fn from_payload(payload: Option<Val>) -> Result<Self, Mismatch>;
@@ -188,7 +188,7 @@ impl<T: FromPayload, E: FromPayload> FromVal for Result<T, E> {
     }
 }
 
-/// Tuples, up to the length that Rust's standard traits support.
+/// Implements conversions for tuples, up to the length that Rust's standard traits support.
 macro_rules! tuples {
     ($(($($part:ident $at:tt),+))*) => { $(
         impl<$($part: FromVal),+> FromVal for ($($part,)+) {

@@ -25,7 +25,7 @@ use crate::error::Error;
 use crate::watch::source::request;
 use crate::watch::{Watch, WatchFrom, WatchOptions};
 
-/// The interval between batches. Commits within it are delivered together.
+/// The interval between batches. Commits within one interval are delivered together.
 const BATCH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// All changes between two timestamps.
@@ -37,7 +37,7 @@ pub struct ChangeBatch {
     pub sets: Vec<ChangeSet>,
 }
 
-/// A watch that delivers consistent batches. Dropping it closes it.
+/// A watch that delivers consistent batches. The watch is closed when it is dropped.
 #[derive(Debug)]
 pub struct OrderedWatch {
     client: Client,
@@ -51,7 +51,7 @@ pub struct OrderedWatch {
     positions: Vec<(ShardId, ChangesFrom)>,
     /// Buffered change sets that are newer than the last batch.
     later: Vec<ChangeSet>,
-    /// Signals that something changed.
+    /// A watch that is used only to detect that new changes are available.
     changes: Watch,
 }
 
@@ -87,8 +87,8 @@ impl Client {
 }
 
 impl OrderedWatch {
-    /// Waits for the next non-empty batch. Can be retried after an error without losing its
-    /// position. Only `Compacted` is permanent.
+    /// Waits for the next non-empty batch. The call can be retried after an error without losing
+    /// the current position. Only `Compacted` is permanent.
     pub async fn recv(&mut self) -> Result<ChangeBatch, Error> {
         loop {
             let Some(waiting) = self.waiting.filter(|waiting| *waiting > self.time) else {

@@ -21,7 +21,8 @@ use crate::error::Error;
 use crate::options::SCAN_BUFFER_BYTES;
 use crate::watch::WatchOptions;
 
-/// Maximum replica staleness. The watch abandons a partitioned replica after this time.
+/// Maximum staleness of the replica that serves a watch, in milliseconds. After this time, the
+/// watch stops using a partitioned replica.
 const STALE_MS_MAX: u64 = 3_000;
 
 /// The long-poll duration, as a multiple of the attempt timeout. A dead node is detected sooner,
@@ -67,7 +68,8 @@ impl Drop for Fetch {
     }
 }
 
-/// Returns the request for the changes of `range` on `shard`, one of `shards`.
+/// Returns the request for the changes of `range` on `shard`. `shards` is the number of shards in
+/// the watch, which determines the page size.
 pub fn request(
     shard: ShardId,
     range: KeyRange,
@@ -89,7 +91,7 @@ pub fn request(
 }
 
 impl Source {
-    /// Creates a source for `range` on `shard`, one of `shards`.
+    /// Creates a source for `range` on `shard`. `shards` is the number of shards in the watch.
     pub fn new(shard: ShardId, range: KeyRange, options: &WatchOptions, shards: usize) -> Source {
         let request = request(shard, range, options, shards);
         let (reported, page, through) =

@@ -1,6 +1,7 @@
 //! The history of one key.
 //!
-//! The cost is proportional to all retained changes on the key's shard.
+//! The cost of reading the history is proportional to the number of retained changes on the key's
+//! shard.
 
 use aspen_core::change::ChangeSet;
 use aspen_core::limits::CHANGES_PAGE_BYTES;
@@ -39,7 +40,7 @@ impl Client {
 
 impl Versions {
     /// Returns the next changes, oldest first, or `None` at the end. Skips changes that have
-    /// expired in the meantime. Can be retried after an error.
+    /// expired in the meantime. The call can be retried after an error.
     pub async fn next_page(&mut self) -> Result<Option<Vec<ChangeSet>>, Error> {
         while !self.is_exhausted {
             let page = match self.client.read_changes(self.request.clone()).await {

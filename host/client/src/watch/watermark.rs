@@ -1,8 +1,8 @@
 //! Watermarks, which show when a watch has delivered all changes up to a timestamp.
 //!
-//! Guarantees that once a watch reaches the watermark's revisions, no change at or before its
-//! timestamp is outstanding. A watermark costs one log entry per shard, unless the shard already
-//! has later entries.
+//! Guarantees that once a watch reaches the watermark's revisions, it has delivered every change at
+//! or before the watermark's timestamp. A watermark costs one log entry per shard, unless the shard
+//! already has later entries.
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{Revision, ShardId, Timestamp};
@@ -16,7 +16,7 @@ use crate::error::Error;
 /// A watermark: a timestamp and the corresponding shard revisions for a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Watermark {
-    /// Commit time.
+    /// The commit time up to which the watermark covers all changes.
     pub time: Timestamp,
     /// For each shard, the revision above which all changes are later than `time`.
     revisions: Vec<(ShardId, Revision)>,

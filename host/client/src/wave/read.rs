@@ -1,6 +1,6 @@
 //! Converts the syntax tree from the `wasm-wave` parser into a [`Val`] of a given type.
 //!
-//! The crate's own conversion is not used because its errors name neither the field nor the
+//! The conversion in `wasm-wave` is not used because its errors name neither the field nor the
 //! expected type. Its parser limits the nesting depth, which also bounds the recursion here.
 
 use aspen_core::function::{Field, Type};

@@ -21,7 +21,8 @@ use tokio::time::{Instant, sleep_until};
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
 
-/// Keys per step. Applying them blocks the shard's other writes for about a millisecond.
+/// Maximum number of keys deleted per step. Deleting this many keys blocks the shard's other writes
+/// for about a millisecond.
 const STEP_KEYS: usize = 128;
 
 /// Maximum bytes of keys and values deleted per step, though a step always deletes at least one
@@ -29,8 +30,8 @@ const STEP_KEYS: usize = 128;
 /// revision.
 const STEP_BYTES: usize = 1 << 20;
 
-/// Keys fetched per request. Pages are large because per-request overhead dominates the cost, and
-/// reads do not block other clients.
+/// Number of keys fetched per request. Pages are large because per-request overhead dominates the
+/// cost, and reads do not block other clients.
 const PAGE_KEYS: u32 = 7 * STEP_KEYS as u32;
 
 /// Minimum interval between steps across all shards, since they share CPU cores. Deleting a million
@@ -38,7 +39,8 @@ const PAGE_KEYS: u32 = 7 * STEP_KEYS as u32;
 const STEP_INTERVAL: Duration = Duration::from_millis(8);
 
 impl Client {
-    /// Deletes every key in a range and returns the count. Calls `removed` after each step.
+    /// Deletes every key in a range and returns the number of keys deleted. Calls `removed` after
+    /// each step.
     ///
     /// # Errors
     /// `OutcomeUnknown` if some keys may have been deleted; repeat the call to finish.
@@ -103,7 +105,7 @@ impl Client {
     }
 }
 
-/// Splits a page into steps.
+/// Splits a page into groups of records, each of which is deleted in one step.
 fn steps(mut items: &[Item]) -> impl Iterator<Item = &[Item]> {
     std::iter::from_fn(move || {
         let mut bytes = 0;

@@ -87,7 +87,7 @@ pub async fn after(
         _ => return,
     };
     if audit::is_on(access) {
-        // Respond to the client even if this fails.
+        // Respond to the client even if the audit event cannot be written.
         let _ =
             audit::record_change(access, *kind, from, &format!("rejected: {what}: {reason}")).await;
     }

@@ -31,7 +31,7 @@ use crate::replica::failed;
 use crate::replication::system::{key_of, write_of};
 use crate::replication::{LocalNode, system};
 
-/// The last event of a kind, with its number.
+/// The most recent audit event of one kind, with its sequence number.
 type Head = Option<(u64, AuditEvent)>;
 
 /// Returns true if the cluster keeps an audit log.

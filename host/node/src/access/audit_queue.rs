@@ -16,7 +16,8 @@ use crate::limits::AUDIT_WAITING_MAX;
 pub struct AuditQueue {
     events: Mutex<BTreeMap<AuditKind, Vec<AuditEvent>>>,
     added: Notify,
-    /// One lock per kind, held while committing events because concurrent commits conflict.
+    /// One lock per event kind. It is held while events are committed, because concurrent commits
+    /// would conflict.
     pub turns: [tokio::sync::Mutex<()>; AuditKind::ALL.len()],
 }
 

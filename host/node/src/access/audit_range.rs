@@ -34,7 +34,7 @@ pub async fn serve(
     request: Request,
 ) -> Result<Response, ErrorReply> {
     match request {
-        // A condition could leak information about other keys.
+        // A conditional scan could leak information about other keys.
         Request::Scan(it) if is_audit_range(&it.range) && it.reads.is_empty() => {
             scan(node, it).await.map(ScanRequest::response)
         }

@@ -61,7 +61,7 @@ pub async fn set(
             Ok(before != units)
         }
     };
-    // A stale copy could make the change look like a no-op.
+    // A stale copy of the budgets could make the change look like a no-op.
     system::caught_up(&access.node).await?;
     let changed = system::update(&access.node, BUDGETS_KEY, change).await?;
     access.budgets.set(changed.epoch, changed.value);

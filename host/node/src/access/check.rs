@@ -47,7 +47,7 @@ pub async fn ensure_current(access: &AccessControl) -> Result<(), ErrorReply> {
     if access.grants.are_known() || is_injected(Bug::OldPermissions) {
         return Ok(());
     }
-    // Boxed so that this rare path does not enlarge every request's future.
+    // The future is boxed so that this rare path does not enlarge every request's future.
     Box::pin(renew(access)).await
 }
 
@@ -111,7 +111,8 @@ pub fn stamp(access: &AccessControl, principal: Option<&CallerPrincipal>, reques
     call.scope = CallScope { single_tag, ..scope_of(access, principal, call) };
 }
 
-/// Returns a call's scope under the current access list, preserving its tag rule.
+/// Returns a call's scope under the current access list, preserving the call's `single_tag`
+/// restriction.
 pub fn scope_of(
     access: &AccessControl,
     principal: Option<&CallerPrincipal>,

@@ -27,7 +27,7 @@ use crate::limits::ACCESS_AGE_MAX;
 /// The permissions of clients.
 pub struct Grants {
     held: watch::Sender<HeldGrants>,
-    /// Replaced grants that requests still hold.
+    /// Permissions that have been replaced but may still be in use by in-flight requests.
     replaced: Mutex<Vec<Weak<KnownClient>>>,
     /// The last time this copy was known to be current.
     as_of: Mutex<Option<Instant>>,
@@ -77,7 +77,7 @@ impl Grants {
         held.by_key.get(&peer(held.list.principals.get(name)?.key)).cloned()
     }
 
-    /// Returns this node's usage by client.
+    /// Returns each client's resource usage on this node.
     pub fn usage(&self) -> Vec<ClientUsage> {
         if self.epoch() > 0 {
             return self.named_usage().into_iter().map(|(_, usage)| usage).collect();
@@ -89,7 +89,7 @@ impl Grants {
             .collect()
     }
 
-    /// Returns this node's usage by principal.
+    /// Returns each principal's resource usage on this node.
     pub fn named_usage(&self) -> Vec<(Name, ClientUsage)> {
         let held = self.held.borrow();
         let counts = |(name, principal): (&Name, &Principal)| {

@@ -17,14 +17,15 @@ use crate::limits::{ACCESS_SETTLE_WAIT, POLL_INTERVAL};
 use crate::replication::system::{SystemValue, stored};
 use crate::replication::{LocalNode, system};
 
-/// Initializes the copy from the list on disk, or from the marker file if there was no list.
+/// Initializes the local copy from the access list on disk, or from the marker file if there was no
+/// list.
 pub fn load_at_startup(access: &AccessControl) {
     if reload_list(access) && access.grants.epoch() == 0 && has_marker(&access.node) {
         access.grants.mark_current(Instant::now());
     }
 }
 
-/// Keeps the copy in sync with the system group's state.
+/// Keeps the local copy of the access list in sync with the system group's state.
 pub async fn follow(node: Weak<LocalNode>, access: Weak<AccessControl>) {
     let reload = |_: &LocalNode| {
         if let Some(access) = access.upgrade() {
@@ -45,7 +46,8 @@ pub fn reload_list(access: &AccessControl) -> bool {
     found.inspect_err(|fault| tracing::error!("cannot read the access list: {fault}")).is_ok()
 }
 
-/// Waits briefly until this node uses only the list from `epoch` or later. Returns true if it does.
+/// Waits briefly until this node uses only the list from `epoch` or later. Returns false if the
+/// wait times out.
 pub async fn is_settled(access: &AccessControl, epoch: u64) -> bool {
     let until = Instant::now() + ACCESS_SETTLE_WAIT;
     loop {
@@ -70,7 +72,7 @@ pub async fn is_settled(access: &AccessControl, epoch: u64) -> bool {
 /// have been created while it was down.
 ///
 /// Guarantees that a node removes the marker file before acknowledging a list. No permission is
-/// revoked until every node has acknowledged one (`change.rs`).
+/// revoked until every node has acknowledged a list (`change.rs`).
 const MARKER_TEXT: &str = "The cluster had no access list when this node last checked.\n";
 
 fn marker_path(node: &LocalNode) -> PathBuf {

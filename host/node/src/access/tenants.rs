@@ -54,7 +54,7 @@ pub async fn holdings(
 pub struct Sender<'a> {
     pub origin: Origin,
     pub grant: &'a Grant,
-    /// `None` for a node or its operator.
+    /// The client's permissions and account, or `None` if the sender is a node or its operator.
     pub client: Option<&'a KnownClient>,
 }
 
@@ -77,7 +77,8 @@ impl<'a> Sender<'a> {
         Requester { caller: self.caller(), owner: self.owner(), request }
     }
 
-    /// Returns the client's key if it is not an administrator and therefore needs an invitation.
+    /// Returns the client's key if it is not an administrator and therefore needs an invitation to
+    /// add a node.
     pub fn invited(&self) -> Option<Caller> {
         (!self.grant.is_admin()).then(|| self.caller())
     }

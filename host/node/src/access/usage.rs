@@ -30,7 +30,7 @@ use crate::limits::{
 pub struct KnownClient {
     pub grant: Grant,
     pub owner: Owner,
-    /// Empty until an access list exists.
+    /// The client's principal. Unset until an access list exists.
     pub principal: OnceLock<CallerPrincipal>,
     pub account: Arc<Account>,
 }
@@ -47,15 +47,15 @@ pub struct Account {
     response_bytes: AtomicUsize,
 }
 
-/// Counts a connection until it is dropped.
+/// A guard that counts as one of the account's open connections until it is dropped.
 pub struct OpenConnection(Arc<Account>);
 
-/// A response that counts against its tenant's limit until the transport drops it.
+/// A response that counts against its tenant's limit on unsent bytes until the transport drops it.
 struct HeldResponse(Bytes, Arc<Account>);
 
 /// Measures work and limits its rate.
 pub struct Meter {
-    /// Units per second, or `None` if unlimited.
+    /// The rate limit in work units per second, or `None` if unlimited.
     pub budget: Option<NonZeroU32>,
     /// The queue of waiting requests. Relies on tokio's mutex being fair.
     line: tokio::sync::Mutex<()>,
@@ -155,7 +155,7 @@ impl Meter {
                 sleep(wait.min(BUDGET_WAIT)).await;
             }
         };
-        // Boxed to keep the timers from enlarging every request's future.
+        // The future is boxed to keep the timers from enlarging every request's future.
         Box::pin(timeout(BUDGET_WAIT, in_turn)).await.map_err(|_| {
             let mut usage = self.usage();
             usage.over_budget += 1;
@@ -203,7 +203,7 @@ impl Meter {
         }
     }
 
-    /// Refunds a request that another budget rejected.
+    /// Refunds the units charged for a request that another budget rejected.
     pub fn refund(&self, units: u64) {
         let mut usage = self.usage();
         (usage.requests, usage.units) = (usage.requests - 1, usage.units - units);

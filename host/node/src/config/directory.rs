@@ -50,7 +50,7 @@ pub struct Identity {
     pub format: u32,
     /// The [`SCHEMA`] of the binary that created the directory.
     pub schema: u32,
-    /// The cluster, as 32 hex digits.
+    /// The cluster id, as 32 hex digits.
     #[serde(with = "hex_cluster")]
     pub cluster: u128,
     /// The node's id.
@@ -70,7 +70,8 @@ pub struct Identity {
     /// True until a restore from backup completes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restoring: bool,
-    /// The peers known when this node was created. It trusts them before it has a log.
+    /// The peers known when this node was created. The node trusts these peers even before it has a
+    /// log.
     pub peers: Vec<PeerAddr>,
     /// Client keys that have full access until the cluster has an access list.
     pub clients: Vec<PeerId>,
@@ -82,7 +83,7 @@ pub struct Identity {
     pub operator: Option<PeerId>,
 }
 
-/// The fields that every version of Aspen can read.
+/// The fields of the identity file that every version of Aspen can read.
 #[derive(Deserialize)]
 struct Format {
     /// `None` in directories of development builds that predate format 1.
@@ -189,7 +190,8 @@ impl Directory {
         self.path.join("node.json").exists()
     }
 
-    /// Keeps the files even though no node exists yet, because peers may already know the key.
+    /// Keeps the files even though no node exists yet, because peers may already know the node's
+    /// public key.
     pub fn keep(&self) {
         self.is_kept.store(true, Ordering::Relaxed);
     }
@@ -254,7 +256,7 @@ impl Directory {
     pub fn log_path(&self) -> Result<PathBuf, DirectoryError> {
         let path = self.path.join("log");
         let had_log = self.identity()?.has_log;
-        // An empty directory would become a new log.
+        // An empty directory does not count, because opening it would create a new log.
         let is_there = Log::exists(&path).context(IoSnafu { what: "read", path: &path })?;
         ensure!(is_there || !had_log, LostSnafu { path });
         Ok(path)
@@ -343,7 +345,8 @@ pub fn remove_file(path: &Path) -> Result<(), DirectoryError> {
     removed.context(IoSnafu { what: "remove", path })
 }
 
-/// Replaces a file atomically. Readers see the old or the new one, even after a power failure.
+/// Replaces a file atomically. Readers see either the old or the new contents, even after a power
+/// failure.
 pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
     let temporary = path.with_extension("new");
     let write = || {

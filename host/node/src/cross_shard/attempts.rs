@@ -1,4 +1,5 @@
-//! Tracks the cross-shard transactions that this node drives, and gates new ones.
+//! Tracks the cross-shard transactions that this node drives, and controls when new transactions
+//! may start.
 //!
 //! Guarantees that an attempt is tracked from its first message to its last, and that a shard
 //! coordinates no new attempts while a view has placed a hold on it. The shards therefore have no
@@ -27,7 +28,8 @@ struct Inner {
     /// Transactions that have committed on every shard, whose decisions the coordinator's shard may
     /// discard.
     done: BTreeMap<ShardId, Vec<TxnId>>,
-    /// Shards blocked from coordinating new attempts, each with its view and expiration time.
+    /// Shards blocked from coordinating new attempts, each with the view that placed the hold and
+    /// the time at which the hold expires.
     held: BTreeMap<ShardId, (ViewId, Instant)>,
 }
 
@@ -99,7 +101,7 @@ impl Attempts {
         }
     }
 
-    /// Releases a hold.
+    /// Releases the hold that `view` placed on `shard`.
     pub fn release(&self, shard: ShardId, view: ViewId) {
         let mut inner = self.inner();
         if inner.held.get(&shard).is_some_and(|(of, _)| *of == view) {

@@ -95,8 +95,8 @@ impl Attempt {
         }
     }
 
-    /// Proposes on the coordinator's shard on behalf of the client. Returns the outcome and the
-    /// shard's entry time at that point.
+    /// Proposes an entry on the coordinator's shard on behalf of the client. Returns the outcome
+    /// and the shard's entry time at that point.
     async fn propose(
         &self,
         shard: ShardId,

@@ -73,7 +73,7 @@ pub async fn resolve(node: &LocalNode, replica: &Replica, txn: TxnId, prepare_id
         send_to_leader(node, txn.coordinator, LeaderRequest::Settle(txn), FINISH_WAIT).await;
     if let Some(LeaderReply::Settled(Some(decision))) = response {
         let finish = Command::Finish(decision.finish(txn, replica.id, prepare_id));
-        // If this fails, the next request that hits the lock retries it.
+        // If this fails, the next request that hits the lock tries again to resolve it.
         let _: Result<Bytes, ReplicaError> =
             replica.propose(replica.encoded_entry(Caller::LOCAL, None, finish)).await;
     }

@@ -72,7 +72,7 @@ async fn sweep_shard(
     }
     drop(work);
     if !done.is_empty() {
-        // If this fails, the next sweep finds them again.
+        // If this fails, the next sweep finds these transactions again.
         let _: Result<Bytes, ReplicaError> = replica
             .propose(replica.encoded_entry(Caller::LOCAL, None, Command::Forget(done)))
             .await;

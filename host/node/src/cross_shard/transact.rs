@@ -25,7 +25,8 @@ use crate::cross_shard::locks::unlocked;
 use crate::limits::CROSS_SHARD_WAIT;
 use crate::replication::{LocalNode, local_leader, local_replica};
 
-/// Executes a cross-shard transaction with single-shard semantics. `shard` is the coordinator.
+/// Executes a cross-shard transaction with the same semantics as a single-shard transaction.
+/// `shard` is the coordinator.
 pub async fn transact(
     node: &Arc<LocalNode>,
     attempts: &Arc<Attempts>,

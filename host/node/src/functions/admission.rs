@@ -1,7 +1,7 @@
 //! Per-node admission control: queues calls to long-running functions.
 //!
 //! Guarantees that a call waits at most [`HEAVY_WAIT`]. After that, the client is asked to retry
-//! and nothing has been proposed. Each node throttles the calls that it proposes as leader or runs
+//! and the call is not proposed. Each node throttles the calls that it proposes as leader or runs
 //! in the background, and accounts for the calls that it applies as a follower. The rules are in
 //! `rules.rs`.
 
@@ -48,7 +48,7 @@ struct Inner {
     waiting: BTreeMap<QueuePosition, oneshot::Sender<Option<Pass>>>,
 }
 
-/// A permit for a heavy call. Dropping it releases the call's slot.
+/// A permit for a heavy call. Dropping the permit releases the call's slot.
 pub struct Pass {
     control: Arc<AdmissionControl>,
     executor: Executor,

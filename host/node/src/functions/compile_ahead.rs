@@ -163,7 +163,7 @@ async fn staged(
 /// the node stops.
 ///
 /// Guarantees that compilation is canceled when nothing is waiting for it. The compiler process
-/// caches the code in the data directory, so each node compiles only once.
+/// caches the code in the data directory, so each node compiles a component only once.
 pub async fn check(node: &LocalNode, bytes: Bytes) -> Result<(), ErrorReply> {
     let functions = node.functions().clone();
     let waiting = Arc::new(());

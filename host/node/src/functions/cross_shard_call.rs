@@ -32,9 +32,9 @@ use crate::replication::local_leader;
 
 /// Executes a call that may access keys on any shard. `shard` owns the call's key.
 ///
-/// The decision carries the call's result, so a retried request gets the same result. It also
-/// carries the call's log lines and metrics, so every replica of the coordinator's shard records
-/// them once.
+/// The commit decision carries the call's result, so a retried request gets the same result. It
+/// also carries the call's log lines and metrics, so every replica of the coordinator's shard
+/// records them once.
 ///
 /// The alias is resolved with a linearizable read before the first run and checked again when the
 /// commit is decided. All locks are held at that entry, so the reads and the component version are

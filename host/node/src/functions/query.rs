@@ -43,7 +43,7 @@ pub async fn query(
     answer(run_query(runner, from, shard, call, consistency).await?, dry_run)
 }
 
-/// Handles a query on historical state. The alias resolves to its current component.
+/// Handles a query on historical state. The alias resolves to the component that it points to now.
 pub async fn query_historical(
     runner: &FunctionRunner,
     sender: &Sender<'_>,
@@ -122,9 +122,9 @@ impl QueryRun {
     }
 
     /// Runs the function on a pinned view. Locks are kept in memory outside the view, so the view
-    /// and the locks are captured together between batches; returns `None` if that fails. A
-    /// function that reads a locked key waits and reruns, so it never misses a write acknowledged
-    /// on another shard.
+    /// and the locks are captured together between two apply batches. Returns `None` if they cannot
+    /// be captured. A function that reads a locked key waits and reruns, so it never misses a write
+    /// acknowledged on another shard.
     async fn with_locks(
         &self,
         runner: &FunctionRunner,

@@ -51,7 +51,7 @@ impl From<ErrorReply> for CallFailure {
     }
 }
 
-/// A run that had every record it needed.
+/// A function execution for which all required records had already been fetched.
 pub struct CompleteRun {
     pub component: ComponentHash,
     pub result: CallResult,
@@ -74,7 +74,7 @@ pub async fn run(
     let seed = rand::random();
     // The commit must not be earlier than the call's time.
     let mut clock = CallClock { time: replica.close_timestamp(), covered: BTreeMap::new() };
-    // Each round adds a read, and `ReadAhead` refuses more reads than a transaction may have.
+    // This loop terminates: each round adds a read, and `ReadAhead` limits the read count.
     loop {
         let (functions, own, time) = (node.functions().clone(), call.clone(), clock.time);
         let resolved = resolved.clone();
@@ -114,11 +114,11 @@ pub async fn run(
     }
 }
 
-/// The time of a cross-shard call.
+/// The timestamp that a cross-shard call observes.
 ///
 /// The call's time advances only when it reads a record that might be newer than that time. If
-/// every read advanced the time, a function that derives keys or ranges from it would need new
-/// records on every run.
+/// every read advanced the time, a function that derives keys or ranges from the time would need
+/// new records on every run.
 struct CallClock {
     time: Timestamp,
     /// For each shard, a revision such that all records up to it were written at or before `time`.
@@ -126,7 +126,8 @@ struct CallClock {
 }
 
 impl CallClock {
-    /// Accounts for `records`, which were read from `shard` at `revision` and entry time `time`.
+    /// Advances the call's time if any of `records` may be newer than it. The records were read
+    /// from `shard` at `revision` and entry time `time`.
     fn observe<'a>(
         &mut self,
         (shard, revision, time): (ShardId, Revision, Timestamp),

@@ -43,7 +43,7 @@ pub async fn replay_call(
     let profile = view.header().profile;
     let (router, seed) = (node.router(), revision.get());
     let context = Context { shard, router, time, seed, caller, owner: Owner::ADMIN, profile };
-    // The change log records only the caller's key, so use its current roles.
+    // The change log records only the caller's key, so use the caller's current roles.
     let client = runner.access.grants.find(PeerId::from_bytes(*caller.as_bytes()));
     let principal = client.and_then(|client| client.principal.get().cloned());
     let call = |component| {

@@ -1,9 +1,10 @@
 //! Proposes time-driven entries for expired leases and due schedules.
 //!
-//! Guarantees that the leader keeps proposing entries until nothing is due by its clock. Shards are
-//! independent, so one without a quorum does not delay the others. Leases expire and schedules run
-//! only through log entries, based on entry time, so competing leaders at worst propose no-ops.
-//! After a service gap, leases first get a grace period (`replica/service.rs`).
+//! Guarantees that the leader keeps proposing entries until, according to its clock, no lease
+//! expiry or schedule is due. Shards are independent, so one without a quorum does not delay the
+//! others. Leases expire and schedules run only through log entries, based on entry time, so
+//! competing leaders at worst propose no-ops. After a service gap, leases first get a grace period
+//! (`replica/service.rs`).
 //!
 //! A schedule runs with its author's current permissions and is charged to the author's budget.
 //! Authors are served round-robin, so one author's backlog does not delay the others.
@@ -56,8 +57,8 @@ pub async fn tick(runner: Weak<FunctionRunner>) {
     }
 }
 
-/// Returns true if something is due and a quorum is available. Entries queued without a quorum
-/// would expire leases that clients were unable to renew.
+/// Returns true if a lease expiry or schedule is due and a quorum is available. Entries queued
+/// without a quorum would expire leases that clients were unable to renew.
 fn is_due(replica: &Replica) -> bool {
     replica.reader.next_due().is_some_and(|due| due <= replica.now()) && replica.has_quorum()
 }
@@ -98,7 +99,7 @@ async fn propose_due(runner: Weak<FunctionRunner>, replica: Arc<Replica>) {
     }
 }
 
-/// Runs or pauses a schedule. Returns `None` if it is still due.
+/// Runs or pauses a schedule. Returns `None` if the schedule is still due.
 async fn run_schedule(
     runner: &FunctionRunner,
     replica: &Replica,
@@ -107,7 +108,7 @@ async fn run_schedule(
 ) -> Option<()> {
     access::ensure_current(&runner.access).await.ok()?;
     let mut run = ScheduledRun::new(&name, &schedule, None);
-    // Held until the run finishes, so that access list changes wait for it.
+    // Keep this until the run finishes, so that access list changes wait for the run.
     let author = author_of(runner, &name, &schedule);
     let (mut pass, mut prefixes) = (None, vec![]);
     let client = author.as_ref().and_then(Option::as_deref);

@@ -1,8 +1,8 @@
 //! The keys with the most conflicts, in bounded memory.
 //!
-//! Uses the Misra-Gries summary ("Finding repeated elements", 1982): a key that finds no free slot
-//! decrements all other weights, and keys with zero weight are evicted. Weights are capped so that
-//! formerly hot keys age out quickly.
+//! Uses the Misra-Gries summary ("Finding repeated elements", 1982): if there is no free slot for a
+//! new key, the weights of all tracked keys are decremented, and keys with zero weight are evicted.
+//! Weights are capped so that formerly hot keys age out quickly.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ impl HotKeys {
         });
     }
 
-    /// Returns the keys in order, with their conflicts.
+    /// Returns the keys in order, with their conflict counts.
     pub fn all(&self) -> Vec<(Key, u64)> {
         self.0.iter().map(|(key, (_, conflicts))| (key.clone(), *conflicts)).collect()
     }

@@ -91,7 +91,7 @@ fn components(node: &LocalNode) -> Vec<(Name, ComponentHash)> {
         return vec![];
     };
     let aliases = replica.reader.read(|view, _| view.components().aliases());
-    // Without aliases, the metrics are labeled with hashes.
+    // If the aliases cannot be read, the metrics are labeled with component hashes.
     let aliases = aliases.unwrap_or_default().into_iter();
     aliases.map(|(name, alias)| (name, alias.now().component)).collect()
 }

@@ -15,7 +15,7 @@ use crate::monitoring::hot_keys::HotKeys;
 /// Metrics for each request kind since the node started.
 pub struct RequestRecorder {
     began: Instant,
-    /// In the order of [`RequestKind::ALL`].
+    /// The metrics for each request kind, in the order of [`RequestKind::ALL`].
     kinds: [Mutex<KindMetrics>; RequestKind::ALL.len()],
     /// The threshold for the slow request log, in microseconds.
     slow: AtomicU64,

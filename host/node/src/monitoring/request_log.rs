@@ -82,7 +82,7 @@ pub fn function_of(request: &Request) -> String {
     }
 }
 
-/// Creates a request's span. Costs nothing unless the log level enables it.
+/// Creates a request's span. This has no cost unless the span is enabled at the current log level.
 pub fn span_of(from: PeerId, kind: RequestKind, shard: Option<ShardId>, request: &Request) -> Span {
     tracing::debug_span!(
         target: "aspen::request",

@@ -73,7 +73,8 @@ pub async fn dispatch(
     })
 }
 
-/// Executes a request that is never batched. Large futures are boxed to keep this one small.
+/// Executes a request that is never batched. Large futures are boxed to keep this function's future
+/// small.
 async fn dispatch_one(
     features: &Features,
     sender: &Sender<'_>,

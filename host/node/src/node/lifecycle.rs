@@ -62,7 +62,7 @@ impl ShardedRaftNode {
         transport: Arc<dyn Transport>,
         functions: Arc<WasmFunctions>,
     ) -> BoxFuture<Result<Arc<ShardedRaftNode>, NodeError>> {
-        // Boxed so that it is compiled once in this crate instead of in every binary.
+        // The future is boxed so that it is compiled once in this crate instead of in every binary.
         Box::pin(Self::start_open(config, log, transport, functions))
     }
 
@@ -124,9 +124,9 @@ impl ShardedRaftNode {
         Ok(node)
     }
 
-    /// Bootstraps a cluster consisting of this node and `members`. Needed once per cluster, and
-    /// idempotent. Returns before the cluster is ready, which requires the other nodes to be
-    /// running.
+    /// Bootstraps a cluster consisting of this node and `members`. This must be called once per
+    /// cluster, and is idempotent. Returns before the cluster is ready, which requires the other
+    /// nodes to be running.
     pub async fn initialize(&self, members: &[(NodeId, PeerAddr)]) -> Result<(), NodeError> {
         let node = &self.features.node;
         let members = || members.iter().map(|(id, address)| (*id, address.to_string()));
@@ -140,8 +140,9 @@ impl ShardedRaftNode {
         Ok(())
     }
 
-    /// Enforces the tag rule on calls, queries and schedules that this node receives. A function
-    /// faults if it accesses a key whose tag differs from the call's, even on the same shard.
+    /// Restricts each call, query and schedule that this node receives to a single key tag. A
+    /// function faults if it accesses a key whose tag differs from the call's, even on the same
+    /// shard.
     pub fn check_tags(&self) {
         self.features.access.checks_tags.store(true, Ordering::Relaxed);
     }
@@ -152,7 +153,8 @@ impl ShardedRaftNode {
         self.features.protocol.store(version, Ordering::Relaxed);
     }
 
-    /// Sets the memory limit, in bytes, of the record cache that all shards share. 0 disables it.
+    /// Sets the memory limit, in bytes, of the record cache that all shards share. A limit of 0
+    /// disables the cache.
     pub fn set_cache_size(&self, bytes: u64) {
         self.local().opener().cache.resize(bytes);
     }
@@ -170,7 +172,8 @@ impl ShardedRaftNode {
     }
 
     /// Shuts down gracefully: transfers leadership while still serving clients, then rejects new
-    /// requests, finishes in-flight work and closes the storage. Not required for durability.
+    /// requests, finishes in-flight work and closes the storage. A graceful shutdown is not
+    /// required for durability.
     pub fn stop(&self) -> BoxFuture<()> {
         Box::pin(stop(self.features.node.clone()))
     }
@@ -198,7 +201,7 @@ impl ShardedRaftNode {
     /// Waits until this node's placement map is newer than `epoch`.
     pub async fn map_after(&self, epoch: u64) -> Arc<PlacementMap> {
         let mut changes = self.features.node.map_changes();
-        // Fails only when the node is gone.
+        // The wait fails only if the node has been dropped.
         let _ = changes.wait_for(|map| map.epoch > epoch).await;
         self.map()
     }
@@ -232,8 +235,8 @@ impl ShardedRaftNode {
         self.features.node.replica(shard)?.held().await
     }
 
-    /// Returns the disk error that stopped the log or a replica, if any. Recovery requires
-    /// restarting the node with free disk space.
+    /// Returns the disk error that stopped the log or a replica, if any. Recovery requires making
+    /// disk space available and restarting the node.
     pub fn disk_failure(&self) -> Option<String> {
         let failed = self.features.node.replicas().filter_map(|replica| replica.reader.failed());
         let mut full = failed.filter(|reason| is_disk_full(reason));
@@ -308,7 +311,8 @@ async fn open_replicas(Features { node, access, .. }: &Features) -> Result<(), N
             async move { placement::open_replica(&node, shard).await }
         })
         .buffered(CONCURRENT_OPENS_MAX);
-    // Let all opens finish before returning an error, so that the replicas can be closed.
+    // Wait until every replica has finished opening before returning an error, so that the replicas
+    // can be closed.
     let mut all = Ok(());
     while let Some(opened) = opened.next().await {
         all = all.and(opened);

@@ -345,7 +345,7 @@ async fn follow(node: &LocalNode, sender: &Sender<'_>, request: &Request, time: 
 fn appends_entries(request: &Request) -> bool {
     use Request::{CrossShard, CrossShardCall, OpenHistorical, QueryHistorical, Watermark, Write};
     let writes = matches!(request, Write { .. } | CrossShard { .. } | CrossShardCall { .. });
-    // A historical read may need an entry to advance the shard past its timestamp.
+    // A historical read may append an entry to advance the shard's time past the read's timestamp.
     writes || matches!(request, OpenHistorical { .. } | QueryHistorical { .. } | Watermark { .. })
 }
 

@@ -42,7 +42,7 @@ pub async fn examine_directory(
     let log = directory.open_log()?;
     for shard in [ShardId::SYSTEM].into_iter().chain((0..identity.shards).map(ShardId::new)) {
         let (dir, log) = (directory.shard(shard), log.shard(shard));
-        // A replica that moved to another node leaves only its vote behind.
+        // After a replica moves to another node, only its Raft vote remains here.
         if dir.exists() || log.last().is_some() {
             found(&identity, examine_replica(&dir, &identity, shard, log).await?);
         }
@@ -85,7 +85,7 @@ async fn examine_replica(
     Ok(ReplicaReport { shard, log: begin..end, files, problems })
 }
 
-/// Reads all entries. Returns the error and remedy for the first unreadable one.
+/// Reads all entries. Returns the error and remedy for the first unreadable entry.
 async fn read_log(shard: ShardId, log: &mut ShardLog, entries: Range<u64>) -> Result<(), String> {
     let corrupt = |index: u64, reason: &str| {
         format!(

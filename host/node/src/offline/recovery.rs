@@ -46,7 +46,8 @@ pub struct Recovered {
     pub shards: Vec<RecoveredShard>,
     /// The access policy; `None` if no replica of the system group could be read.
     pub policy: Option<Policy>,
-    /// The cross-shard transactions whose outcome may differ from what their clients saw.
+    /// The cross-shard transactions whose outcome may differ from what was reported to their
+    /// clients.
     pub doubts: Vec<InDoubtTransaction>,
     /// The replicas that could not be read, each with the reason.
     pub unreadable: Vec<(NodeId, ShardId, String)>,
@@ -59,7 +60,8 @@ pub struct RecoveredShard {
     pub node: NodeId,
     /// The state's entry time. The state includes every write acknowledged before this time.
     pub time: Timestamp,
-    /// True if a quorum of the voters was among the sources, so no acknowledged write is lost.
+    /// True if the source directories include a quorum of the shard's voters, in which case no
+    /// acknowledged write is lost.
     pub is_complete: bool,
     pub state: Replay,
     log: ShardLog,
@@ -78,8 +80,8 @@ impl Recovered {
     }
 }
 
-/// Rebuilds every shard in the empty directory `scratch`, which needs space for one replica of
-/// each. Calls `progress` after each shard. Functions in the logs run on the calling thread, which
+/// Rebuilds every shard in the empty directory `scratch`, which needs space for one replica of each
+/// shard. Calls `progress` after each shard. Functions in the logs run on the calling thread, which
 /// needs a stack of [`aspen_store::APPLY_STACK_BYTES`].
 ///
 /// # Errors

@@ -28,7 +28,7 @@ use snafu::{OptionExt, ResultExt, Snafu, ensure};
 use crate::config::directory::Directory;
 use crate::error::DirectoryError;
 
-/// Entries read at a time.
+/// Number of log entries read at a time.
 const READ_ENTRIES: u64 = 256;
 
 /// The result of replaying an entry.
@@ -70,7 +70,7 @@ pub enum ReplayError {
         /// The entries that can be replayed.
         there: Range<u64>,
     },
-    /// The entry is internal to Raft.
+    /// The entry is an internal Raft entry and contains no command.
     #[snafu(display(
         "entry {index} of {shard} is an internal Raft entry (leader or membership change)"
     ))]

@@ -87,7 +87,7 @@ impl PeerReplica {
     /// Returns the peer's newest protocol version, or `None` if it does not respond.
     pub async fn protocol(&self) -> Option<u32> {
         match self.send(Purpose::Raft, PeerMessage::Protocol, PEER_QUERY_WAIT).await {
-            // Version 1 does not support this request.
+            // Protocol version 1 does not support this request.
             Err(SendError::Peer { source: PeerError::Malformed { .. } }) => Some(1),
             response => response.ok(),
         }

@@ -134,7 +134,8 @@ fn answers() -> Vec<Vec<u8>> {
     .collect()
 }
 
-/// Checks these properties for `bytes` decoded as `T`. Most Raft types cannot be compared.
+/// Checks the properties listed in the file header for `bytes` decoded as `T`. Most Raft types
+/// cannot be compared.
 fn check<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<(), TestCaseError> {
     let (asked, decoded) = allocated(|| decode::<T>(bytes));
     prop_assert!(asked <= ALLOC_BYTES_MAX, "{asked} bytes asked for, {} there", bytes.len());

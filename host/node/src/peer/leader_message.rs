@@ -52,7 +52,7 @@ pub enum ViewStep {
     Hold(ViewId),
     /// Pin a view of this range and pause apply.
     Pin(ViewId, KeyRange, Viewer),
-    /// Resume, because all shards have pinned their views.
+    /// Resume applying entries, because all shards have pinned their views.
     Confirm(ViewId),
     /// The view will not be opened, or is not needed any more.
     Close(ViewId),
@@ -78,6 +78,6 @@ pub enum ViewReply {
     Locked(TxnId),
     /// Too many views are open.
     Full,
-    /// Leadership was lost or the gate expired.
+    /// Leadership was lost, or apply resumed because its pause timed out.
     Lost,
 }

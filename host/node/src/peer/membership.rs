@@ -96,7 +96,7 @@ impl From<&PlacementMap> for Members {
 }
 
 impl Membership {
-    /// Creates the lists from the node's stored identity.
+    /// Creates the initial membership from the node's stored identity.
     pub fn new(identity: &Identity) -> Self {
         let initial_members = Members::at(identity.peers.iter().cloned());
         let rescuer = identity.rescuer;
@@ -289,7 +289,7 @@ mod tests {
         assert_eq!(membership.current_address(&at(9)), at(2));
         membership.record_address(at(3));
         assert_eq!(membership.current_address(&at(9)), at(3));
-        // A newer map with an unrelated change.
+        // Install a newer map that contains an unrelated change.
         membership.set_members(map(2, 2));
         assert_eq!(membership.current_address(&at(2)), at(3));
         membership.set_members(map(3, 4));

@@ -33,7 +33,7 @@ pub enum PeerMessage {
     TransferLeader(TransferLeaderRequest<TypeConfig>),
     /// Sends a snapshot chunk. Returns a `SnapshotProgress`.
     Snapshot(SnapshotChunk),
-    /// Requests a snapshot chunk. Returns a `SnapshotPart`, or `None` if there is none yet.
+    /// Requests a snapshot chunk. Returns a `SnapshotPart`, or `None` if there is no snapshot yet.
     SnapshotPart(SnapshotPartRequest),
     /// Requests the leader's [`ReadIndex`].
     ReadIndex,
@@ -41,8 +41,8 @@ pub enum PeerMessage {
     Digests(Vec<u64>),
     /// Requests the node's `PlacementMap`.
     Map,
-    /// Asks the node to host a replica assigned by the map at this epoch. Returns true if the node
-    /// hosts the replica.
+    /// Asks the node to host a replica assigned to it by the placement map at this epoch. Returns
+    /// true if the node hosts the replica.
     Host {
         epoch: u64,
     },
@@ -126,11 +126,12 @@ pub enum PeerError {
 /// Guarantees that the reply indicates whether to try another source.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ComponentSource {
-    /// In the node's compilation cache. On a miss, the node returns [`CompileReply::Missing`].
+    /// The component is in the node's compilation cache. On a miss, the node returns
+    /// [`CompileReply::Missing`].
     Compiled,
-    /// Inline in the message.
+    /// The bytes are included in the message.
     Bytes(Bytes),
-    /// In the replica's own state, in parts that this client uploaded.
+    /// The bytes are in the replica's own state, as parts that this client uploaded.
     Parts(Caller),
 }
 
@@ -150,9 +151,9 @@ pub enum CompileReply {
 /// A placement and its epoch.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PlacementMap {
-    /// The version of the map's key, or 0 if there is no map yet.
+    /// The version of the key that stores the map, or 0 if there is no map yet.
     pub epoch: u64,
-    /// Nodes and replicas.
+    /// The cluster's nodes and the locations of each shard's replicas.
     pub placement: Placement,
 }
 

@@ -37,7 +37,8 @@ use crate::peer::client::{PeerReplica, SendError, ShardNetwork};
 use crate::peer::message::PeerMessage;
 use crate::peer::snapshot_message::{SnapshotChunk, SnapshotProgress};
 
-/// Raft's metrics. Set later, because the network must be created before the Raft instance.
+/// Raft's metrics. They are set after construction, because the network must be created before the
+/// Raft instance.
 type Metrics = Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>>;
 
 /// Creates Raft's connections to the other members of a group.
@@ -109,8 +110,8 @@ fn fitting(entries: &[RaftEntry]) -> usize {
 type AppendReplies<'a> =
     BoxStream<'a, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
-/// Delays an empty request by [`COMMIT_WAIT`], because the next request also carries the commit
-/// index. Raft does not expect a response to a dropped request.
+/// Delays an append request that has no entries by [`COMMIT_WAIT`], because the next request also
+/// carries the commit index. Raft does not expect a response to a dropped request.
 fn with_commits_held<S>(input: S) -> impl Stream<Item = S::Item> + Send + Unpin + 'static
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
@@ -148,8 +149,8 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         // Use a longer timeout for entries: resending a heartbeat is cheap, but resent entries are
         // written twice.
         let least = if whole == 0 { Duration::ZERO } else { APPEND_WAIT };
-        // Read this before sending. If an entry is acknowledged while the request is in flight, a
-        // rejection does not prove that the entry was lost.
+        // Read the last acknowledged entry before sending. If an entry is acknowledged while the
+        // request is in flight, a rejection does not prove that the entry was lost.
         let (acknowledged, previous) = (self.acknowledged(&request.vote), request.prev_log_id);
         let deadline = least.max(option.hard_ttl());
         let response =

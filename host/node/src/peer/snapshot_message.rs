@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub struct SnapshotChunk {
     pub vote: Vote,
     pub meta: SnapshotMeta,
-    /// Total size of the snapshot.
+    /// Total size of the snapshot, in bytes.
     pub bytes: u64,
     /// Checksum of the entire snapshot.
     pub checksum: [u8; 32],
@@ -47,7 +47,7 @@ pub struct SnapshotPartRequest {
 #[serde(bound = "")]
 pub struct SnapshotPart {
     pub meta: SnapshotMeta,
-    /// Total size of the snapshot.
+    /// Total size of the snapshot, in bytes.
     pub bytes: u64,
     /// Checksum of the entire snapshot.
     pub checksum: [u8; 32],

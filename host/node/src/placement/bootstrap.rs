@@ -40,9 +40,9 @@ pub async fn create_group(
     Ok(())
 }
 
-/// Retries the election until the group has had a leader. openraft (0.10.0-alpha.37) starts the
-/// first election immediately and then considers itself the leader, so it would wait forever if all
-/// votes were lost.
+/// Retries the election until the group has elected its first leader. openraft (0.10.0-alpha.37)
+/// starts the first election immediately and then considers itself the leader, so it would wait
+/// forever if all votes were lost.
 async fn repeat_first_election(raft: Raft) {
     loop {
         sleep(FIRST_ELECTION_WAIT).await;
@@ -56,7 +56,7 @@ async fn repeat_first_election(raft: Raft) {
     }
 }
 
-/// Writes the map and the protocol version of a new cluster, once.
+/// Writes the map and the protocol version of a new cluster, unless they have already been written.
 pub async fn bootstrap_map(node: Weak<LocalNode>, placement: Placement) {
     loop {
         let Some(now) = node.upgrade() else { return };

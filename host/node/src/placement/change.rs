@@ -1,8 +1,8 @@
 //! Operator-requested changes to the placement map.
 //!
 //! Guarantees that an acknowledged change is committed, and that an invitation admits only one
-//! node, because the commit that adds the node also marks it as used. Out of scope: placement rules
-//! (`aspen_core::placement::Placement`) and the resulting moves (`reconcile.rs`).
+//! node, because the commit that adds the node also marks the invitation as used. Out of scope:
+//! placement rules (`aspen_core::placement::Placement`) and the resulting moves (`reconcile.rs`).
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -25,7 +25,7 @@ use crate::replication::{LocalNode, synced_leader};
 /// Details of a request to add a node.
 #[derive(Clone, Copy, Default)]
 pub struct Joining {
-    /// A client that may add one node.
+    /// The invited client, whose invitation allows it to add one node.
     pub invited: Option<Caller>,
     /// The protocol version of the node.
     pub supported: Option<u32>,
@@ -59,7 +59,7 @@ pub async fn join(
     Ok((epoch, added, clients.map(|key| Caller::new(*key.as_bytes())).collect()))
 }
 
-/// Verifies that the proof was signed with the key in `address`.
+/// Verifies that the joining node's proof was signed by the holder of the key in `address`.
 pub fn check_proof(node: &LocalNode, address: &str, proof: &JoinProof) -> Result<(), ErrorReply> {
     let message = JoinProof::message(node.cluster(), address, proof.operator);
     let has_signed = |it: PeerAddr| it.id.has_signed(message.as_bytes(), &proof.signature);

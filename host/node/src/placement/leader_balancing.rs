@@ -14,7 +14,8 @@
 //!
 //! Guarantees at most one transfer at a time, at least [`BALANCING_PAUSE`] apart, never during a
 //! membership change, and never to an unresponsive or lagging node. After a failed transfer, the
-//! node pauses while Raft holds an election. Out of scope: load. All shards count equally.
+//! node pauses while Raft holds an election. Out of scope: balancing by load. All shards have equal
+//! weight.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;

@@ -53,7 +53,7 @@ enum Step {
 
 /// Runs pending steps until the node is dropped.
 ///
-/// A move from start to finish:
+/// A replica move consists of these steps:
 ///
 /// ```text
 /// aspen cluster move 3 --to 4 --> the system group's leader validates the request
@@ -129,7 +129,7 @@ pub async fn reconcile(node: Weak<LocalNode>) {
     }
 }
 
-/// Returns the next step for a shard, if any. `copying` counts the copies in progress.
+/// Returns the next step for a shard, if any. `copying` counts the shard copies in progress.
 fn due(node: &LocalNode, map: &PlacementMap, shard: ShardId, copying: &mut usize) -> Option<Step> {
     let is_here = shard == ShardId::SYSTEM || map.placement.hosts(node.id(), shard);
     let Some(replica) = node.replica(shard) else {

@@ -2,8 +2,8 @@
 //!
 //! Guarantees that no step uses a stale map, that a member is added only after confirming that it
 //! hosts a replica, that new voters are nearly caught up before they vote, and that a departing
-//! leader transfers leadership first. Each call advances as far as it can and reports what blocked
-//! it; `reconcile.rs` retries.
+//! leader transfers leadership first. Each call completes as many steps as it can and reports what
+//! blocked it; `reconcile.rs` retries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -45,7 +45,8 @@ enum RecoverError {
 /// The status message prefix for a replica that is waiting for its state.
 pub const WAITS_FOR_SNAPSHOT: &str = "waiting for a snapshot from another replica";
 
-/// Describes a lost state: which replicas can supply a snapshot, and what it must cover.
+/// Describes a lost state: which replicas can supply a snapshot, and which entries the snapshot
+/// must cover.
 pub struct LostState {
     /// Addresses of the shard's other members.
     pub members: Vec<String>,

@@ -29,7 +29,8 @@ impl TargetMembers {
             let voters = replicas.target.iter().copied().collect();
             return TargetMembers { voters, learners: BTreeSet::new() };
         }
-        // The system group includes every node. A few are voters, preferably the current ones.
+        // The system group includes every node. Only a few nodes are voters, and existing voters
+        // are preferred.
         let members = replica.members();
         let stays = |id: &NodeId| placement.nodes.get(id).is_some_and(|node| !node.leaves);
         let votes = |id: &NodeId| members.get(id).is_some_and(|(_, votes)| *votes);
@@ -76,7 +77,7 @@ impl TargetMembers {
     }
 }
 
-/// Returns true if one of `voters` has not responded recently. Leader only.
+/// Returns true if one of `voters` has not responded recently. Call only on the leader.
 pub fn has_silent_voter(replica: &Replica, mut voters: impl Iterator<Item = NodeId>) -> bool {
     let (heard, me) = (replica.heard_from(), *replica.raft.node_id());
     !is_injected(Bug::UnsafeAddVoter) && voters.any(|id| id.get() != me && !heard.contains(&id))

@@ -53,7 +53,8 @@ pub fn may_join(version: u32, supported: u32) -> Result<(), ErrorReply> {
     if supported >= version { Ok(()) } else { Err(ErrorReply::Invalid { reason }) }
 }
 
-/// Permanently raises the cluster to `version`, if needed. Fails unless every node supports it.
+/// Permanently raises the cluster to `version`, if needed. Fails unless every node supports that
+/// version.
 async fn require(node: &LocalNode, version: u32) -> Result<(), ErrorReply> {
     if system::latest::<u32>(node, PROTOCOL_KEY).await?.value >= version {
         return Ok(());

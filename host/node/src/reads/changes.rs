@@ -184,7 +184,7 @@ fn wanted(set: &ChangeSet, request: &ChangesRequest) -> Option<ChangeSet> {
     Some(wanted)
 }
 
-/// Returns the extent of a shard's change log.
+/// Returns the range of history retained in a shard's change log.
 pub async fn change_log(node: &LocalNode, shard: ShardId) -> Result<ChangeLogStatus, ErrorReply> {
     Ok(synced_leader(node, shard).await?.reader.status().change_log)
 }

@@ -88,7 +88,7 @@ async fn wait_until_applied(
     range: &KeyRange,
     time: Timestamp,
 ) -> Result<(), ErrorReply> {
-    // The client's clock may be slightly ahead.
+    // The client's clock may be slightly ahead of this node's clock.
     if time.since(replica.now()) > CLOCK_SKEW_MAX.as_millis() as u64 {
         return Err(ErrorReply::Invalid { reason: "the timestamp is in the future".into() });
     }

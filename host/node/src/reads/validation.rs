@@ -42,7 +42,7 @@ pub async fn read_validated<T: Send + 'static>(
 type Unlocked<T> = Result<T, TxnId>;
 
 /// Runs `read` until no lock blocks it. `read` receives the actual memory-resident state if
-/// `needs_resident` is true or the shard has locks, and an empty one otherwise.
+/// `needs_resident` is true or the shard has locks, and an empty state otherwise.
 pub async fn read_unlocked<T: Send + 'static>(
     node: &LocalNode,
     replica: &Replica,

@@ -66,7 +66,7 @@ pub fn close_view(node: &LocalNode, attempts: &Attempts, view: ViewId) {
     }
 }
 
-/// Pins a view of the leader's applied state. If `is_gated`, apply pauses until the view is
+/// Pins a view of the leader's applied state. If `is_gated` is true, apply pauses until the view is
 /// confirmed; otherwise the view is readable immediately.
 pub async fn pin(
     replica: &Replica,

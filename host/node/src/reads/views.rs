@@ -12,12 +12,12 @@
 //!
 //! The view corresponds to a single point T in the strict serial order:
 //!
-//! 1. **A write acknowledged before T is in the view.** The leader acknowledges after applying. The
-//!    node that pinned a shard was its leader at T, because it led in the same term when pinning
-//!    and when confirming (with a heartbeat round started after T). No other node can have
-//!    acknowledged anything in between, and all entries from earlier leaders were applied before
-//!    pinning. The node itself applied nothing after pinning, since confirmation fails if the gate
-//!    opened early.
+//! 1. **A write acknowledged before T is in the view.** The leader acknowledges a write only after
+//!    applying it. The node that pinned a shard was its leader at T, because it led in the same
+//!    term when pinning and when confirming (with a heartbeat round started after T). No other node
+//!    can have acknowledged anything in between, and all entries from earlier leaders were applied
+//!    before pinning. The node itself applied nothing after pinning, since confirmation fails if
+//!    the gate opened early.
 //! 2. **A write that began after T is not in the view**, because the view was already pinned.
 //! 3. **A cross-shard transaction is either fully visible or invisible.** A shard is pinned only
 //!    when the range has no write locks. A transaction decided by T was already prepared on every
@@ -136,7 +136,7 @@ async fn open_all_shards(
             Ok(parts) => return Ok(ViewInfo { view, parts }),
             Err(failure) => failure,
         };
-        // A leader that misses this message times out instead.
+        // A leader that misses this message closes the view after a timeout.
         let _: Result<_, ViewFailure> = all(node, ViewStep::Close(view)).await;
         let reason = match failure {
             ViewFailure::Full => return Err(too_many_views()),
@@ -172,7 +172,7 @@ async fn attempt(
     if confirmed == parts { Ok(parts) } else { Err(ViewFailure::Again(LEADER_CHANGED)) }
 }
 
-/// Runs a step on all shards and returns the address of the node that handled each.
+/// Runs a step on all shards and returns the address of the node that handled each shard.
 async fn all(node: &LocalNode, step: ViewStep) -> Result<Vec<(ShardId, String)>, ViewFailure> {
     let one = async |shard| {
         let answer = send_step(node, shard, &LeaderRequest::View(step.clone())).await;
@@ -201,7 +201,7 @@ async fn all(node: &LocalNode, step: ViewStep) -> Result<Vec<(ShardId, String)>,
 }
 
 /// Sends a step to a shard's leader, retrying if there is no response. A view needs a response from
-/// every shard, and with many shards it is common for one to be lost.
+/// every shard, and with many shards it is common for a response to be lost.
 async fn send_step(node: &LocalNode, shard: ShardId, step: &LeaderRequest) -> Option<LeaderReply> {
     let ask_after = async |pause| {
         sleep(pause).await;

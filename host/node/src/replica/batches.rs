@@ -36,7 +36,7 @@ struct Queue {
     waiting: VecDeque<Batch>,
     /// Number of unfinished batches, including queued ones.
     in_flight: usize,
-    /// Dropping this wakes the task of the newest batch.
+    /// Dropping this sender wakes the task of the newest batch.
     hold: Option<oneshot::Sender<()>>,
 }
 

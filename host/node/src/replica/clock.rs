@@ -29,7 +29,7 @@ use crate::limits::{CLIENT_AHEAD_MAX, CLOCK_SKEW_MAX, CLOCK_SLEW_DIVISOR};
 /// The clock of a node.
 pub struct NodeClock {
     machine: Clock,
-    /// The median of the nodes' clocks, and when they were sampled.
+    /// The median of the nodes' clocks, and the time at which the clocks were sampled.
     median: Mutex<Option<(u64, Instant)>>,
     is_known: AtomicBool,
 }
@@ -64,7 +64,7 @@ impl NodeClock {
             return;
         }
         clocks.sort_unstable();
-        // With an even count, use the lower median: time may lag but must not run ahead.
+        // With an even number of clocks, use the lower median: time may lag but must not run ahead.
         let median = clocks[(clocks.len() - 1) / 2];
         self.is_known.store(true, Ordering::Relaxed);
         *self.median.lock().expect("lock poisoned") =
@@ -171,7 +171,7 @@ mod tests {
             let (machine, clock, right) = node(ahead);
             assert!(clock.now_ms().abs_diff(right) < 2 * CLOCK_SKEW_MAX.as_millis() as u64);
             assert!(clock.off_ms().unwrap().abs_diff(ahead) < 1_000);
-            // A jump between two comparisons is bounded as well.
+            // The effect of a clock jump between two comparisons is also bounded.
             machine.set_ahead(-2 * ahead);
             assert!(clock.now_ms().abs_diff(right) < 2 * CLOCK_SKEW_MAX.as_millis() as u64);
             machine.set_ahead(0);
@@ -205,7 +205,7 @@ mod tests {
         assert_eq!(shard.now(ahead), ahead);
         tokio::time::advance(Duration::from_millis(1_600)).await;
         assert_eq!(shard.now(ahead), ahead.after(1_500));
-        // Entries stamped by this clock and applied later do not slow it down.
+        // Entries stamped by this clock and applied later do not slow the clock down.
         for _ in 0..1_600 {
             let stamp = shard.now(ahead);
             tokio::time::advance(Duration::from_millis(1)).await;

@@ -9,16 +9,16 @@
 //!
 //! Guarantees that a replica stops only when a quorum agrees on a different digest for an entry
 //! that the replica has applied. Digests are chained, so a divergence is permanent and can be
-//! detected at the latest common entry. Searching back to the last known match finds where it
-//! began. A lagging or restarted replica has fewer digests but never wrong ones. If no quorum
-//! agrees (with two voters, or with unresponsive peers), the correct replica cannot be identified,
-//! so the status shows a warning and service continues. Out of scope: the marker file and repair
-//! (`aspen-store`).
+//! detected at the latest common entry. Searching back to the last known match finds the entry at
+//! which the divergence began. A lagging or restarted replica has fewer digests but never wrong
+//! ones. If no quorum agrees (with two voters, or with unresponsive peers), the correct replica
+//! cannot be identified, so the status shows a warning and service continues. Out of scope: the
+//! marker file and repair (`aspen-store`).
 //!
 //! The same comparison confirms snapshots. A diverged replica must not send its state to a lagging,
-//! new or recovering one, because the two would outvote the correct replica. A snapshot is
-//! therefore valid only once a quorum agrees on its digest. Until then, the log retains the entries
-//! that others need.
+//! new or recovering replica, because together they would outvote the correct replica. A snapshot
+//! is therefore valid only once a quorum agrees on its digest. Until then, the log retains the
+//! entries that others need.
 
 use std::collections::BTreeMap;
 
@@ -34,22 +34,23 @@ use crate::replica::parts::Replica;
 
 /// The results of one replica's comparisons so far.
 ///
-/// Earlier digests are lost on restart. A divergence is still detected but cannot be located, so no
-/// local snapshot is trusted. The node's other shards keep running.
+/// Earlier digests are lost on restart. A divergence is still detected after a restart, but the
+/// entry at which it began cannot be determined, so no local snapshot is trusted. The node's other
+/// shards keep running.
 #[derive(Default)]
 pub struct DigestCheck {
-    /// The last entry at which a quorum including this replica agreed.
+    /// The last entry at which a quorum including this replica had the same digest.
     agreed: Option<u64>,
-    /// The last entry at which all voters agreed. No comparison is needed until more entries are
-    /// applied.
+    /// The last entry at which all voters had the same digest. No comparison is needed until more
+    /// entries are applied.
     settled: Option<u64>,
 }
 
 /// The entries to compare and the voters that responded.
 struct Comparison {
-    /// The latest entry applied by this replica and a quorum of peers, if enough respond.
+    /// The latest entry applied by this replica and a quorum of peers, if enough peers respond.
     common: u64,
-    /// The latest entry applied by a quorum including this replica, if enough respond.
+    /// The latest entry applied by a quorum including this replica, if enough peers respond.
     nearest: u64,
     peers: Vec<PeerDigests>,
 }
@@ -70,7 +71,7 @@ impl DigestCheck {
         }
     }
 
-    /// Returns true if all voters agreed at the last locally applied entry.
+    /// Returns true if all voters had the same digest at the last locally applied entry.
     pub fn is_settled(&self, replica: &Replica) -> bool {
         let newest = replica.reader.digest_window().map(|(_, newest)| newest);
         newest.is_none() || newest == self.settled

@@ -10,14 +10,15 @@ use aspen_core::ids::NodeId;
 pub enum Verdict {
     /// All digests match.
     Equal,
-    /// Another voter differs. `is_majority` is true if a quorum has our digest.
+    /// Another voter has a different digest. `is_majority` is true if a quorum has our digest.
     Split { other: (NodeId, Digest), is_majority: bool },
-    /// A quorum of `others` voters has the digest `theirs`.
+    /// A quorum has the digest `theirs`, which differs from ours. `others` is the number of voters
+    /// with that digest.
     Outvoted { theirs: Digest, others: usize },
 }
 
-/// Compares our digest with the peers'. `needed` is the quorum size, and `ours` is 1 for a voter or
-/// 0 for a learner.
+/// Compares our digest with the peers' digests. `needed` is the quorum size, and `ours` is 1 for a
+/// voter or 0 for a learner.
 pub fn compare_digests(
     own: Digest,
     ours: usize,

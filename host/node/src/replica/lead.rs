@@ -6,8 +6,8 @@
 //!
 //! Once a transfer starts, openraft (0.10.0-alpha.37) stops sending heartbeats and accepting
 //! requests, even if the target never takes over. The shard still gets a leader, because the old
-//! one keeps replicating and grants its vote: every voter catches up and campaigns after its normal
-//! election timeout.
+//! leader keeps replicating and grants its vote: every voter catches up and campaigns after its
+//! normal election timeout.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ impl Replica {
     ///
     /// In rolling restarts, voters on idle shards refused leadership until they had written an
     /// entry. The cause is unknown; it does not occur with openraft's in-memory store. As a
-    /// workaround, this writes a no-op entry and picks a voter that has it.
+    /// workaround, this method writes a no-op entry and picks a voter that has received that entry.
     pub async fn hand_over(&self, limit: Duration) {
         let me = *self.raft.node_id();
         if self.leader() != Some(NodeId::new(me)) || !self.has_possible_successor() {
@@ -71,7 +71,7 @@ impl Replica {
     }
 
     /// Returns the voters that could take over immediately because they are responsive and nearly
-    /// caught up. Empty during a membership change. Leader only.
+    /// caught up. Empty during a membership change. Call only on the leader.
     pub fn successors(&self) -> Vec<NodeId> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

@@ -12,11 +12,12 @@ use crate::replica::parts::Replica;
 /// The sizes of a replica's log and state, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogBytes {
-    /// The whole log.
+    /// Size of the whole log.
     pub all: u64,
-    /// Applied entries that are not in the snapshot.
+    /// Size of the applied entries that are not in the snapshot.
     pub since_snapshot: u64,
-    /// Entries covered by the snapshot but retained for nodes that were briefly offline.
+    /// Size of the entries that are covered by the snapshot but retained for nodes that were
+    /// briefly offline.
     pub kept: u64,
     /// The total size of the rows in the state.
     pub state: u64,
@@ -29,7 +30,8 @@ impl LogBytes {
         self.state / LOG_STATE_DIVISOR
     }
 
-    /// Returns the combined limit for these logs: `bytes_max` plus their state-based allowances.
+    /// Returns the combined limit for these logs: `bytes_max` plus the allowance that each log gets
+    /// for the size of its state.
     pub fn all_max(logs: &[LogBytes], bytes_max: u64) -> u64 {
         bytes_max + logs.iter().map(|log| 2 * log.of_state()).sum::<u64>()
     }
@@ -50,14 +52,14 @@ impl Replica {
     /// Triggers a snapshot of the applied state, unless one is already being built.
     pub async fn begin_snapshot(&self) {
         self.reader.want_snapshot();
-        // Fails only when the group has stopped.
+        // This fails only if the Raft group has stopped.
         let _ = self.raft.trigger().snapshot().await;
     }
 
     /// Purges entries covered by the snapshot until about `bytes` of them remain.
     pub async fn purge_log(&self, bytes: u64) {
         if let Some(upto) = self.log.cut(self.snapshot_index(), bytes) {
-            // Fails only if the group has stopped.
+            // This fails only if the Raft group has stopped.
             let _ = self.raft.trigger().purge_log(upto).await;
         }
     }

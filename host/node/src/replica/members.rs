@@ -65,7 +65,8 @@ impl Replica {
         membership.nodes().map(member).collect()
     }
 
-    /// Returns the number of voters, using the new configuration during a joint change.
+    /// Returns the number of voters, using the new configuration during a joint consensus
+    /// membership change.
     pub fn voter_count(&self) -> usize {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -94,9 +95,9 @@ impl Replica {
         is_live.then_some(leader)
     }
 
-    /// Returns an index that covers every write acknowledged before the last quorum confirmation of
-    /// this leader, and the age of that confirmation. Returns `None` until the leader commits an
-    /// entry in its own term.
+    /// Returns an index that covers every write acknowledged before a quorum last confirmed this
+    /// replica's leadership, and the age of that confirmation. Returns `None` until the leader
+    /// commits an entry in its own term.
     pub fn confirmed(&self) -> Option<(u64, Duration)> {
         let me = *self.raft.node_id();
         let metrics = self.raft.metrics();
@@ -122,7 +123,7 @@ impl Replica {
         Some((leader, address))
     }
 
-    /// Returns the members that have responded recently. Leader only.
+    /// Returns the members that have responded recently. Call only on the leader.
     pub fn heard_from(&self) -> BTreeSet<NodeId> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -132,7 +133,7 @@ impl Replica {
         heard.map(|(id, _)| NodeId::new(*id)).collect()
     }
 
-    /// Returns true if a member is nearly caught up. Leader only.
+    /// Returns true if a member is nearly caught up. Call only on the leader.
     pub fn is_caught_up(&self, id: NodeId) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

@@ -22,8 +22,8 @@ use crate::peer::Viewer;
 pub struct OpenViews {
     slots: SharedPool,
     inner: Mutex<Inner>,
-    /// Held while this replica opens a view of all shards. Concurrent opens would block on each
-    /// other's gates.
+    /// Held while this replica opens a view of all shards. Two views opened concurrently would
+    /// block each other, because each pauses apply.
     pub opening: tokio::sync::Mutex<()>,
 }
 
@@ -42,7 +42,7 @@ struct ShardView {
     /// Prevents the replica from applying entries until the view is confirmed.
     gate: Option<Gate>,
     /// The last entry that had to be applied before the view was pinned. It identifies the term in
-    /// which pinning took place. `None` if the view needed no gate.
+    /// which pinning took place. `None` if apply did not have to be paused for the view.
     pinned_at: Option<LogId>,
     opened: Instant,
     /// When the view was last read.
@@ -106,11 +106,11 @@ impl OpenViews {
         if open.as_ref().is_some_and(|open| open.pinned_at.is_some()) {
             self.refuse(view);
         }
-        // Drop outside the lock, because this closes a file.
+        // Drop outside the lock, because dropping a view closes a file.
         drop(open);
     }
 
-    /// Prevents a delayed step from pinning a view.
+    /// Marks a view as closed, so that a request that arrives late cannot pin it.
     pub fn refuse(&self, view: ViewId) {
         self.inner().over.insert(view, Instant::now());
     }

@@ -36,12 +36,13 @@ pub struct Replica {
     pub(super) heard: Mutex<Option<Instant>>,
     /// The last time that this replica, as leader, heard from a quorum or proposed an entry.
     pub(super) served: Mutex<Option<Instant>>,
-    /// Held while proposing the entry that closes a service gap.
+    /// Held while proposing the entry that ends a service gap (a period without a leader that has a
+    /// quorum).
     pub(super) resuming: tokio::sync::Mutex<()>,
     pub(super) read_rounds: ReadRounds<Result<Linearizer<TypeConfig>, ReplicaError>>,
     pub(super) batches: Batches,
     pub(super) clock: ShardClock,
-    /// A digest mismatch that cannot be attributed to this replica with certainty.
+    /// A warning about a digest mismatch that cannot be attributed to this replica with certainty.
     pub(super) warning: Mutex<Option<String>>,
     /// The replica's apply rate.
     pub rate: Rate,
@@ -88,7 +89,7 @@ impl Replica {
     /// Closes open views, shuts down Raft, and closes the state.
     pub async fn close(&self) {
         self.views.end();
-        // Fails only when the group has stopped already.
+        // This fails only if the Raft group has already stopped.
         let _ = self.raft.shutdown().await;
         self.reader.closed().await;
     }
@@ -99,7 +100,8 @@ impl Replica {
 pub struct IncomingSnapshot(pub(super) tokio::sync::Mutex<Option<SnapshotReceiver>>);
 
 impl IncomingSnapshot {
-    /// Returns the received and total bytes, or `None` while a chunk is being written.
+    /// Returns the number of bytes received and the snapshot's total size, or `None` while a chunk
+    /// is being written.
     pub fn progress(&self) -> Option<(u64, u64)> {
         let slot = self.0.try_lock().ok()?;
         slot.as_ref().map(|receiver| (receiver.received(), receiver.bytes()))

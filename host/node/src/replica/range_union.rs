@@ -36,7 +36,7 @@ impl RangeUnion {
         self.start_of_part(key).is_some()
     }
 
-    /// Returns the number of disjoint parts.
+    /// Returns the number of disjoint intervals.
     pub fn parts(&self) -> usize {
         self.parts.len()
     }

@@ -1,8 +1,8 @@
 //! A replica's recent apply rate, in entries per second.
 //!
-//! The rate covers the last [`RATE_WINDOW`] and is almost free for idle replicas: the node
-//! periodically samples each applied index and computes the slope. Entries received in a snapshot
-//! count as applied.
+//! The rate covers the last [`RATE_WINDOW`] and costs almost nothing to track for idle replicas:
+//! the node periodically samples each applied index and computes the slope. Entries received in a
+//! snapshot count as applied.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -24,7 +24,8 @@ impl Rate {
         samples.push_back((now, applied));
     }
 
-    /// Returns entries per second since the oldest sample, rounded down, or 0 if there is none.
+    /// Returns entries per second since the oldest sample, rounded down, or 0 if there are no
+    /// samples.
     pub fn per_second(&self, now: Instant, applied: u64) -> u64 {
         let samples = self.0.lock().expect("lock poisoned");
         let Some((since, before)) = samples.front() else { return 0 };

@@ -112,7 +112,7 @@ impl Replica {
         ready.map(|_| ()).map_err(|fatal| ReplicaError::Stopped(fatal.to_string()))
     }
 
-    /// Returns the log position that a read must wait for. Leader only.
+    /// Returns the log position that a read must wait for. Call only on the leader.
     async fn linearizer(&self) -> Result<Linearizer<TypeConfig>, ReplicaError> {
         Ok(self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await?)
     }

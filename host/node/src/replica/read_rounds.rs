@@ -14,11 +14,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::Mutex;
 
-/// A replica's read rounds, each of which yields a `T`.
+/// A replica's rounds of read index requests. Each round yields a `T`.
 pub struct ReadRounds<T> {
     /// The number of rounds that have begun.
     begun: AtomicU64,
-    /// The number and result of the last completed round. Locked during a round.
+    /// The sequence number and result of the last completed round. The mutex is held while a round
+    /// is in progress.
     last: Mutex<Option<(u64, T)>>,
 }
 

@@ -59,14 +59,14 @@ impl Replica {
         if !(matches!(has_all, Ok(Ok(()))) && is_idle()) {
             let gap_ms = gap.as_millis().try_into().unwrap_or(u64::MAX);
             let entry = self.encoded_entry(Caller::LOCAL, None, Command::Resume { gap_ms });
-            // Fails only when the group has stopped.
+            // This fails only if the Raft group has stopped.
             let _ = self.raft.client_write_ff(Proposal(entry), None).await;
         }
         self.mark_in_service();
         Ok(())
     }
 
-    /// Returns true if a quorum has responded recently. Leader only.
+    /// Returns true if a quorum has responded recently. Call only on the leader.
     pub fn has_quorum(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -76,7 +76,7 @@ impl Replica {
     }
 
     /// Returns the length of the current gap, if it is longer than the normal interval between a
-    /// leader's messages. Leader only.
+    /// leader's messages. Call only on the leader.
     fn gap(&self) -> Option<Duration> {
         let is_leader = || self.leader() == Some(NodeId::new(*self.raft.node_id()));
         let served = *self.served.lock().expect("lock poisoned");

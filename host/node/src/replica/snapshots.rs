@@ -43,8 +43,8 @@ impl Replica {
         installed.map(SnapshotProgress::Installed).map_err(|error| error.to_string())
     }
 
-    /// Returns a chunk of this replica's snapshot. If the snapshot is too old, starts a new one and
-    /// returns `None` so that the peer retries.
+    /// Returns a chunk of this replica's snapshot. If the snapshot is too old, starts building a
+    /// new snapshot and returns `None` so that the peer retries.
     pub async fn snapshot_part(
         &self,
         wanted: SnapshotPartRequest,

@@ -52,7 +52,7 @@ impl Replica {
         }
     }
 
-    /// Returns each member's lag in entries. Leader only.
+    /// Returns each member's lag in entries. Call only on the leader.
     pub fn member_lag(&self) -> Vec<(NodeId, u64)> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -83,7 +83,7 @@ impl Replica {
     pub async fn quarantine(&self, divergence: Divergence) {
         self.warn(None);
         self.reader.quarantine(divergence).await;
-        // Fails only when the group has stopped already.
+        // This fails only if the Raft group has already stopped.
         let _ = self.raft.shutdown().await;
     }
 }
@@ -93,15 +93,15 @@ impl Replica {
 /// Guarantees that all counts except views are taken atomically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldResources {
-    /// Open sessions.
+    /// Number of open sessions.
     pub sessions: usize,
-    /// Leases, including those that implement a TTL.
+    /// Number of leases, including those that implement a TTL.
     pub leases: usize,
-    /// Cross-shard transactions that are prepared but unfinished.
+    /// Number of cross-shard transactions that are prepared but unfinished.
     pub prepared: usize,
-    /// Cross-shard commits that some shards have not applied yet.
+    /// Number of cross-shard commits that some shards have not applied yet.
     pub commits: usize,
-    /// Views for consistent scans.
+    /// Number of open views for consistent scans.
     pub views: usize,
 }
 

@@ -6,9 +6,9 @@
 //! ```
 //!
 //! Guarantees that apply wakes one task and that change sets are scanned once, regardless of the
-//! number of watchers. An unwatched change costs one lookup. No wakeup is lost, because a range is
-//! checked against every change set after its client's revision. Out of scope: response pages
-//! (`reads/changes.rs`).
+//! number of watchers. A change to a key that no client is watching costs one lookup. No wakeup is
+//! lost, because a range is checked against every change set after its client's revision. Out of
+//! scope: response pages (`reads/changes.rs`).
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -38,7 +38,7 @@ struct Waiting {
     /// All ranges have been checked against the change sets up to this revision.
     through: Revision,
     ranges: BTreeMap<u64, (KeyRange, oneshot::Sender<Revision>)>,
-    /// Covers all `ranges`, and possibly some that were removed.
+    /// The union of all `ranges`. It may also include ranges that have since been removed.
     watched: RangeUnion,
     /// The next watcher's id.
     next: u64,
@@ -51,7 +51,7 @@ struct Waiting {
 pub struct WaitEnd {
     /// No key in the range changed up to this revision.
     pub unchanged: Revision,
-    /// True if keys in the range may have changed after that revision.
+    /// True if keys in the range may have changed after the revision `unchanged`.
     pub is_woken: bool,
 }
 
@@ -181,7 +181,8 @@ impl Waiting {
 }
 
 impl Watcher<'_> {
-    /// Finishes a timed-out wait, allowing for a concurrent wakeup.
+    /// Ends a wait that timed out, handling the case in which the watcher was woken at the same
+    /// time.
     fn leave(mut self) -> WaitEnd {
         let mut waiting = self.watchers.waiting();
         let is_unchanged = waiting.ranges.remove(&self.number).is_some();

@@ -33,7 +33,7 @@ async fn compare(node: &LocalNode) {
     let asked = others.map(|(_, other)| async move {
         let begun = Instant::now();
         let clock = node.opener().net(ShardId::SYSTEM).peer(&other.address).clock().await?;
-        // On average, the response took half the round trip.
+        // Assume that the response spent half of the round-trip time in transit.
         Some((clock + begun.elapsed().as_millis() as u64 / 2, Instant::now()))
     });
     let mut answers: FuturesUnordered<_> = asked.collect();

@@ -45,8 +45,8 @@ pub async fn limit_log_sizes(node: Weak<LocalNode>) {
                 replica.begin_snapshot().await;
             }
             if cut.keep == 0 {
-                // The logs are too large to wait for the voters, so confirm the snapshot without
-                // them.
+                // The logs are too large: confirm the snapshot without waiting for the voters'
+                // digests.
                 replica.reader.confirm(replica.reader.applied());
             }
             replica.purge_log(cut.keep).await;
@@ -59,7 +59,7 @@ pub async fn limit_log_sizes(node: Weak<LocalNode>) {
 struct PurgePlan {
     /// True if a snapshot is due.
     snapshot: bool,
-    /// Bytes of entries to retain even though the snapshot covers them.
+    /// Total size in bytes of the entries to retain even though the snapshot covers them.
     keep: u64,
 }
 

@@ -8,8 +8,8 @@
 //!
 //! Guarantees that even a replica serving no reads is at most a few [`FRESHNESS_INTERVAL`]
 //! intervals stale while its leader has a quorum, so it can serve stale reads after quorum is lost.
-//! One request per node covers all the shards it leads. Transit time is measured only on the
-//! requester's clock.
+//! One request per node covers all the shards that the node leads. Transit time is measured only on
+//! the requester's clock.
 
 use std::collections::BTreeSet;
 use std::sync::Weak;

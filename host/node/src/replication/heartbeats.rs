@@ -48,7 +48,7 @@ async fn send_heartbeat(replica: &Replica, leads: bool, elects: bool) {
     config.tick(!leads && !has_heard);
     config.elect(elects);
     if leads {
-        // Fails only when the group has stopped.
+        // This fails only if the Raft group has stopped.
         let _ = replica.raft.trigger().heartbeat().await;
     }
 }

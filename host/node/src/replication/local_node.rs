@@ -21,7 +21,7 @@ use crate::replica::{NodeClock, Replica};
 use crate::replication::opener::ReplicaOpener;
 use crate::replication::tasks::NodeTasks;
 
-/// Handles a request to a shard's leader locally, when the sender is itself the leader. The
+/// Handles a request to a shard's leader locally, when the sending node is itself the leader. The
 /// handlers are in a higher layer (`node/peers.rs`).
 pub type LeaderServer =
     Box<dyn Fn(&LocalNode, ShardId, LeaderRequest) -> BoxFuture<'_, LeaderReply> + Send + Sync>;
@@ -85,7 +85,7 @@ impl LocalNode {
         shard == ShardId::SYSTEM || self.clock().is_known() || is_alone()
     }
 
-    /// Returns true if this node leads `shard` and may stamp entries.
+    /// Returns true if this node leads `shard` and may assign timestamps to entries.
     pub fn serves(&self, shard: ShardId) -> bool {
         self.knows_time(shard) && self.leads(shard)
     }
@@ -214,7 +214,7 @@ impl LocalNode {
 
 /// The slot for one shard's replica.
 ///
-/// Guarantees that a running replica has no wait reason set.
+/// Guarantees that `waiting` is `None` while the replica is running.
 #[derive(Default)]
 pub struct ReplicaSlot {
     /// Set while the replica is running on this node.

@@ -44,7 +44,8 @@ pub struct ReplicaOpener {
     pub functions: Arc<WasmFunctions>,
     pub on_call: CallObserver,
     pub clock: Arc<NodeClock>,
-    /// Limits concurrent opens to [`CONCURRENT_OPENS_MAX`](crate::limits::CONCURRENT_OPENS_MAX).
+    /// Limits the number of replicas being opened concurrently to
+    /// [`CONCURRENT_OPENS_MAX`](crate::limits::CONCURRENT_OPENS_MAX).
     pub open_permits: Semaphore,
 }
 
@@ -87,7 +88,7 @@ impl ReplicaOpener {
         };
         let (functions, throttle) = (self.functions.clone(), self.log.throttle());
         let permit = self.open_permits.acquire().await.expect("the semaphore is never closed");
-        // Opening may copy a whole snapshot.
+        // Opening the state may copy a whole snapshot.
         let opened =
             Runtime::spawn_blocking(move || StateMachine::open(state, functions, throttle)).await;
         drop(permit);

@@ -34,7 +34,7 @@ pub struct SystemValue<T> {
     pub value: T,
 }
 
-/// Returns the key of a value.
+/// Returns the system group key under which the named value is stored.
 pub fn key_of(name: &str) -> Key {
     Key::try_from(name).expect("system keys are within the size limit")
 }
@@ -60,7 +60,7 @@ pub async fn caught_up(node: &LocalNode) -> Result<Arc<Replica>, ErrorReply> {
     Ok(system)
 }
 
-/// Reads a value, reflecting every acknowledged change.
+/// Reads the latest version of a value, which includes every acknowledged change.
 pub async fn latest<T: Default + DeserializeOwned>(
     node: &LocalNode,
     name: &str,
@@ -118,8 +118,8 @@ pub async fn update_with<T: Default + Clone + Serialize + DeserializeOwned>(
     update_reading(node, name, |value, writes, _| change(value, writes)).await
 }
 
-/// Like [`update_with`], but `change` may fetch other values with [`read`]. The commit requires
-/// those to be unchanged as well.
+/// Like [`update_with`], but `change` may fetch other values with [`read`]. The commit succeeds
+/// only if those values are also unchanged.
 pub async fn update_reading<T: Default + Clone + Serialize + DeserializeOwned>(
     node: &LocalNode,
     name: &str,

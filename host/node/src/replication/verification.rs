@@ -34,7 +34,8 @@ pub async fn start_verification(
     Ok(index)
 }
 
-/// Returns the local replica's hashing progress. Responds even if it has failed or is absent.
+/// Returns the local replica's hashing progress. Responds even if the replica has failed or is
+/// absent.
 pub fn verification(
     node: &LocalNode,
     shard: ShardId,
@@ -91,7 +92,7 @@ pub async fn check_digests(node: Weak<LocalNode>, every: Duration) {
     }
 }
 
-/// Returns a replica's digests for a peer. A failed replica does not report any.
+/// Returns the digests that a peer requested from a replica. A failed replica reports no digests.
 pub fn digests(replica: &Replica, mut at: Vec<u64>) -> Result<DigestReply, PeerError> {
     if let Some(reason) = replica.reader.failed() {
         return Err(PeerError::Stopped { reason });

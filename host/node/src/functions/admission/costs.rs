@@ -19,7 +19,7 @@ pub struct Costs {
 }
 
 pub struct Cost {
-    /// The longest recent duration. Each cheap call halves it.
+    /// The longest duration of a recent call. This estimate is halved after each fast call.
     took: Duration,
     /// The sequence number of the last call, counted across all functions.
     used: u64,
@@ -32,7 +32,7 @@ impl Costs {
         known.is_some_and(|cost| cost.took < HEAVY_TIME)
     }
 
-    /// Records a call. Returns true if the function has just become light.
+    /// Records a call. Returns true if the function is reclassified as light as a result.
     pub fn record(&mut self, component: &ComponentRef, function: &str, took: Duration) -> bool {
         self.uses += 1;
         let used = self.uses;

@@ -1,7 +1,7 @@
 //! A gate that limits the concurrency of heavy calls.
 //!
 //! Guarantees that after a heavy call, the gate remains closed for [`HEAVY_PAUSE_FACTOR`] times the
-//! call's duration, provided that there is other work. The caller supplies the time.
+//! call's duration, provided that there is other work. The caller passes in the current time.
 
 use std::time::Duration;
 
@@ -17,9 +17,10 @@ pub struct Gate {
     pub running: usize,
     /// The time when the last heavy call was admitted.
     entered: Option<Instant>,
-    /// The time when other work last arrived.
+    /// The time when work other than a heavy call last arrived.
     pub other: Option<Instant>,
-    /// Applies only if other work has arrived since the last heavy call was admitted.
+    /// The time until which the gate is closed. Applies only if other work has arrived since the
+    /// last heavy call was admitted.
     pub closed_until: Option<Instant>,
 }
 

@@ -1,8 +1,8 @@
 //! Admission control rules, which decide when a long-running function may run.
 //!
-//! Every function starts out classified as heavy. It becomes light once a call proves cheap, and
-//! heavy again if its calls become slow. Light calls are admitted immediately. Heavy calls pass one
-//! at a time through two gates, their executor's gate (a shard's apply loop or the background
+//! Every function starts out classified as heavy. It becomes light once a call completes quickly,
+//! and heavy again if its calls become slow. Light calls are admitted immediately. Heavy calls pass
+//! one at a time through two gates, their executor's gate (a shard's apply loop or the background
 //! threads) and the node gate:
 //!
 //! ```text
@@ -19,7 +19,8 @@
 //!
 //! Guarantees bounded memory, and that a caller with many queued calls delays another caller's
 //! heavy call by only one call. Out of scope: limiting calls that were in flight when their
-//! function became heavy. The time is passed in; `functions/admission.rs` does the waiting.
+//! function became heavy. These rules never read the clock or wait; `functions/admission.rs` does
+//! both.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -67,15 +68,16 @@ pub struct Arrival<'a> {
     pub function: &'a str,
 }
 
-/// A call's position in the queue: its round and a unique sequence number.
+/// A call's position in the queue: its round in the round-robin order of callers, and a unique
+/// sequence number.
 pub type QueuePosition = (u64, u64);
 
 /// The admission decision for an incoming call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// The call runs and does not need to report completion.
+    /// The call may run now, and its completion does not need to be reported.
     Light,
-    /// The call runs and must be followed by [`Rules::leave`].
+    /// The call may run now. [`Rules::leave`] must be called when it finishes.
     Inside,
     /// The call waits until [`Rules::admit`] returns its position.
     Waits(QueuePosition),
@@ -90,11 +92,12 @@ pub struct Rules {
     gates: BTreeMap<Option<ShardId>, Gate>,
     costs: Costs,
     waiting: BTreeMap<QueuePosition, WaitingCall>,
-    /// For each caller with queued calls: the round of its last call and the number queued.
+    /// For each caller with queued calls: the round of its last call and the number of calls that
+    /// it has queued.
     callers: BTreeMap<Caller, (u64, usize)>,
     /// The number of queued calls per owner.
     held: Ledger,
-    /// The most recently admitted round.
+    /// The round of the most recently admitted call.
     round: u64,
     /// The total number of calls queued so far.
     numbers: u64,
@@ -154,7 +157,7 @@ impl Rules {
     }
 
     /// Dequeues eligible calls and returns their positions. A call returned with an executor holds
-    /// a slot and must be followed by [`Rules::leave`].
+    /// a slot that must be released with [`Rules::leave`].
     pub fn admit(&mut self, now: Instant) -> Vec<(QueuePosition, Option<Executor>)> {
         let mut admitted = vec![];
         let places: Vec<QueuePosition> = self.waiting.keys().copied().collect();
@@ -209,7 +212,7 @@ impl Rules {
     }
 
     /// Records a call's duration and, if it ran to completion, its fuel usage. A rejected call has
-    /// only a duration. Returns true if this may unblock a queued call.
+    /// only a duration. Returns true if the measurement may unblock a queued call.
     pub fn record_run(
         &mut self,
         now: Instant,

@@ -158,7 +158,7 @@ fn copy_files(from: &Path, to: &Path) -> Result<(), DirectoryError> {
             continue;
         }
         std::fs::copy(&path, &copy).context(IoSnafu { what: "copy", path: &path })?;
-        // The original may be read-only.
+        // Make the copy writable, because the original may be read-only.
         let writable = std::os::unix::fs::PermissionsExt::from_mode(0o600);
         let made = std::fs::set_permissions(&copy, writable);
         made.context(IoSnafu { what: "set permissions on", path: &copy })?;

@@ -186,7 +186,7 @@ fn callers_take_turns() {
     assert_eq!(node.arrive(1, SHARD, "heavy"), Admission::Inside);
     let many: Vec<QueuePosition> = (0..50).map(|_| waits(node.arrive(1, SHARD, "heavy"))).collect();
     let mut order = vec![];
-    // The second caller sends one call at a time; each waits behind one call from the first.
+    // The second caller sends one call at a time; each waits behind one call from the first caller.
     let mut second = waits(node.arrive(2, SHARD, "heavy"));
     for _ in 0..6 {
         node.run(SHARD);
