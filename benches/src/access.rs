@@ -14,8 +14,8 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::load::{self, Done, THREE_NODES, Work};
 
-/// Measures puts with 256 in flight. Uses one cluster because the variance between clusters exceeds
-/// the cost of a check.
+/// Measures put throughput with 256 requests in flight. Uses one cluster because the variance
+/// between clusters exceeds the cost of a permission or quota check.
 pub fn measure(time: Duration) -> Result<(), Failure> {
     check()?;
     println!("puts, 256 in flight: {THREE_NODES}");

@@ -30,7 +30,8 @@ const IN_FLIGHT: u64 = 256;
 #[global_allocator]
 static ALLOCATOR: Counting = Counting { is_on: AtomicBool::new(false), count: AtomicU64::new(0) };
 
-/// Returns the allocations per put on a single shard, for each node followed by the client.
+/// Returns the number of allocations per put in a single-shard cluster: one value for each node,
+/// then one for the client.
 pub fn per_put(time: Duration) -> Result<Vec<f64>, Failure> {
     let directory = tempfile::tempdir_in("target")?;
     Dev::start(directory.path(), 1)?.stop()?;
@@ -56,8 +57,8 @@ pub fn per_put(time: Duration) -> Result<Vec<f64>, Failure> {
     Ok(after.iter().zip(before).map(|(after, before)| (after - before) as f64 / puts).collect())
 }
 
-/// Runs the node in `directory` until standard input ends, and prints the number of allocations so
-/// far for each line of input.
+/// Runs the node in `directory` until standard input ends. Each time a line is read, prints the
+/// number of allocations made so far.
 pub fn run_node(directory: &Path) -> Result<(), Failure> {
     ALLOCATOR.is_on.store(true, Relaxed);
     Runtime::new()?.block_on(async {

@@ -24,8 +24,9 @@ fn plain(core: &str) -> String {
     )
 }
 
-/// Unrolls the instructions eight times to minimize loop overhead. Where it matters, all memory is
-/// touched first (6 ms), because unwritten memory maps to a single cached zero page.
+/// Unrolls the instructions eight times to minimize loop overhead. Attacks that depend on memory
+/// access times first write to every page (which takes 6 ms), because unwritten memory maps to a
+/// single cached zero page.
 fn looped(name: &str, body: &str) -> String {
     let touch = "(loop (i32.store8 (local.get $i) (i32.const 0))
         (local.set $i (i32.add (local.get $i) (i32.const 4096)))
@@ -165,7 +166,8 @@ pub fn attacks() -> Vec<Attack> {
     all
 }
 
-/// Attacks that exploit the cost of instantiating a large component, which runs no guest code.
+/// Attacks that exploit the cost of instantiating a large component. No guest code runs during
+/// instantiation.
 fn large() -> impl Iterator<Item = Attack> {
     // Dense data is memory-mapped; sparse data is copied, which touches every page.
     let spread = |segments: u32, bytes: usize, step: u32| {

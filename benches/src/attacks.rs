@@ -1,4 +1,4 @@
-//! CPU time that hostile guests can consume, per million fuel and per call.
+//! Measures the CPU time that hostile guests can consume, per million units of fuel and per call.
 //!
 //! Entries are applied sequentially, so a slow call that uses little fuel would let one user stall
 //! all others. Each attack repeats until it runs out of fuel or hits another limit. The state is in
@@ -20,13 +20,14 @@ use bytes::Bytes;
 use crate::attack_guests::{Attack, attacks};
 use crate::failure::Failure;
 
-/// Target maximum time per million fuel.
+/// Target for the maximum CPU time per million units of fuel, in microseconds.
 const GOAL_US: f64 = 1_000.0;
 
-/// Target maximum call time for attacks on a per-call cost.
+/// Target for the maximum duration of a call, in microseconds, for attacks that exploit a per-call
+/// cost.
 const ONCE_GOAL_US: f64 = 10_000.0;
 
-/// Runs per attack. The fastest is reported because it has the least noise.
+/// Number of times to run each attack. The fastest run is reported because it has the least noise.
 const ROUNDS: usize = 5;
 
 const KEYS: u32 = 20_000;

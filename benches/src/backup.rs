@@ -19,13 +19,13 @@ use crate::peers::Servers;
 /// Number of keys, each holding 1,000 bytes.
 const KEYS: u64 = 1_000_000;
 
-/// Keys per write, all with the same tag.
+/// Number of keys in each write request. All keys in a request have the same tag.
 const BATCH: u64 = 500;
 
-/// Foreground writes in flight.
+/// Number of client writes kept in flight during a measurement.
 const IN_FLIGHT: usize = 64;
 
-/// Number of runs with a backup, each between two baseline runs.
+/// Number of runs with a backup in progress. Each is preceded and followed by a run without one.
 const ROUNDS: usize = 11;
 
 /// Duration of the write load before and after a full backup.
@@ -84,8 +84,8 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     etcd(directory.path())
 }
 
-/// Reports a backup's impact on other clients. Each run covers the start of a backup, when it is
-/// least throttled.
+/// Reports a backup's impact on other clients. Each run covers the start of a backup, when the
+/// backup is least throttled.
 fn alternate(
     directory: &Path,
     connect: &Path,
@@ -117,7 +117,8 @@ fn alternate(
     Ok(())
 }
 
-/// Reports the impact on other clients over an entire backup, as its read views age.
+/// Reports the impact on other clients over the entire duration of a backup, including the effect
+/// of its long-lived read views.
 fn whole(
     directory: &Path,
     connect: &Path,

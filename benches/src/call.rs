@@ -1,4 +1,4 @@
-//! The cost of applying one function call, excluding its reads and writes.
+//! Measures the cost of applying one function call, excluding its reads and writes.
 
 use std::time::{Duration, Instant};
 
@@ -80,8 +80,8 @@ fn cost_of(
     Ok(([empty, transfer], fuel))
 }
 
-/// Measures typed arguments and results: a `bool`, a small record, and a record with a 1 KiB
-/// string.
+/// Measures the cost of passing typed arguments and results: a `bool`, a small record, and a record
+/// with a 1 KiB string.
 fn typed(echo: &Bytes) -> Result<[Duration; 3], Failure> {
     let (functions, model, component) = shard(echo)?;
     let field = |name: &str, val| (name.to_string(), val);

@@ -1,4 +1,4 @@
-//! Change log write overhead and watch notification latency.
+//! Measures the write overhead of the change log and the latency of watch notifications.
 
 use std::time::{Duration, Instant};
 
@@ -14,8 +14,8 @@ use crate::disk;
 use crate::failure::Failure;
 use crate::load::{self, Work};
 
-/// Runs per cluster, each 1/8 of the workload duration. Together they cover several flushes and
-/// snapshots.
+/// Number of runs per cluster. Each run lasts 1/8 of the workload duration, and together the runs
+/// span several flushes and snapshots.
 const TURNS: usize = 40;
 
 /// Number of runs with watches. Each lasts 1/4 of the workload duration and falls between two
@@ -48,8 +48,8 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     cluster.stop()
 }
 
-/// Prints the costs with and without the change log. A flush may overlap the other cluster's run
-/// and skew the rates; CPU time is always attributed to the right cluster.
+/// Prints the costs with and without the change log. A flush in one cluster may overlap the other
+/// cluster's run and skew the rates; CPU time is always attributed to the right cluster.
 async fn compare(clusters: [&Cluster; 2], bank: &[u8], time: Duration) -> Result<(), Failure> {
     let clients = try_join_all(clusters.map(Cluster::client)).await?;
     try_join_all(clients.iter().map(|client| load::open_accounts(client, bank))).await?;
@@ -87,8 +87,9 @@ async fn compare(clusters: [&Cluster; 2], bank: &[u8], time: Duration) -> Result
     Ok(())
 }
 
-/// Prints the put rate with many watches on one key, relative to the rates before and after, and
-/// the time to deliver a put of that key to all watches.
+/// Prints the put rate with many watches on one key, relative to the rates before the watches are
+/// opened and after they are closed. Also prints the time to deliver a put of that key to all
+/// watches.
 async fn watch(
     cluster: &Cluster,
     client: &Client,

@@ -19,14 +19,15 @@ use crate::throttled::ThrottledWrites;
 
 const SHARDS: u16 = 8;
 
-/// Small writes per second during the deletion.
+/// Number of small writes per second during the deletion.
 const RATE: u64 = 1_000;
 
-/// Length of the pause after loading the keys and of the baseline run; roughly the time the
-/// deletion takes.
+/// Length of the pause after loading the keys and of the baseline run. This is roughly as long as
+/// the deletion takes.
 const QUIET: Duration = Duration::from_secs(60);
 
-/// Total writes and deletes. The first node is sampled at equal intervals.
+/// Total number of writes and deletes. The first node's resource usage is sampled at equal
+/// intervals during the run.
 const WRITES: u64 = 10_000_000;
 const PARTS: u64 = 50;
 const CHURNED_KEYS: u64 = 10_000;
@@ -56,7 +57,7 @@ pub fn removal() -> Result<(), Failure> {
     cluster.stop()
 }
 
-/// Measures the writes and deletes on three nodes.
+/// Measures repeated writes and deletes of a small key set on three nodes.
 pub fn measure() -> Result<(), Failure> {
     let directory = tempfile::tempdir_in("target")?;
     let cluster = Cluster::start(directory.path(), 3, 1)?;

@@ -14,17 +14,17 @@ use crate::dev;
 use crate::failure::Failure;
 use crate::load::{self, THREE_NODES, Work};
 
-/// Operations in flight per process.
+/// Number of operations in flight per process.
 const IN_FLIGHT: usize = 256;
 
-/// Runs per client; the median is reported.
+/// Number of times to run each client; the median is reported.
 const ROUNDS: usize = 3;
 
 /// Each language's name, interpreter and load script.
 const LANGUAGES: [(&str, &str, &str); 2] =
     [("Python", "python3", "benches/clients/load.py"), ("Node.js", "node", "load.mjs")];
 
-/// Measures puts and calls.
+/// Measures the put and call throughput of each client.
 pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!("\nclient libraries, one process with {IN_FLIGHT} requests in flight ({THREE_NODES})");
     let (directory, packages) = (tempfile::tempdir_in("target")?, tempfile::tempdir_in("target")?);
@@ -64,7 +64,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     cluster.stop()
 }
 
-/// Returns the rate of one run, or `None` if the language is not installed.
+/// Returns the throughput of one run, or `None` if the language is not installed.
 fn run(
     program: &str,
     script: &str,

@@ -20,7 +20,7 @@ use crate::cpu;
 use crate::dev::aspen;
 use crate::failure::Failure;
 
-/// Shutdown timeout for the nodes.
+/// Maximum time to wait for the nodes to shut down.
 const STOP_WAIT: Duration = Duration::from_secs(60);
 
 /// A running cluster, killed on drop.
@@ -79,7 +79,7 @@ impl Cluster {
         maker.block_on(made.stop());
         drop(maker);
         let mut cluster = Cluster { directory: directory.to_path_buf(), nodes: vec![] };
-        // A node is ready only once it has a quorum, so the first waits for the second.
+        // Start the nodes concurrently, because a node is not ready until it has a quorum.
         let starts: Vec<_> = (1..=nodes)
             .map(|node| {
                 let directory = cluster.node_directory(node);

@@ -9,7 +9,7 @@ use crate::failure::Failure;
 /// Number of runs per build.
 pub const ROUNDS: usize = 3;
 
-/// Text that precedes the results of `failover` and `scale`.
+/// The labels that precede the results in the output of the `failover` and `scale` benchmarks.
 const TIMES: [&str; 3] = ["total outage ", "longest client wait ", ": put "];
 
 /// One build's results for each run.
@@ -21,7 +21,8 @@ struct Results {
     times: BTreeMap<String, Vec<f64>>,
 }
 
-/// Runs this binary and the `base` binary with `arguments`, and prints the ratios.
+/// Runs this binary and the `base` binary with `arguments`, and prints the ratios between their
+/// results.
 pub fn measure(base: &Path, arguments: &[String]) -> Result<(), Failure> {
     let own = std::env::current_exe()?;
     let (mut before, mut now) = (Results::default(), Results::default());

@@ -1,4 +1,4 @@
-//! Many clients connecting concurrently, with a shared ticket and with one ticket each.
+//! Measures many clients connecting concurrently, with a shared ticket and with one ticket each.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use crate::load;
 
 const CLIENTS: usize = 256;
 
-/// Measures both cases in alternating runs.
+/// Measures clients with a shared ticket and clients with individual tickets, in alternating runs.
 pub fn measure(time: Duration) -> Result<(), Failure> {
     println!("\n{CLIENTS} clients connecting concurrently: {}", load::THREE_NODES);
     let directory = tempfile::tempdir_in("target")?;

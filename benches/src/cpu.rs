@@ -36,8 +36,8 @@ pub fn machine() -> String {
     format!("{cores} cores, {}, Linux {}", model.map_or("", |(_, model)| model), kernel.trim())
 }
 
-/// Returns the stolen and total ticks across all cores since boot (proc_stat(5): the eighth field
-/// of `cpu`, and the sum of the first eight).
+/// Returns the CPU steal time and the total CPU time, in ticks, across all cores since boot
+/// (proc_stat(5): the eighth field of `cpu`, and the sum of the first eight).
 pub fn stolen_and_all_ticks() -> (u64, u64) {
     let text = fs::read_to_string("/proc/stat").unwrap_or_default();
     let ticks = text.split_whitespace().skip(1).take(8).filter_map(|ticks| ticks.parse().ok());

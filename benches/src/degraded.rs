@@ -1,4 +1,4 @@
-//! The latency of writes while a follower is slow, stopped or dead.
+//! Measures the latency of writes while a follower is slow, stopped or dead.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ const STALL: Duration = Duration::from_millis(45);
 /// Time allowed for a follower to catch up.
 const REST: Duration = Duration::from_secs(4);
 
-/// Measures each follower state in alternating runs.
+/// Measures write latency with a follower in each of the degraded states, in alternating runs.
 pub fn measure(time: Duration) -> Result<(), Failure> {
     println!("\n{RATE} puts per second, {}", load::THREE_NODES);
     let directory = tempfile::tempdir_in("target")?;

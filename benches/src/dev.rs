@@ -14,7 +14,7 @@ const STOP_WAIT: Duration = Duration::from_secs(60);
 pub struct Dev {
     child: Child,
     directory: PathBuf,
-    /// Time until the cluster first responded.
+    /// Time from startup until the cluster's first response.
     pub ready: Duration,
 }
 
@@ -73,7 +73,8 @@ impl Dev {
     }
 }
 
-/// Reads a process metric such as `VmRSS` or `VmHWM` from `/proc`, in megabytes; `None` after exit.
+/// Reads a process metric such as `VmRSS` or `VmHWM` from `/proc`, in megabytes. Returns `None` if
+/// the process has exited.
 pub fn megabytes(id: u32, what: &str) -> Option<f64> {
     let status = std::fs::read_to_string(format!("/proc/{id}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix(what)?.strip_prefix(':'))?;

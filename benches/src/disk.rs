@@ -1,4 +1,4 @@
-//! A node's disk usage during and after repeated overwrites of large values.
+//! Measures a node's disk usage during and after repeated overwrites of large values.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,20 +23,22 @@ const SHARDS: u16 = 8;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Time for the nodes to apply and flush the large writes after the last response.
+/// Time allowed for the nodes to apply and flush the large writes after the last response.
 const TAIL: Duration = Duration::from_secs(5);
 
 /// Warm-up period, needed because performance in the first seconds after startup is not
 /// representative.
 const WARM_UP: Duration = Duration::from_secs(30);
 
-/// Space counts as reclaimed once a node's usage falls to this size. Most of it may be logs.
+/// Space counts as reclaimed once a node's disk usage falls to this size. Logs may account for most
+/// of this amount.
 const IDLE_BYTES_MAX: u64 = 400 << 20;
 
 /// Timeout for space reclamation.
 const RECLAIM_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Measures disk usage and the impact of reclamation on `rate` small writes per second.
+/// Measures disk usage and the impact of reclamation on a workload of `rate` small writes per
+/// second.
 pub fn measure(time: Duration, rate: u64) -> Result<(), Failure> {
     println!(
         "\n{WRITES} writes of 1 MiB over {KEYS} keys, three nodes with {SHARDS} shards, disk \
@@ -64,8 +66,8 @@ pub fn measure(time: Duration, rate: u64) -> Result<(), Failure> {
     std::thread::sleep(TAIL);
     small.finish(&runtime)?.print_with_calm("small writes after large writes");
     let after_tail = bytes(&node);
-    // The change log dominates the state; disabling it leaves space to reclaim in every kind of
-    // file.
+    // The change log makes up most of the state. Disabling the change log creates reclaimable space
+    // in every kind of file.
     cluster.run(&["cluster", "retention", "--time", "0"])?;
     let small = ThrottledWrites::start(&runtime, &client, rate);
     let begun = Instant::now();
@@ -85,7 +87,7 @@ pub fn measure(time: Duration, rate: u64) -> Result<(), Failure> {
         return_time.as_secs(),
         mebibytes(Some(&bytes(&node))),
     );
-    // Wait for the other nodes to finish.
+    // Wait for the other nodes to finish reclaiming space.
     std::thread::sleep(WARM_UP);
     let small = ThrottledWrites::start(&runtime, &client, rate);
     std::thread::sleep(time);

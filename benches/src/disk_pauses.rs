@@ -16,7 +16,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
 
 const PAUSE_MIN: Duration = Duration::from_millis(30);
 
-/// Writes scheduled within this time of a pause count as affected.
+/// Writes scheduled within this time of a disk stall are considered to be affected by the stall.
 const FELT: Duration = Duration::from_millis(100);
 
 /// An amount of I/O small enough to complete well within [`PAUSE_MIN`].
@@ -27,12 +27,12 @@ const FEW_BYTES: u64 = 8 << 20;
 struct Counters {
     /// Total bytes read, written and discarded.
     bytes: u64,
-    /// Outstanding requests.
+    /// Number of outstanding I/O requests.
     waiting: u64,
 }
 
 /// Monitors the working directory's disk until `stop` is set. Returns the one-second intervals,
-/// counted from `begun`, in which it stalled.
+/// counted from `begun`, in which the disk stalled.
 pub fn seconds(begun: Instant, stop: &AtomicBool) -> BTreeSet<u64> {
     let mut seconds = BTreeSet::new();
     let Some(mut last) = counters() else { return seconds };

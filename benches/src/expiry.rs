@@ -1,4 +1,5 @@
-//! Memory usage of a million keys with a TTL, and the deletion rate when all expire together.
+//! Measures the memory usage of a million keys with a TTL, and the rate at which they are deleted
+//! when they all expire at once.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,7 @@ const KEYS: u64 = 1_000_000;
 const KEYS_PER_WRITE: u64 = 500;
 const CONCURRENCY: usize = 8;
 
-/// Time from the first write until all keys expire; longer than loading takes.
+/// Time from the first write until all keys expire. This is longer than it takes to load the keys.
 const DUE_AFTER: Duration = Duration::from_secs(120);
 
 /// Measures memory usage and deletion rate on three nodes with one shard.

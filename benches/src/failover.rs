@@ -1,4 +1,4 @@
-//! Downtime after a leader is killed, as observed by 64 clients.
+//! Measures the downtime after a leader is killed, as observed by 64 clients.
 
 use std::time::{Duration, Instant};
 
@@ -15,14 +15,14 @@ const KILLS: usize = 7;
 
 const CLIENTS: usize = 64;
 
-/// Pause before and after each kill; longer than an election.
+/// Length of the pause before and after a leader is killed. This is longer than an election takes.
 const REST: Duration = Duration::from_secs(5);
 
 /// One client's response timestamps and failed request count.
 type Responses = (Vec<Instant>, u64);
 
-/// Measures failover with one shard and with many shards. In the latter case, the killed node leads
-/// a proportional number of them.
+/// Measures failover with one shard and with many shards. With many shards, the killed node leads a
+/// proportional share of the shards.
 pub fn measure() -> Result<(), Failure> {
     println!("\nkill -9 of the leader with {CLIENTS} clients writing, {}", load::THREE_NODES);
     for shards in [1, 256] {
@@ -62,14 +62,15 @@ pub fn measure() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the longest gap between responses that ends after `killed`.
+/// Returns the longest gap between consecutive responses, considering only gaps that end after
+/// `killed`.
 fn longest_gap(mut answers: Vec<Instant>, killed: Instant) -> Duration {
     answers.sort();
     let gaps = answers.windows(2).filter(|pair| pair[1] > killed);
     gaps.map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
 }
 
-/// Has each client write its own key until `end`.
+/// Runs clients that each write their own key repeatedly until `end`.
 async fn write(client: Client, end: Instant) -> Vec<Responses> {
     let mut tasks = JoinSet::new();
     for number in 0..CLIENTS {

@@ -15,7 +15,8 @@ use crate::dev::{Dev, megabytes};
 use crate::failure::Failure;
 use crate::load::{self, Done, LoadResults};
 
-/// Number of functions in the uploaded component, which brings it to about 100 KiB.
+/// Number of functions in the uploaded component, chosen so that the component's size is about 100
+/// KiB.
 const BODIES: usize = 400;
 
 /// Number of uploads to measure.
@@ -113,7 +114,7 @@ fn transfer(client: Client, n: u64) -> Done {
     })
 }
 
-/// Sets up the bank with two accounts for each of 1,000 tags.
+/// Sets up the `bank` component with two accounts for each of 1,000 tags.
 async fn open_bank(client: &Client, bank: &[u8]) -> Result<(), Failure> {
     client.functions().upload("bank", bank.to_vec()).await?;
     let mut tasks = JoinSet::new();

@@ -1,4 +1,5 @@
-//! Resource usage of an idle cluster, with `aspen dev --nodes 3` in a separate process.
+//! Measures the resource usage of an idle cluster, with `aspen dev --nodes 3` in a separate
+//! process.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ pub fn measure(shards: u16) -> Result<(), Failure> {
     let directory = tempfile::tempdir_in("target")?;
     let dev = Dev::start(directory.path(), shards)?;
     let ready = dev.ready.as_secs_f64();
-    // Wait until leaders are balanced and digests compared.
+    // Wait until the nodes have balanced shard leadership and compared their digests.
     std::thread::sleep(SETTLE + SETTLE_SHARD * u32::from(shards));
     let id = dev.id();
     let seconds = || cpu::stat(&format!("/proc/{id}/stat")).map_or(0.0, |(_, seconds)| seconds);

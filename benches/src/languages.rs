@@ -16,7 +16,8 @@ use bytes::Bytes;
 use crate::failure::Failure;
 use crate::{call, dev};
 
-/// Calls per round for a large component, whose calls are about 100 times slower.
+/// Number of calls per round for a large component. Its calls are about 100 times slower than those
+/// of a small component.
 const LARGE_CALLS: u64 = 200;
 
 /// For each of the other languages: its name, its example directory, and a path that exists if its

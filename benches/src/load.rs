@@ -18,7 +18,7 @@ use crate::failure::Failure;
 pub const THREE_NODES: &str =
     "three nodes and a client as local processes (writes are fsynced on a quorum)";
 
-/// Accounts that transfers move money between.
+/// Number of accounts used by the transfer workload.
 const ACCOUNTS: u64 = 10_000;
 
 pub type Done = std::pin::Pin<Box<dyn Future<Output = Result<(), Failure>> + Send>>;
@@ -28,7 +28,7 @@ pub type Work = fn(Client, u64) -> Done;
 
 pub fn put(client: Client, n: u64) -> Done {
     Box::pin(async move {
-        // 16-byte keys, 100-byte values, uniform over 100,000 keys.
+        // Use 16-byte keys and 100-byte values, with requests spread uniformly over 100,000 keys.
         let key = format!("key-{:012}", spread(n) % 100_000);
         client.put(key, [b'v'; 100]).await?;
         Ok(())
@@ -42,7 +42,7 @@ pub fn get(client: Client, n: u64) -> Done {
     })
 }
 
-/// Conflicts are rare here and count as responses.
+/// Conflicts are rare in this workload and are counted as completed requests.
 pub fn get_then_transaction(client: Client, n: u64) -> Done {
     Box::pin(async move {
         let key = format!("key-{:012}", spread(n) % 100_000);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::cpu;
 use crate::failure::Failure;
 
-/// Samples per measurement; the median is reported.
+/// Number of samples per measurement; the median is reported.
 const ROUNDS: usize = 2_001;
 
 /// A packet the size of a small request.
@@ -30,7 +30,7 @@ pub fn measure() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Each direction costs two system calls and a thread wakeup.
+/// Measures a loopback round trip. Each direction costs two system calls and a thread wakeup.
 fn round_trip() -> Result<Duration, Failure> {
     let (here, there) = (UdpSocket::bind("127.0.0.1:0")?, UdpSocket::bind("127.0.0.1:0")?);
     here.connect(there.local_addr()?)?;

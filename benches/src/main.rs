@@ -1,4 +1,4 @@
-//! The benchmarks behind `docs/performance.md`. Run them with `make bench`.
+//! The benchmarks that produce the results in `docs/performance.md`. Run them with `make bench`.
 //!
 //! Each output line gives the operation, concurrency, node count and durability. Nodes and clients
 //! share this machine, so results reflect their combined cost; compare ratios within a single run.
@@ -181,8 +181,8 @@ fn run(options: &Options) -> Result<(), Failure> {
     if options.only == [Part::Plots] {
         return Ok(());
     }
-    // Hundreds of clients need several sockets each. If the limit cannot be raised, only those
-    // workloads fail.
+    // Hundreds of clients need several sockets each. If the open file limit cannot be raised, only
+    // the workloads with that many clients fail.
     let files = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
     if let Some(base) = &options.base {

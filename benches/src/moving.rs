@@ -13,15 +13,15 @@ use crate::failure::Failure;
 use crate::load;
 use crate::throttled::ThrottledWrites;
 
-/// 16-byte keys with 1,000-byte values, 1 GB in total.
+/// Number of keys. With 16-byte keys and 1,000-byte values, the data totals 1 GB.
 const KEYS: u64 = 1_000_000;
 const VALUE: [u8; 1000] = [b'v'; 1000];
 
-/// Small enough that loading produces enough entries to trigger a snapshot. A real shard of this
-/// size has a snapshot rather than a complete log.
+/// Number of keys per write. It is kept small so that loading produces enough log entries to
+/// trigger a snapshot. A real shard of this size has a snapshot rather than a complete log.
 const KEYS_PER_WRITE: u64 = 9;
 
-/// Time for the three full snapshots to finish after loading.
+/// Time allowed for the three full snapshots to finish after loading.
 const SETTLING: Duration = Duration::from_secs(30);
 
 const SHARD: ShardId = ShardId::new(0);
@@ -50,7 +50,7 @@ async fn fill(client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Measures the move at `rate` writes per second.
+/// Measures the replica move under a load of `rate` writes per second.
 pub fn measure(time: Duration, rate: u64) -> Result<(), Failure> {
     println!(
         "\nmoving a 1 GB replica (a million 1,000-byte values) to a fourth node; all processes \

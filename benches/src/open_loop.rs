@@ -18,7 +18,7 @@ use crate::transactions::{self, Zipf};
 /// Offered load in transfers per second.
 const RATES: [u32; 5] = [2_500, 5_000, 10_000, 20_000, 40_000];
 
-/// Maximum transfers in flight. Excess load is shed, as in a real service.
+/// Maximum number of transfers in flight. Excess load is shed, as in a real service.
 const IN_FLIGHT_MAX: usize = 4_096;
 
 /// Measures each rate at two levels of key skew.
@@ -45,7 +45,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     cluster.stop()
 }
 
-/// Returns one row of results.
+/// Issues transfers at the given rate and returns one row of the results table.
 async fn offer(client: Client, zipf: Zipf, rate: u32, time: Duration) -> Result<[f64; 7], Failure> {
     let (begun, offered) = (Instant::now(), rate * time.as_secs() as u32);
     let (mut calls, mut ended) = (JoinSet::new(), vec![]);

@@ -1,4 +1,5 @@
-//! Compares the data path with another build's, and checks the results against their targets.
+//! Compares this build's data path performance with that of another build, and checks the results
+//! against their targets.
 //!
 //! Each build runs its own `aspen-load`, compiled from the same source, on a new cluster for every
 //! run. The target ratios are relative to commit 183d746. A missed target is printed and is not an
@@ -11,7 +12,8 @@ use crate::compare::{ROUNDS, median, number_after, output};
 use crate::failure::Failure;
 use crate::{allocations, peers};
 
-/// The variation between identical runs. A result within this fraction of its target passes.
+/// The expected variation between identical runs. A result within this fraction of its target
+/// passes.
 const TOLERANCE: f64 = 0.15;
 
 /// Each closed-loop workload's name, arguments to `aspen-load`, and target ratio for a metric.
@@ -39,8 +41,8 @@ const P99: Metric = Metric { label: "p99", unit: "p99, ms", decimals: 2 };
 const CPU: Metric = Metric { label: "CPU", unit: "us", decimals: 1 };
 const MEMORY: Metric = Metric { label: "RSS", unit: "MB", decimals: 0 };
 
-/// Prints the table. `base` is a binary next to the other build's `aspen-load`; without it, only
-/// the rows that need no other build are measured.
+/// Prints the results table. `base` is a binary next to the other build's `aspen-load`; without it,
+/// only the rows that need no other build are measured.
 pub fn measure(base: Option<&Path>, time: Duration) -> Result<(), Failure> {
     let loads = base.map(|base| run_loads(base, time)).transpose()?.unwrap_or_default();
     print_heading(&format!("medians of {ROUNDS} alternating runs"));

@@ -74,8 +74,8 @@ pub fn measure(time: Duration) -> Result<(), Failure> {
     cluster.stop()
 }
 
-/// Returns the milliseconds from a put until one watcher is notified, on Aspen and on etcd, or
-/// `None` if etcd is not installed.
+/// Returns the time in milliseconds from a put until one watcher is notified, on Aspen and on etcd,
+/// or `None` if etcd is not installed.
 pub fn one_watcher(time: Duration) -> Result<Option<[f64; 2]>, Failure> {
     if Command::new("etcd").arg("--version").output().is_err() {
         return Ok(None);
@@ -88,7 +88,8 @@ pub fn one_watcher(time: Duration) -> Result<Option<[f64; 2]>, Failure> {
     Ok(Some([p50, its_p50]))
 }
 
-/// Returns Aspen's rate and p50, and then etcd's, from alternating runs.
+/// Returns the throughput and p50 latency of Aspen, followed by those of etcd, measured in
+/// alternating runs.
 fn medians(
     runtime: &Runtime,
     cluster: &Cluster,
@@ -103,8 +104,8 @@ fn medians(
     Ok(results.map(median))
 }
 
-/// Returns the rate and the p50 in milliseconds. Watch latency is measured from a put until all
-/// watches are notified.
+/// Returns the throughput and the p50 latency in milliseconds. Watch latency is measured from a put
+/// until all watches are notified.
 async fn on_aspen(
     cluster: &Cluster,
     (kind, count, connections): (&str, usize, usize),

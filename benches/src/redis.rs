@@ -65,7 +65,8 @@ fn start(directory: &Path) -> Result<Servers, Failure> {
     Ok(Servers(vec![server.current_dir(directory).stdout(Stdio::null()).spawn()?]))
 }
 
-/// Returns the rate of `count` transfers with `pipeline` in flight per connection.
+/// Runs `count` transfers, with `pipeline` requests in flight per connection, and returns the
+/// throughput.
 fn on_redis(count: u64, pipeline: usize) -> Result<f64, Failure> {
     let hash =
         Command::new("redis-cli").args(["-p", PORT, "SCRIPT", "LOAD", TRANSFER]).output()?.stdout;

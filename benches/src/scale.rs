@@ -1,9 +1,10 @@
-//! The cost of applying one entry, by entry kind and database size. Drives the real state (SQLite
-//! and its buffer) directly, without consensus or networking.
+//! Measures the cost of applying one entry, by entry kind and database size. Drives the real state
+//! (SQLite and its buffer) directly, without consensus or networking.
 //!
 //! A small database fits in the buffer and is never read from disk. Puts are therefore measured
-//! twice: with arbitrary keys, and with keys that are only on disk, where both sizes do the same
-//! work. Reading such a key without writing isolates SQLite's share of the cost.
+//! twice: with arbitrary keys, and with keys that are only on disk. In the second case, both
+//! database sizes require the same work. Reading such a key without writing isolates SQLite's share
+//! of the cost.
 
 use std::ops::Range;
 use std::path::Path;
@@ -27,7 +28,8 @@ use crate::{cpu, load};
 
 const SIZES: [u64; 2] = [10_000, 10_000_000];
 
-/// Entries per batch (the size of a full apply request), and batches per measurement.
+/// Number of entries per batch (the size of a full apply request), and number of batches per
+/// measurement.
 const BATCH: u64 = 512;
 const BATCHES: u64 = 400;
 const ALL: Range<u64> = 0..BATCHES;
@@ -109,7 +111,7 @@ impl FedShard {
         Ok(())
     }
 
-    /// Microseconds of CPU per command.
+    /// Returns the CPU time per command, in microseconds.
     async fn measure(
         &mut self,
         batches: Range<u64>,
@@ -124,7 +126,7 @@ impl FedShard {
         Ok(cpu_seconds().since(before, each))
     }
 
-    /// Microseconds of CPU per read of a key that is only on disk.
+    /// Returns the CPU time, in microseconds, needed to read a key that is only on disk.
     fn measure_reads(&self, keys: u64) -> Result<f64, Failure> {
         let mut spent = 0.0;
         for batch in ALL {
@@ -208,7 +210,7 @@ async fn measure_size(keys: u64) -> Result<Costs, Failure> {
     let mut fed = FedShard::open(directory.path())?;
     fed.fill(keys).await?;
     let (mut swap, mut transaction) = (0.0, 0.0);
-    // Alternate so that drift in machine speed affects both equally.
+    // Alternate the two commands so that changes in machine speed affect both equally.
     for round in 0..3 {
         swap += fed.measure(ALL, |n| checked(n + round, keys, false)).await?.apply / 3.0;
         transaction += fed.measure(ALL, |n| checked(n + round, keys, true)).await?.apply / 3.0;

@@ -18,14 +18,14 @@ use crate::dev::{Dev, aspen, megabytes};
 use crate::failure::Failure;
 use crate::load::client_runtime;
 
-/// Keys that [`fill`] writes.
+/// Number of keys that [`fill`] writes.
 pub const KEYS: u64 = 1_000_000;
 
-/// Keys per write, and writes in flight.
+/// Number of keys per write, and number of writes in flight.
 const BATCH: usize = 500;
 const IN_FLIGHT: usize = 16;
 
-/// Scans of each kind; the median is reported.
+/// Number of times to run each kind of scan; the median is reported.
 const ROUNDS: usize = 5;
 
 fn key(n: u64) -> String {
@@ -157,7 +157,7 @@ pub fn measure() -> Result<(), Failure> {
     for consistent in [false, true] {
         let what = if consistent { "consistent scan" } else { "scan" };
         let (mut times, mut nodes) = (vec![vec![]; 2], [0.0f64; 2]);
-        // Alternate so that changes in machine speed affect both equally.
+        // Interleave the runs so that changes in machine speed affect all of them equally.
         for _ in 0..ROUNDS {
             for (at, site) in sites.iter().enumerate() {
                 let watch = Watch::start(site.dev.id());

@@ -1,7 +1,7 @@
 //! Sharding overhead: one shard versus sixteen, and cross-shard versus single-shard transactions.
 //!
-//! Adding shards on one machine adds no CPU, so the relevant metric is CPU time per operation. It
-//! determines how throughput scales with cores.
+//! Adding shards on one machine adds no CPU, so the relevant metric is CPU time per operation. This
+//! metric determines how throughput scales with cores.
 
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ use crate::cpu;
 use crate::failure::Failure;
 use crate::load::{self, Done, LoadResults, Work};
 
-/// Pairs of accounts, each pair on one shard.
+/// Number of account pairs. Both accounts in a pair are on the same shard.
 const PAIRS: u64 = 2_000;
 
 /// Returns the two accounts in a pair, which share a tag.
@@ -36,8 +36,8 @@ fn put(client: Client, n: u64) -> Done {
 /// Number of order book markets and of leaderboards.
 const PLACES: u64 = 64;
 
-/// Returns a market or board tag. Tags are split evenly between two shards so that neither becomes
-/// the bottleneck.
+/// Returns a market or leaderboard tag. Tags are split evenly between two shards so that neither
+/// becomes the bottleneck.
 fn place(n: u64) -> &'static str {
     static PLACES_OF: OnceLock<Vec<String>> = OnceLock::new();
     let places = PLACES_OF.get_or_init(|| {
@@ -51,7 +51,7 @@ fn place(n: u64) -> &'static str {
     &places[(n % PLACES) as usize]
 }
 
-/// Nine orders sell one unit each, then one order buys all nine, which keeps the book short.
+/// Nine orders sell one unit each, then one order buys all nine, which keeps the order book small.
 fn order(client: Client, n: u64) -> Done {
     const SELLERS: u64 = 9;
     Box::pin(async move {
@@ -67,7 +67,7 @@ fn order(client: Client, n: u64) -> Done {
     })
 }
 
-/// Players per board.
+/// Number of players per leaderboard.
 const PLAYERS: u64 = 100;
 
 /// Submits a player's score and gets the rank, which reads up to 100 counters.
@@ -81,7 +81,7 @@ fn submit(client: Client, n: u64) -> Done {
     })
 }
 
-/// Writes two keys from the same pair or from different pairs.
+/// Writes two keys from the same pair or from different pairs of accounts.
 async fn write_two(client: Client, keys: [String; 2]) -> Result<(), Failure> {
     let value = [b'v'; 100];
     client.transaction().put(&keys[0], value).put(&keys[1], value).commit().await?;
@@ -92,8 +92,8 @@ fn together(client: Client, n: u64) -> Done {
     Box::pin(write_two(client, pair(n)))
 }
 
-/// Spans two shards whenever the two tags map to different shards, which is almost always the case
-/// with sixteen shards.
+/// The transaction spans two shards whenever the two tags map to different shards, which is almost
+/// always the case with sixteen shards.
 fn apart(client: Client, n: u64) -> Done {
     let ([a, _], [b, _]) = (pair(2 * n), pair(2 * n + 1));
     Box::pin(write_two(client, [a, b]))
@@ -185,7 +185,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     for clients in [[64, 64], [1024, 1024], [64, 1024]] {
         for (what, work) in works {
             let mut cpu = [0.0; 2];
-            // Alternate so that changes in machine speed affect both equally.
+            // Alternate the clusters so that changes in machine speed affect both equally.
             for _ in 0..2 {
                 for (at, (shards, site)) in sites.iter().enumerate() {
                     let (measured, used) = site.run(work, clients[at], time)?;
@@ -234,8 +234,8 @@ pub struct Components {
 }
 
 /// Compares one and two shards on an embedded node, using calls on two keys with one tag and calls
-/// that take longer to apply. Also reports busy cores, because a second shard can only use CPU that
-/// the first leaves idle.
+/// that take longer to apply. Also reports the number of busy cores, because a second shard can
+/// only use CPU that the first shard leaves idle.
 pub fn embedded(components: &Components, time: Duration) -> Result<(), Failure> {
     println!("\none embedded node with one shard and with two (fsync before each response)");
     let seconds = || cpu::stat("/proc/self/stat").map_or(0.0, |(_, seconds)| seconds);
@@ -269,7 +269,7 @@ pub fn embedded(components: &Components, time: Duration) -> Result<(), Failure> 
             ("call that returns a rank", submit, 1000),
         ] {
             let (mut rates, mut cores) = ([0.0; 2], [0.0; 2]);
-            // Alternate so that changes in machine speed affect both equally.
+            // Alternate the shard counts so that changes in machine speed affect both equally.
             for _ in 0..2 {
                 for (at, (shards, store, _)) in stores.iter().enumerate() {
                     let (begun, used) = (Instant::now(), seconds());

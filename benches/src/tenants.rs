@@ -1,7 +1,8 @@
-//! A well-behaved tenant's throughput while a hostile tenant is limited by a budget.
+//! Measures a well-behaved tenant's throughput while a hostile tenant is limited by a budget.
 //!
-//! The attacker sends raw requests to the leader, keeps a fixed number in flight and ignores
-//! backpressure. It runs on the same machine, so its own CPU time counts against the result.
+//! The attacker sends raw requests to the leader, keeps a fixed number of them in flight and
+//! ignores backpressure. It runs on the same machine, so the CPU time that it uses also lowers the
+//! measured throughput.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -55,7 +56,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
             let leader = hostile.nodes()[usize::from(cluster.leader(&admin).await?) - 1];
             let mut ratios = vec![];
             for _ in 0..ROUNDS {
-                // Changing the budget clears the debt from the previous run.
+                // Changing the budget resets any overspending carried over from the previous run.
                 for budget in ["1", BUDGET] {
                     cluster.run(&["auth", "change", "hostile", "--budget", budget])?;
                 }

@@ -21,7 +21,7 @@ use crate::{cpu, disk_pauses, load};
 const HOT_KEYS: u64 = 100_000;
 const HOT_VALUE: [u8; 100] = [b'h'; 100];
 
-/// Maximum writes in flight.
+/// Maximum number of writes in flight.
 const CLIENTS: u64 = 512;
 
 /// Maximum fraction of CPU steal for a one-second interval to count as undisturbed. This equals
@@ -39,7 +39,7 @@ pub struct ThrottledWrites {
 }
 
 impl ThrottledWrites {
-    /// Starts `rate` writes a second.
+    /// Starts issuing `rate` writes per second.
     pub fn start(runtime: &Runtime, client: &Client, rate: u64) -> ThrottledWrites {
         let (client, stop) = (client.clone(), Arc::new(AtomicBool::new(false)));
         let stops = stop.clone();
@@ -60,14 +60,14 @@ pub struct WriteDelays {
     latencies: Vec<(Duration, u64)>,
     failed: u64,
     seconds: f64,
-    /// The fraction of CPU time stolen in each second. A steal of 10% doubles the p99.
+    /// The fraction of CPU time stolen in each second. CPU steal of 10% doubles the p99 latency.
     stolen: Vec<f64>,
-    /// The seconds in which the disk stalled while mostly idle.
+    /// The one-second intervals in which the disk stalled while mostly idle.
     paused: BTreeSet<u64>,
 }
 
 impl WriteDelays {
-    /// Returns the longest latency of each second, in milliseconds.
+    /// Returns the maximum latency in each one-second interval, in milliseconds.
     pub fn longest_by_second(&self) -> Vec<u128> {
         let mut longest = vec![0; self.seconds as usize + 1];
         for (latency, second) in &self.latencies {
@@ -76,7 +76,8 @@ impl WriteDelays {
         longest
     }
 
-    /// Prints one line for all writes and one that excludes seconds with CPU steal or disk stalls.
+    /// Prints two lines of results: one for all writes, and one that excludes the one-second
+    /// intervals with CPU steal or disk stalls.
     pub fn print_with_calm(self, what: &str) {
         let calm = |second: u64| {
             let stolen = self.stolen.get(second as usize).copied();
@@ -118,7 +119,7 @@ impl WriteDelays {
     }
 }
 
-/// Writes `rate` times a second until `stop`.
+/// Issues `rate` writes per second until `stop` is set.
 async fn write(client: &Client, rate: u64, stop: Arc<AtomicBool>) -> Result<WriteDelays, Failure> {
     let (begun, next) = (Instant::now(), Arc::new(AtomicU64::new(0)));
     let (mut tasks, stolen) = (JoinSet::new(), tokio::spawn(stolen_by_second(begun, stop.clone())));

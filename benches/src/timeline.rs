@@ -32,7 +32,8 @@ pub fn measure() -> Result<(), Failure> {
         Ok::<_, Failure>(puts)
     }))??;
     let leader = runtime.block_on(cluster.leader(&client))?;
-    // Keep each step's earliest time per put, which selects the faster follower.
+    // For each put, keep the earliest time of each step. For steps that run on both followers, this
+    // selects the faster one.
     let mut steps: BTreeMap<String, BTreeMap<usize, f64>> = BTreeMap::new();
     for node in 1..=3 {
         for (time, event) in cluster.log(node)?.lines().filter_map(event) {

@@ -13,7 +13,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::load::{self, Done, Work};
 
-/// Number of accounts, matching other systems' benchmarks.
+/// Number of accounts, chosen to match the benchmarks of other systems.
 const ACCOUNTS: u64 = 100_000;
 
 /// The initial balance of an account.
@@ -67,7 +67,7 @@ fn balance(record: &Option<Record>) -> Result<u64, Failure> {
 }
 
 /// Reads both accounts and commits if neither changed, retrying on conflict. A conflict returns the
-/// current balances, so only the first attempt reads.
+/// current balances, so only the first attempt needs to read them.
 async fn optimistic(client: Client, (from, to): (u64, u64)) -> Result<(), Failure> {
     let keys = [account(from), account(to)];
     let read = client.get_many(&keys, ReadAt::Latest).await?;
@@ -117,7 +117,7 @@ fn swap(client: Client, n: u64) -> Done {
         let key = account(load::spread(n) % ACCOUNTS);
         let seen = client.get(&key).await?;
         let next = balance(&seen)?.wrapping_add(1).to_le_bytes();
-        // Losing a race to another client is rare here and counts as a response.
+        // A conflict with another client is rare here and is counted as a completed request.
         match client.transaction().expect(&key, &seen).put(&key, next).commit().await {
             Err(error) if error.kind() != ErrorKind::Conflict => Err(error.into()),
             _ => Ok(()),
@@ -180,7 +180,7 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     };
     one("get, then one-key transaction", swap, 1, "uniform")?;
     let (mut transactions, mut swaps) = (0.0, 0.0);
-    // Alternate so that changes in machine speed affect both equally.
+    // Interleave the runs so that changes in machine speed affect all of them equally.
     for _ in 0..2 {
         transactions += one("get, then one-key transaction", swap, 256, "uniform")?;
         swaps += one("get, then compare-and-swap", compare_and_swap, 256, "uniform")?;

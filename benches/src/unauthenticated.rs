@@ -1,4 +1,4 @@
-//! The impact of five kinds of unauthenticated connections on an authorized client.
+//! Measures the impact of five kinds of unauthenticated connections on an authorized client.
 //!
 //! The unauthenticated clients share this machine. They run at the lowest priority because a
 //! handshake costs them as much as it costs the node.
@@ -26,11 +26,11 @@ const ROUNDS: u32 = 9;
 const CONNECTIONS: u32 = 2_000;
 const ROUND_TIME: Duration = Duration::from_secs(10);
 
-/// The authorized client's writes per second. A flush dominates the p99 of any run it falls in, so
-/// the median across runs is used.
+/// Number of writes per second issued by the authorized client. If a flush occurs during a run, it
+/// dominates that run's p99 latency, so the median across runs is reported.
 const RATE: u64 = 1_000;
 
-/// Measures on three nodes; all unauthenticated clients connect to the leader.
+/// Runs the benchmark on three nodes; all unauthenticated clients connect to the leader.
 pub fn measure() -> Result<(), Failure> {
     println!(
         "\n{} unauthenticated connections, {CONNECTIONS} per {ROUND_TIME:?}: {THREE_NODES}",
@@ -133,7 +133,7 @@ async fn connect(
         timeout(Duration::from_millis(500), from.connect(to, purpose.alpn())).await.ok()?.ok()?;
     if says_hello && let Ok((mut send, _)) = connection.open_bi().await {
         let hello = Frame { id: 0, kind: FrameKind::Hello, body: vec![purpose.to_byte()].into() };
-        // The node may have closed already.
+        // The node may have already closed the connection.
         let _ = send.write_all_chunks(&mut encode_frames([hello])).await;
     }
     connection.closed().await;

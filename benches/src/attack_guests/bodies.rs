@@ -289,7 +289,7 @@ pub const HOST: &[(&str, &str)] = &[
     ),
 ];
 
-/// Costs incurred once per call, regardless of how much work it does.
+/// Attacks that target a cost incurred once per call, regardless of how much work the call does.
 pub const ONCE: &[(&str, &str)] = &[
     (
         "first touch of 16 MiB",

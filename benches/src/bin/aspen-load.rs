@@ -197,8 +197,8 @@ impl Load {
         Load { options, latencies: Histogram::new(), next: 0.into(), start: Instant::now() }
     }
 
-    /// Issues one operation at a time. In an open loop, every scheduled operation is issued,
-    /// however late, so a stall counts against all the operations that it delays.
+    /// Issues one operation at a time. In open-loop mode, every scheduled operation is issued even
+    /// if it is late, so a stall is included in the latency of all the operations that it delays.
     async fn work(self: Arc<Self>, client: Client) -> Result<(), Failure> {
         let Options { operation, keys, seconds, rate, .. } = self.options;
         let warm = self.start + WARM_UP;
@@ -274,7 +274,7 @@ impl Histogram {
 struct Usage {
     /// Total CPU time in microseconds, including threads that have exited.
     cpu_us: f64,
-    /// Each live thread's name and CPU time in microseconds, by its directory in `/proc`.
+    /// Each live thread's name and CPU time in microseconds, keyed by its directory in `/proc`.
     threads: BTreeMap<PathBuf, (String, f64)>,
     peak_mb: f64,
 }
@@ -302,7 +302,7 @@ impl Usage {
     }
 }
 
-/// Three nodes, which are killed and deleted on drop.
+/// A three-node cluster. Dropping it kills the nodes and deletes their data.
 struct Cluster {
     directory: PathBuf,
     processes: Vec<Child>,
@@ -311,7 +311,8 @@ struct Cluster {
 impl Cluster {
     fn start(shards: u64) -> Result<Cluster, Failure> {
         let aspen = std::env::current_exe()?.with_file_name("aspen");
-        // The system's temporary directory may be in memory, where fsync costs nothing.
+        // Avoid the system's temporary directory, because it may be in memory, where fsync costs
+        // nothing.
         let directory = aspen.with_file_name(format!("aspen-load-{}.data", std::process::id()));
         fs::create_dir(&directory)?;
         let mut cluster = Cluster { directory, processes: vec![] };

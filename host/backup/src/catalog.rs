@@ -1,7 +1,8 @@
 //! A backup's catalog: aliases, schedules, settings and the access policy, with their history.
 //!
-//! The catalog is never listed at exactly the restore time. Each listing therefore includes undo
-//! records for recent changes, which [`Functions::rewind`] uses to roll it back.
+//! The time at which the catalog is listed never exactly matches the point in time being restored.
+//! Each listing therefore includes undo records for recent changes, which [`Functions::rewind`]
+//! uses to roll the catalog back.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +35,8 @@ pub struct Functions {
     pub undo: Vec<Undo>,
     /// Operator-facing descriptions of the known differences between the backup and the cluster.
     pub differences: Vec<String>,
-    /// The encrypted file that holds these fields instead, if any.
+    /// The name of the encrypted file, if any, that stores the catalog's contents in place of the
+    /// fields above.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encrypted: Option<String>,
 }
@@ -64,11 +66,11 @@ pub struct ScheduleContent {
     pub args: String,
     /// The public key of the client that created the schedule, in hex.
     pub caller: String,
-    /// The client's name and roles at that time.
+    /// The client's name and roles when the schedule was created.
     pub principal: Option<CallerPrincipal>,
     /// The keys that the function may access, or `null` for all keys.
     pub key_scope: Option<Vec<Pattern>>,
-    /// The next run, in milliseconds since 1970.
+    /// The time of the next run, in milliseconds since 1970.
     pub due: u64,
     /// Milliseconds between runs, or `null` to run once.
     pub every_ms: Option<u64>,
@@ -92,7 +94,8 @@ pub enum Before {
     Schedule(u16, String, Option<Box<ScheduleContent>>),
     Quota(Pattern, Option<QuotaLimit>),
     Retention(Retention),
-    /// This shard had dropped the records of changes up to this time.
+    /// The given shard had already discarded its records of catalog changes up to the time of this
+    /// undo record.
     Dropped(u16),
 }
 
@@ -177,7 +180,7 @@ impl Undo {
 }
 
 impl AliasContent {
-    /// Describes an alias.
+    /// Converts an alias to its representation in a backup.
     pub fn new(name: &Name, alias: &Alias) -> AliasContent {
         let deployer = |it: &AliasTarget| Some((it.component.to_string(), *it.deployer.clone()?));
         AliasContent {
@@ -190,7 +193,7 @@ impl AliasContent {
 }
 
 impl ScheduleContent {
-    /// Describes a schedule.
+    /// Converts a schedule to its representation in a backup.
     pub fn new(name: &Name, schedule: &Schedule) -> ScheduleContent {
         let Schedule { call, caller, due, every_ms, runs, last: _ } = schedule;
         ScheduleContent {
@@ -208,7 +211,7 @@ impl ScheduleContent {
         }
     }
 
-    /// Returns the schedule, or `None` if the description is invalid.
+    /// Converts the stored representation back to a schedule. Returns `None` if it is invalid.
     pub fn schedule(&self) -> Option<(Name, Schedule)> {
         let component: ComponentRef = self.component.parse().ok()?;
         let call = Call {

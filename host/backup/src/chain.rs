@@ -1,4 +1,4 @@
-//! The segments of a continuous backup, which hold every change since it started, in order.
+//! The segments of a continuous backup, which hold every change since the backup started, in order.
 //!
 //! ```text
 //! changes/segment-1.json   after 07:59:50, until 08:00:10   lists its change and lease files
@@ -40,7 +40,8 @@ pub struct Segment {
     pub token: String,
     /// The change files, in revision order for each shard.
     pub changes: Vec<Part>,
-    /// The file that holds the leases not saved by an earlier segment in the same run.
+    /// The file that holds the leases not saved by an earlier segment in the same run of the backup
+    /// process.
     pub leases: Option<Part>,
     /// The catalog at the end of the segment, with undo records for changes since `after`.
     #[serde(flatten)]
@@ -48,7 +49,7 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// Begins the first segment, or one after a gap.
+    /// Begins the first segment of a backup, or the first segment after a gap.
     pub fn first(cluster: String, number: u64, after: u64) -> Segment {
         let (recipients, token, changes, leases, functions) = Default::default();
         Segment {
@@ -111,8 +112,8 @@ pub fn readable(files: &Files) -> Result<impl DoubleEndedIterator<Item = Segment
     Ok(numbers(files)?.into_iter().filter_map(move |number| Segment::read(files, number).ok()))
 }
 
-/// Returns true if the chain started or restarted after `time`, so that some later changes are
-/// missing.
+/// Returns true if the chain of segments started or restarted after `time`, so that some later
+/// changes are missing.
 pub fn begins_after(files: &Files, time: u64) -> Result<bool, BackupError> {
     for number in numbers(files)?.into_iter().rev() {
         // A chain cannot continue through a corrupt segment.

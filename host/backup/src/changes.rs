@@ -66,7 +66,7 @@ impl PartWriter {
         self.add(&entry)
     }
 
-    /// Adds a lease of a shard.
+    /// Adds a lease and the shard that it belongs to.
     pub fn lease_of(&mut self, shard: ShardId, lease: &LeaseEntry) -> Result<(), BackupError> {
         self.add(&[&shard.get().to_le_bytes()[..], &lease.to_bytes()].concat())
     }

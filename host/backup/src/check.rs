@@ -70,8 +70,8 @@ pub fn check(files: &Files, progress: impl Fn(Totals)) -> Result<CheckReport, Ba
     Ok(CheckReport { cluster: newest.cluster.clone(), differences, totals, hash, ranges })
 }
 
-/// Returns a backup's cluster and latest point in time, if all required files exist with the
-/// expected sizes. Needs no key.
+/// Returns a backup's cluster ID and latest restorable point in time, if all required files exist
+/// with the expected sizes. No decryption key is needed.
 pub fn latest(files: &Files) -> Result<(String, Timestamp), BackupError> {
     find(files, None).map(|restore_point| (restore_point.manifest.cluster, restore_point.time))
 }

@@ -6,9 +6,9 @@
 //!
 //! Guarantees a consistent snapshot across all shards: complete transactions, their dependencies,
 //! and every commit acknowledged before the backup began. A backup blocks no other work. An
-//! interrupted backup resumes with the remaining shards at the same timestamp, or restarts if the
-//! cluster has dropped the changes since then. If the change log is disabled or is missing a
-//! required old value, the backup uses a snapshot read.
+//! interrupted backup resumes with the remaining shards, copying them as of the same timestamp, or
+//! restarts if the cluster has dropped the changes made since that timestamp. If the change log is
+//! disabled or is missing a required old value, the backup uses a snapshot read.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,8 +35,8 @@ use super::throttle::Throttle;
 const CONCURRENT_SHARDS: usize = 16;
 
 /// Backs up `client`'s cluster to a directory, or resumes an unfinished backup there. Copies at
-/// most `rate` bytes per second if set; otherwise yields to writers. Calls `progress` with the
-/// amount copied since the previous call.
+/// most `rate` bytes per second if `rate` is set; otherwise slows down while other clients are
+/// writing. Calls `progress` with the amount copied since the previous call.
 pub async fn create(
     client: &Client,
     files: &Files,
@@ -51,7 +51,7 @@ pub async fn create(
 pub(crate) enum Fallback {
     /// Fall back to a snapshot read, which is slightly newer than the manifest's timestamp.
     SnapshotRead,
-    /// Fail. The base of a continuous backup needs an exact time.
+    /// Return an error. The base backup of a continuous backup must match its timestamp exactly.
     None,
 }
 
@@ -89,13 +89,14 @@ pub(crate) async fn create_with(
     finish_from_view(client, &files, manifest, rate, &progress).await
 }
 
-/// Returns true if a historical read has failed permanently. Any writer can cause this.
+/// Returns true if a historical read has failed permanently. Writes from any client can cause such
+/// a failure.
 fn is_history_unavailable(error: &BackupError) -> bool {
     let BackupError::Request { source } = error else { return false };
     source.kind() == ErrorKind::Compacted
 }
 
-/// Saves the catalog as of the time of the manifest.
+/// Saves the catalog as of the manifest's timestamp.
 async fn copy_catalog(
     client: &Client,
     files: &Files,
@@ -125,7 +126,8 @@ async fn finish_from_view(
     let options = ScanOptions::default().at(ReadAt::Snapshot);
     let mut scan = client.scan(KeyRange::all(), options).await?;
     copy_catalog(client, files, &mut manifest, false).await?;
-    // A view lasts only minutes, so it is not throttled unless the operator asks for it.
+    // A view expires within minutes, so the copy is not throttled unless the operator sets a rate
+    // limit.
     let (throttle, router) = (Throttle::new(client, rate.or(Some(u64::MAX))), *client.router());
     let mut shards: Vec<_> =
         (0..manifest.shards).map(|shard| ShardCopy::new(files, shard)).collect();
@@ -194,11 +196,12 @@ async fn finish(
     Ok(manifest)
 }
 
-/// Empties the directory, chooses the time, and saves the leases.
+/// Empties the directory, chooses the backup's timestamp, and saves the leases.
 async fn begin(client: &Client, files: &Files, cluster: u128) -> Result<Manifest, BackupError> {
     Manifest::claim(files)?;
     let router = client.router();
-    // List leases twice, because one may be granted or expire while the time is being chosen.
+    // List leases twice, because a lease may be granted or expire while the timestamp is being
+    // chosen.
     let mut leases: BTreeMap<ShardId, BTreeMap<_, LeaseImage>> = BTreeMap::new();
     let mut time = Timestamp::default();
     for round in 0..2 {
@@ -260,7 +263,7 @@ async fn copy(
 struct ShardCopy {
     records: PartFiles,
     hash: RecordsHash,
-    /// The highest revision of a record.
+    /// The highest revision among the records copied so far.
     revision: Revision,
 }
 

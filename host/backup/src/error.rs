@@ -37,7 +37,7 @@ pub enum BackupError {
         }
     ))]
     OtherRecipients { path: PathBuf, recipients: Vec<String> },
-    /// A file is missing or corrupt, but some points in time do not need it.
+    /// A file is missing or corrupt, but some points in time can be restored without it.
     #[snafu(display(
         "{source}; `aspen backup restore --to` can still restore {}",
         format_ranges(ranges)
@@ -102,7 +102,7 @@ pub enum BackupError {
     ))]
     TooManySchedules { count: usize, shards: u16 },
 
-    /// The new node rejected a part.
+    /// The new node rejected a batch of restored data.
     #[snafu(display("the new node rejected part of the backup: {refused}"))]
     Refused { refused: ErrorReply },
     /// The records read back from the new node differ from the backup.

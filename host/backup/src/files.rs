@@ -2,7 +2,8 @@
 //!
 //! Encrypted files use the age format (age-encryption.org/v1) and the `.age` extension. Guarantees
 //! that, if there is a recipient, content is encrypted before it reaches disk. Manifests are not
-//! encrypted, so anyone who stores a backup can see its size and age and resume it.
+//! encrypted, so anyone with access to a backup can see its size and age, and can resume it if it
+//! was interrupted.
 
 use std::collections::BTreeSet;
 use std::fs::{File, TryLockError};
@@ -56,7 +57,7 @@ impl Files {
         Files { stream: Some(Arc::new(Mutex::new(archive))), ..self }
     }
 
-    /// Moves a complete file into the stream, if there is one.
+    /// Moves a completed file into the tar stream, if the backup is being streamed.
     pub fn move_to_stream(&self, name: &str) -> Result<(), BackupError> {
         let Some(stream) = &self.stream else { return Ok(()) };
         let mut stream = stream.lock().expect("no panic while the lock is held");

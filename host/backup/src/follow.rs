@@ -63,7 +63,8 @@ pub struct FollowOptions {
 /// A progress event from a continuous backup.
 #[derive(Debug)]
 pub enum FollowEvent<'a> {
-    /// Changes up to `time` were saved. `is_restorable` is false until they have a base backup.
+    /// Changes up to `time` were saved. `is_restorable` is false until there is a base backup to
+    /// apply the changes to.
     Until { time: Timestamp, change_sets: u64, is_restorable: bool },
     /// A full backup completed.
     Base(&'a Manifest),
@@ -119,13 +120,14 @@ struct Progress {
     /// The time at which change capture started: `None` if it has not started yet, and 0 if it
     /// started in an earlier run.
     since: Cell<Option<Timestamp>>,
-    /// The time of a full backup from which the chain of changes is unbroken.
+    /// The timestamp of a full backup after which all changes have been saved without gaps.
     base: Cell<Option<u64>>,
     /// True if files are missing, in which case the chain must restart.
     is_broken: Cell<bool>,
 }
 
-/// Takes a full backup whenever the chain has none or the latest is too old.
+/// Takes a full backup whenever the chain of segments has no base backup or the latest base backup
+/// is too old.
 async fn keep_base(
     client: &Client,
     files: &Files,
@@ -158,8 +160,8 @@ async fn keep_base(
     }
 }
 
-/// Prepares the directory and returns it with the existing backup's recipients. It stays locked
-/// until the returned file is dropped.
+/// Prepares and locks the directory. Returns the lock file and a directory handle that encrypts for
+/// the existing backup's recipients. The lock is held until the file is dropped.
 fn open(files: &Files, cluster: &str) -> Result<(File, Files), BackupError> {
     let (path, changes) = (files.directory(), files.inside(CHANGES));
     let file = files.lock()?;
@@ -188,7 +190,8 @@ fn open(files: &Files, cluster: &str) -> Result<(File, Files), BackupError> {
     }
 }
 
-/// Reports a transient error and waits, or returns a permanent one.
+/// If the error is transient, reports it and waits before the retry. If it is permanent, returns
+/// it.
 async fn fails(error: BackupError, report: &impl Fn(FollowEvent<'_>)) -> Result<(), BackupError> {
     if matches!(&error, BackupError::Request { source }
         if source.kind() == ErrorKind::PermissionDenied)
@@ -279,10 +282,11 @@ impl Follower<'_> {
         }
     }
 
-    /// Saves everything up to now. Returns the number of change sets.
+    /// Saves all changes up to the current time. Returns the number of change sets saved.
     async fn step(&mut self) -> Result<u64, BackupError> {
         let mark = self.client.watermark(KeyRange::all()).await?;
-        // List the catalog after taking the watermark, so that no alias from that time is missed.
+        // List the catalog after taking the watermark, so that the listing covers every alias that
+        // existed at the watermark.
         let after = Timestamp::new(self.last.until);
         let functions = functions::copy(self.client, &self.files, after).await?;
         let number = self.last.number + 1;
@@ -370,7 +374,8 @@ async fn base(
     let unfinished = named(last);
     let is_unfinished =
         unfinished.directory().exists() && matches!(Manifest::find(&unfinished), Ok(None));
-    // The chain may have restarted during this run or an earlier one.
+    // An unfinished backup cannot be resumed if the chain of segments has restarted since the
+    // backup began, whether in this run or an earlier one.
     let can_resume = match Manifest::read_pending(&unfinished) {
         Ok(Some(begun)) => {
             begun.time >= since.get() && !begins_after(&files.inside(CHANGES), begun.time)?
@@ -384,7 +389,7 @@ async fn base(
     let manifest = create(named(if is_unfinished && can_resume { last } else { last + 1 })).await?;
     report(FollowEvent::Base(&manifest));
     let first = options.keep.map(|keep| now().saturating_sub(millis(keep)));
-    // The backup has still succeeded, and the next one retries the pruning.
+    // If pruning fails, the backup has still succeeded. The next backup retries the pruning.
     if let Some(Err(error)) = first.map(|first| prune(files, first)) {
         report(FollowEvent::Failed(&error));
     }
@@ -412,7 +417,8 @@ fn prune(files: &Files, first: u64) -> Result<(), BackupError> {
         if segment.until > time {
             break;
         }
-        // The last segment that ends before the full backup may contain later changes.
+        // The last segment that ends before the full backup may contain changes made after that
+        // backup.
         if let Some(before) = before.replace(segment) {
             before.remove(&changes)?;
         }

@@ -85,7 +85,7 @@ pub fn decrypt(files: &Files, functions: &Functions) -> Result<Functions, Backup
     serde_json::from_slice(&text).context(ManifestSnafu { path: files.directory().join(name) })
 }
 
-/// Reads a component and compares it with its hash.
+/// Reads a component and verifies it against its hash.
 pub fn read_component(files: &Files, component: &str) -> Result<Vec<u8>, BackupError> {
     let name = component_file(component);
     let bytes = files.load(&name)?;
@@ -117,13 +117,15 @@ pub async fn restore(
             .context(WriteSnafu { what: "the quotas" })?;
     }
     restore_names(&client, files, &functions.names).await?;
-    // Restore the policy after the aliases: it may require signatures, which are not backed up.
+    // Restore the policy after the aliases, because the policy may require component signatures,
+    // which are not backed up.
     Ok(restore_policy(&client, &functions.policy).await?)
 }
 
 async fn restore_policy(client: &Client, policy: &Policy) -> Result<(), Error> {
     for (role, permissions) in policy.roles.clone() {
-        // The new cluster's first ticket has this role and must be able to issue all other tickets.
+        // The new cluster's first ticket has the `admin` role and must be able to issue all other
+        // tickets.
         let permissions =
             if role.as_str() == "admin" { vec![Permission::Admin] } else { permissions };
         client.admin().change_access(AccessChange::SetRole { role, permissions }).await?;
@@ -137,12 +139,12 @@ async fn restore_policy(client: &Client, policy: &Policy) -> Result<(), Error> {
     Ok(())
 }
 
-/// Restores each alias's history and canary without adding extra entries.
+/// Restores each alias's history and canary without adding extra history entries.
 ///
 /// A component is stored only while an alias references it, and each upload adds a history entry. A
 /// canary that appears in no history is therefore held briefly by a temporary alias. Aliases with
-/// such canaries are restored first; there are fewer of them than components, so the temporary
-/// alias is within the limit.
+/// such canaries are restored first. There are fewer such aliases than components, so adding the
+/// temporary alias cannot exceed the limit on aliases.
 async fn restore_names(
     client: &Client,
     files: &Files,

@@ -3,7 +3,8 @@
 //! The hash is the XOR of each record's SHA-256, so it is independent of order and sharding (XHASH:
 //! Bellare and Micciancio, "A New Paradigm for Collision-free Hashing", 1997). It detects
 //! accidental corruption but not tampering. Out of scope: sessions, tombstones and the log digest.
-//! The state hash covers those, so it always differs in a new cluster.
+//! The state hash includes all three, so a restored cluster never has the same state hash as the
+//! original.
 
 use std::fmt;
 
@@ -54,7 +55,7 @@ impl RecordsHash {
         entry.len() as u64
     }
 
-    /// Fails if the manifest has a different hash for a shard.
+    /// Fails if this hash differs from the one that the manifest records for the shard.
     pub(crate) fn ensure_matches(
         self,
         files: &Files,

@@ -21,7 +21,7 @@ const COMPLETE: &str = "manifest.json";
 /// The name of the manifest while the backup is in progress.
 const PENDING: &str = "begun.json";
 
-/// Marks a directory whose files are to be discarded by the next backup.
+/// The name of the file that marks a directory whose files are to be discarded by the next backup.
 const ABANDONED: &str = "begun.abandoned";
 
 /// The strings surrounding the 64-digit hex checksum in a manifest's last JSON field.
@@ -41,7 +41,7 @@ pub struct Manifest {
     pub shards: u16,
     /// The public keys for which the backup is encrypted, in sorted order.
     pub recipients: Vec<String>,
-    /// The content of each shard, by its number.
+    /// The content of each shard, keyed by shard number.
     pub content: BTreeMap<u16, ShardContent>,
     #[serde(flatten)]
     pub functions: Functions,
@@ -182,7 +182,8 @@ impl Manifest {
         removed.context(IoSnafu { what: "remove", path })
     }
 
-    /// Returns the shards that have not been copied yet. A copied shard has a file even if empty.
+    /// Returns the shards that have not been copied yet. Every copied shard has at least one file,
+    /// even if the shard is empty.
     pub fn missing_shards(&self) -> Vec<u16> {
         (0..self.shards)
             .filter(|shard| self.content.get(shard).is_none_or(|it| it.records.is_empty()))
@@ -207,8 +208,8 @@ impl ShardContent {
 }
 
 impl Part {
-    /// Checks that the file exists with the expected size. Needs no key and does not read the
-    /// content.
+    /// Checks that the file exists with the expected size. Does not read the content, so no
+    /// decryption key is needed.
     pub fn ensure_exists(&self, files: &Files) -> Result<(), BackupError> {
         let path = files.directory().join(&self.file);
         let size = path.metadata().ok().context(MissingSnafu { path: &path })?.len();
@@ -247,7 +248,8 @@ pub fn write<T: Serialize>(files: &Files, name: &str, manifest: &T) -> Result<()
     files.replace(name, (covered + &end).as_bytes())
 }
 
-/// Returns the trailer that follows `covered` in a manifest: its SHA-256 and the closing brace.
+/// Returns the trailer that follows `covered` in a manifest: the SHA-256 of `covered` and the
+/// closing brace.
 fn checksum(covered: &[u8]) -> String {
     hex(&Sha256::digest(covered)) + CHECKSUM.1
 }

@@ -5,9 +5,9 @@
 //! full backup             a = 1 | b = 1 | c = 1          supplies the unchanged keys
 //! ```
 //!
-//! Guarantees that each key is emitted once, batched into parts for its shard's log. Keys changed
-//! since the full backup are held in memory, but their values are not. Out of scope: the new
-//! cluster (`restore.rs`).
+//! Guarantees that each key is emitted once. Keys are grouped into batches, called parts, that are
+//! proposed to their shard's log. Keys changed since the full backup are held in memory, but their
+//! values are not. Out of scope: the new cluster (`restore.rs`).
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -29,17 +29,18 @@ use super::manifest::Totals;
 use super::part::{LeaseEntry, PartReader};
 use super::restore_point::RestorePoint;
 
-/// A part is proposed once its keys and values reach this many bytes.
+/// Total size of keys and values, in bytes, at which a part is proposed to the shard's log.
 const PART_BYTES: usize = 1 << 20;
 
-/// A part is proposed once it has this many records.
+/// Number of records at which a part is proposed to the shard's log.
 const PART_RECORDS: usize = 4_096;
 
-/// A part is proposed once it has this many leases that are sent separately from their keys.
+/// Number of leases at which a part is proposed to the shard's log. Only leases that are sent
+/// separately from their keys are counted.
 const PART_LEASES: usize = 32_768;
 
 /// Maximum expected expiry delay in milliseconds. A lease that outlived its deadline by more than
-/// this was extended, as happens when a shard loses its leader.
+/// this delay is assumed to have been extended, as happens when a shard loses its leader.
 const EXPIRY_LAG_MS: u64 = 10_000;
 
 /// The remaining time assumed for a lease of unknown duration, in milliseconds.
@@ -50,8 +51,9 @@ const UNLISTED_MS: u64 = 600_000;
 struct ChangedKeys(HashMap<Key, Option<Image>>);
 
 impl ChangedKeys {
-    /// Processes a change older than all previous ones. Returns the key's record at the restore
-    /// time, if it exists and is now known.
+    /// Processes a change to `key`. Changes must be supplied from newest to oldest. Returns the
+    /// key's record as of the restore time, if the key existed then and this change supplies its
+    /// value.
     fn older(&mut self, key: &Key, change: SavedChange) -> Option<Record> {
         let after = match change {
             SavedChange::Written(image) => Some(image),
@@ -90,9 +92,9 @@ pub struct Read {
 /// The starting values for a restored cluster's revision and lease counters.
 ///
 /// The old cluster kept running after the backup, so clients may hold newer revisions and leases.
-/// These must not be valid in the new cluster, so both counters are bumped, as with etcd's
-/// `--bump-revision`. The new values derive from the clock, so a second restore of the same backup
-/// also skips past the values used by the first.
+/// Those revisions and leases must not be valid in the new cluster, so both counters are bumped, as
+/// with etcd's `--bump-revision`. The new values derive from the clock, so a second restore of the
+/// same backup also skips past the values used by the first restore.
 #[derive(Clone, Copy, Debug)]
 pub struct Floors {
     pub revision: Revision,
@@ -100,16 +102,18 @@ pub struct Floors {
 }
 
 impl Floors {
-    /// The minimum bump, in case the clock is wrong. etcd's manual recommends the same value.
+    /// The minimum amount by which the counters are increased, in case the clock is wrong. etcd's
+    /// manual recommends the same value.
     const JUMP: u64 = 1_000_000_000;
     /// 2026-01-01, in milliseconds since 1970.
     const EPOCH_MS: u64 = 1_767_225_600_000;
-    /// These rates exceed what any shard can sustain. Even so, revisions stay below 2^53 for 285
-    /// years, and lease numbers fit in 48 bits for 89 years.
+    /// The rates at which the starting values grow with the clock. They exceed what any shard can
+    /// sustain. Even so, revisions stay below 2^53 for 285 years, and lease numbers fit in 48 bits
+    /// for 89 years.
     const REVISIONS_PER_MS: u64 = 1_000;
     const LEASES_PER_MS: u64 = 100;
 
-    /// Returns the floors for restoring `restore_point` at the current time.
+    /// Returns the starting counter values for restoring `restore_point` at the current time.
     pub fn of(restore_point: &RestorePoint) -> Floors {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         let ms = (now as u64).max(restore_point.time.get()).saturating_sub(Self::EPOCH_MS);
@@ -129,7 +133,7 @@ pub type PartSink = Box<dyn Fn(ShardId, RestoredPart) -> bool + Send>;
 pub struct Reader {
     restore_point: RestorePoint,
     router: ShardRouter,
-    /// True if the shard count is unchanged.
+    /// True if the new cluster has the same number of shards as the original.
     is_same: bool,
     /// The new cluster's starting counters.
     floors: Floors,
@@ -231,7 +235,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads the leases and sends those that clients refer to by ID.
+    /// Reads the leases and sends to the new cluster the ones that clients refer to by ID.
     fn read_leases(&mut self) -> Result<(), BackupError> {
         for (shard, content) in &self.restore_point.manifest.content {
             let Some(part) = &content.leases else { continue };
@@ -299,7 +303,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Adjusts a lease listed at `listed` to the time it had remaining at the restore time.
+    /// Converts a lease's remaining time as of `listed`, when it was saved, to its remaining time
+    /// as of the restore time.
     fn as_of_time(&self, lease: LeaseEntry, listed: u64) -> LeaseEntry {
         let (due, time) = (listed.saturating_add(lease.left_ms), self.restore_point.time.get());
         let left_ms = if due.saturating_add(EXPIRY_LAG_MS) < time {
@@ -341,7 +346,7 @@ impl Reader {
 }
 
 /// Converts a lease for the new cluster. Leases that clients keep alive get their full TTL again,
-/// because clients need time to find the cluster.
+/// because clients need time to find the new cluster.
 fn image(lease: &LeaseEntry) -> LeaseImage {
     let LeaseEntry { lease, ttl_ms, left_ms, is_private, owner } = *lease;
     let left_ms = if is_private { left_ms } else { ttl_ms };

@@ -41,7 +41,7 @@ pub const LEASE_BYTES: usize = 33;
 pub struct LeaseEntry {
     pub lease: LeaseId,
     pub ttl_ms: u64,
-    /// The time left at the moment of the backup.
+    /// The lease's remaining time when the backup was taken, in milliseconds.
     pub left_ms: u64,
     /// True if the lease implements a key's TTL.
     pub is_private: bool,
@@ -114,8 +114,8 @@ impl PartFiles {
 }
 
 impl ShardContent {
-    /// Finishes a shard's record files. There is always at least one, which marks the shard as
-    /// copied.
+    /// Finishes a shard's record files. There is always at least one file, whose presence marks the
+    /// shard as copied.
     pub(crate) fn of(
         mut records: PartFiles,
         hash: impl ToString,

@@ -1,4 +1,4 @@
-//! Writes the state that quorum-loss recovery has rebuilt as an ordinary backup.
+//! Saves the state rebuilt by quorum-loss recovery in the format of an ordinary backup.
 
 use aspen_core::ids::Timestamp;
 use aspen_core::key::{Key, KeyRange};
@@ -15,8 +15,8 @@ use super::hash::RecordsHash;
 use super::manifest::{Manifest, ShardContent, Totals, component_file};
 use super::part::{LeaseEntry, PartFiles, PartWriter};
 
-/// Saves a recovered cluster in a directory that [`Manifest::claim`] has prepared. A shard without
-/// a replica is empty. Each restore of the backup reports `differences`.
+/// Saves a recovered cluster in a directory that [`Manifest::claim`] has prepared. A shard with no
+/// surviving replica is saved as empty. Each restore of the backup reports `differences`.
 pub fn save_recovered(
     recovered: &mut Recovered,
     differences: Vec<String>,

@@ -39,14 +39,14 @@ use super::part::RECORD_HEAD;
 use super::restore_point::{RestorePoint, find};
 use aspen_protocol::exact_time;
 
-/// Maximum number of parts in flight to the log.
+/// Maximum number of parts (batches of restored data) being proposed to the log concurrently.
 const CONCURRENT_PARTS: usize = 8;
 
 /// Number of parts to read ahead. The single-threaded simulator reads all parts first.
 const PARTS_AHEAD: usize = if cfg!(madsim) { 1 << 20 } else { CONCURRENT_PARTS };
 
-/// Maximum length of a name suffix. The longest is `-256000`, because 256 shards hold at most
-/// 256,000 schedules.
+/// Maximum length of the suffix added to make a schedule's name unique. The longest is `-256000`,
+/// because 256 shards hold at most 256,000 schedules.
 const SUFFIX_BYTES_MAX: usize = 7;
 
 /// A restore point whose files have been located.
@@ -56,8 +56,8 @@ pub struct Restorable {
 }
 
 impl Restorable {
-    /// Locates the restore point for `to`, or the latest if `None`. A wrong key fails here, before
-    /// anything is created.
+    /// Locates the restore point for `to`, or the latest if `None`. An incorrect decryption key is
+    /// detected here, before anything is created.
     pub fn find(files: &Files, to: Option<Timestamp>) -> Result<Restorable, BackupError> {
         let restore_point = find(files, to)?;
         let (directory, listed) = &restore_point.functions;
@@ -85,7 +85,7 @@ impl Restorable {
         self.restore_point.time
     }
 
-    /// Returns the number of shards of the saved cluster.
+    /// Returns the number of shards in the cluster that was backed up.
     pub fn shards(&self) -> u16 {
         self.restore_point.manifest.shards
     }
@@ -110,14 +110,14 @@ impl Restorable {
     /// reported in [`Self::differences`].
     ///
     /// # Errors
-    /// If a shard would have more than [`SCHEDULES_MAX`] schedules.
+    /// Fails if a shard would have more than [`SCHEDULES_MAX`] schedules.
     pub fn place_schedules(&mut self, router: ShardRouter) -> Result<(), BackupError> {
         let shards = self.shards();
         let Functions { schedules, differences, .. } = &mut self.functions;
         let mut taken: BTreeSet<String> = schedules.iter().map(|it| it.name.clone()).collect();
         let mut placed: BTreeMap<ShardId, BTreeSet<String>> = BTreeMap::new();
         for ScheduleContent { name, key, .. } in schedules {
-            // `find` has checked the key and the name, which is ASCII.
+            // `find` has already validated the key and the name, so the name is known to be ASCII.
             let shard = router.shard(&unescape(key).unwrap_or_default());
             let names = placed.entry(shard).or_default();
             if names.contains(name) {
@@ -173,8 +173,8 @@ impl Restorable {
         let (read, proposed) = join(in_background(move || reader.read()), proposed).await;
         // A rejected part also stops the reader, so report the rejection first.
         let read = proposed.and(read)?;
-        // Verify before sending the last part, because TTLs can expire and schedules can write once
-        // it is applied.
+        // Verify the data before sending the last part, because TTLs can expire and schedules can
+        // write as soon as that part is applied.
         let keys = |shard| node.shard_status(shard).map_or(0, |status| status.keys);
         let (found, expected) = (node.router().all().map(keys).sum::<u64>(), read.totals.keys);
         ensure!(found == expected, KeysSnafu { found, expected });
@@ -186,7 +186,7 @@ impl Restorable {
     }
 }
 
-/// Returns the router of the saved cluster.
+/// Returns the shard router of the cluster that was backed up.
 fn router_of(restore_point: &RestorePoint) -> Result<ShardRouter, BackupError> {
     let (router, path) =
         (ShardRouter::new(restore_point.manifest.shards), restore_point.base.directory());

@@ -27,7 +27,7 @@ pub struct RestorePoint {
     /// The full backup taken at or before the restore time.
     pub base: Files,
     pub manifest: Manifest,
-    /// The changes since then, the newest segment first.
+    /// The segments that hold the changes since the full backup, newest first.
     pub segments: Vec<Segment>,
     /// The directory of the segments.
     pub changes: Files,
@@ -91,7 +91,8 @@ pub fn ranges(files: &Files) -> Result<Vec<(Timestamp, Timestamp)>, BackupError>
             Some(run) if last.is_some_and(|last| last.is_before(&segment)) => {
                 run.until = segment.until;
             }
-            // Any changes from this interval that were in the previous segment are lost.
+            // The previous segment is missing. It may have held some of the changes in this
+            // segment's interval, so that interval cannot be restored.
             _ if !segment.is_first => {
                 runs.push(Segment { after: segment.until, ..segment.clone() });
             }
@@ -178,7 +179,7 @@ fn between(files: &Files, from: u64, to: u64) -> Result<Option<Vec<Segment>>, Ba
         if !is_next && !is_injected(Bug::IgnoreHole) {
             return Ok(None);
         }
-        // The segment that ends before the full backup may contain later changes.
+        // The segment that ends before the full backup may contain changes made after that backup.
         let is_last = segment.until <= from || segment.is_first && segment.after <= from;
         needed.push(segment);
         if is_last {

@@ -6,8 +6,9 @@
 //! backup   copy copy copy | pause ........... | copy | pause .. | copy copy
 //! ```
 //!
-//! Unlike a fixed rate, a duty cycle suits any machine. Guarantees that pausing stops well before
-//! the backup's views expire. Out of scope: read-only clients, which produce no commits to detect.
+//! Unlike a fixed rate, a duty cycle suits any machine. Guarantees that the backup stops pausing
+//! well before its views expire. Out of scope: yielding to read-only clients, because load is
+//! detected by counting commits.
 
 use std::time::Duration;
 
@@ -22,8 +23,8 @@ const PAUSE: Duration = Duration::from_secs(3);
 /// The time after which a backup stops pausing: half a view's lifetime.
 const THROTTLE_TIME_MAX: Duration = Duration::from_secs(300);
 
-/// Commits per second above which the cluster is busy. Below this, any machine has capacity for a
-/// backup.
+/// Number of commits per second above which the cluster is considered busy. Below this rate, any
+/// machine has spare capacity for a backup.
 const BUSY_COMMITS: u64 = 200;
 
 /// A timestamp and the number of commits up to that time.
@@ -32,10 +33,11 @@ type Sample = (Timestamp, u64);
 /// A throttle shared by all shards in a backup.
 pub struct Throttle<'a> {
     client: &'a Client,
-    /// Bytes per second, or `None` to yield to other clients.
+    /// The rate limit in bytes per second, or `None` to slow down only while other clients are
+    /// writing.
     rate: Option<u64>,
     begun: Instant,
-    /// Held during a pause so that all shards pause.
+    /// This lock is held during a pause, so that copying pauses on all shards.
     progress: Mutex<Progress>,
 }
 

@@ -27,7 +27,7 @@ pub enum Address {
 /// A host name.
 ///
 /// Addresses are copied often, so names are interned for the lifetime of the process. There are few
-/// of them, because a cluster has at most 16 nodes.
+/// distinct names, because a cluster has at most 16 nodes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostName(&'static str);
 
@@ -122,7 +122,7 @@ impl FromStr for Address {
     }
 }
 
-/// The binary format. Variant order determines the tags.
+/// The binary format of an address. The order of the variants determines their encoded tags.
 #[derive(Serialize, Deserialize)]
 enum AddressFormat {
     V4(SocketAddrV4),

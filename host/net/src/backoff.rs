@@ -19,7 +19,7 @@ impl Backoff {
         Self { next: first, longest }
     }
 
-    /// Returns the next delay without advancing.
+    /// Returns the next delay without advancing the backoff.
     pub const fn peek(&self) -> Duration {
         self.next
     }

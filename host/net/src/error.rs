@@ -2,8 +2,9 @@
 //!
 //! Guarantees that every error reports whether the peer may have executed the request:
 //! [`NetError::is_ambiguous`]. A request that definitely did not execute can be retried anywhere.
-//! Otherwise, retry only with the same session and sequence number, or after a read. Messages
-//! identify a peer by its address, which is more readable than its 64-digit key.
+//! Otherwise, retry only with the same session and sequence number, or after a read has shown
+//! whether the request took effect. Messages identify a peer by its address, which is more readable
+//! than its 64-digit key.
 
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -36,7 +37,7 @@ pub enum NetError {
         /// The reason given by the peer.
         reason: String,
     },
-    /// No reply within the deadline.
+    /// No reply arrived before the deadline.
     #[snafu(display("no reply from {} after {after:.1?}", peer.addr))]
     Deadline {
         peer: PeerAddr,
@@ -88,8 +89,8 @@ pub enum NoReplyCause {
 }
 
 impl NetError {
-    /// Returns true if the peer may have executed the request. If false, it never did and never
-    /// will.
+    /// Returns true if the peer may have executed the request. If the result is false, the request
+    /// has not been executed and never will be.
     pub fn is_ambiguous(&self) -> bool {
         match self {
             Self::Bind { .. } | Self::Unreachable { .. } | Self::Refused { .. } => false,

@@ -22,7 +22,8 @@ const LENGTH_BYTES: usize = 4;
 /// One frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// Chosen by the requester and echoed by the responder; 0 in hello and welcome.
+    /// The request ID, which the requester chooses and the responder echoes. It is 0 in hello and
+    /// welcome frames.
     pub id: u64,
     /// Determines how the body is interpreted.
     pub kind: FrameKind,
@@ -54,7 +55,7 @@ pub enum FrameError {
     TooLong {
         /// Declared size, including the length field.
         bytes: usize,
-        /// The limit at this point of the stream.
+        /// The maximum frame size at this point in the stream.
         limit: usize,
     },
     /// The declared length is shorter than a header.
@@ -66,16 +67,17 @@ pub enum FrameError {
     /// The frame kind is unknown.
     #[snafu(display("unknown frame kind {kind}"))]
     UnknownKind {
-        /// The byte found.
+        /// The unrecognized kind byte.
         kind: u8,
     },
     /// The frame kind is valid but unexpected at this point.
     #[snafu(display("unexpected {kind:?} frame"))]
     OutOfPlace {
-        /// The kind found.
+        /// The kind of frame that was received.
         kind: FrameKind,
     },
-    /// The hello has no valid purpose, or one that the negotiated protocol does not support.
+    /// The hello frame specifies an invalid purpose, or a purpose that the negotiated protocol does
+    /// not support.
     #[snafu(display("hello frame has an unknown connection purpose"))]
     Purpose,
 }
@@ -110,12 +112,13 @@ pub fn encode_frames(frames: impl IntoIterator<Item = Frame>) -> Vec<Bytes> {
 }
 
 impl FrameDecoder {
-    /// Starts at a frame boundary and accepts frames of up to `frame_bytes_max` bytes.
+    /// Creates a decoder that starts at a frame boundary and accepts frames of up to
+    /// `frame_bytes_max` bytes.
     pub fn new(frame_bytes_max: usize) -> Self {
         Self { buffer: BytesMut::new(), frame_bytes_max }
     }
 
-    /// Changes the limit for frames that have not been decoded yet.
+    /// Changes the size limit for frames that have not been decoded yet.
     pub fn set_limit(&mut self, frame_bytes_max: usize) {
         self.frame_bytes_max = frame_bytes_max;
     }

@@ -5,9 +5,9 @@
 //! malformed frames from one peer do not affect others. Every queue and buffer has a limit in
 //! [`limits`].
 //!
-//! Each peer and purpose (Raft, snapshots, clients) has its own QUIC connection with one framed,
-//! multiplexed stream, so bulk transfers do not delay heartbeats. Peers are admitted by key, once
-//! per connection and before any request. A rejection includes the reason.
+//! Each combination of peer and purpose (Raft, snapshots, clients) has its own QUIC connection with
+//! one framed, multiplexed stream, so bulk transfers do not delay heartbeats. Peers are admitted by
+//! key, once per connection and before any request. A rejection includes the reason.
 //!
 //! Out of scope: message contents, retries and routing (`aspen-node` and `aspen-client`).
 //!

@@ -34,7 +34,7 @@ pub const REASON_BYTES_MAX: usize = 256;
 pub const TICKET_NODES_MAX: usize = 16;
 
 /// Maximum ticket length in characters. The largest valid ticket (16 nodes with 253-character
-/// names, plus a secret) has about 7,500.
+/// names, plus a secret) has about 7,500 characters.
 pub const TICKET_BYTES_MAX: usize = 8 << 10;
 
 // Per-process limits.
@@ -48,16 +48,17 @@ pub const REQUESTS_IN_FLIGHT_MAX: usize = 4_096;
 /// reply.
 pub const STREAM_BYTES_MAX: usize = 5 * FRAME_BYTES_MAX;
 
-/// Bytes requested per stream read. A body is a slice of its read buffer and keeps that buffer
-/// alive, so this also bounds the memory that small, long-lived bodies can pin:
+/// Number of bytes requested per stream read. A body is a slice of its read buffer and keeps that
+/// buffer alive, so this also bounds the memory that small, long-lived bodies can pin:
 /// `REQUESTS_IN_FLIGHT_MAX` * 16 KiB = 64 MiB per stream.
 pub const READ_BYTES: usize = 16 << 10;
 
 /// Bodies up to this size are coalesced before writing; larger ones are passed to QUIC without
-/// copying. Copying 4 KiB is cheaper than an extra chunk.
+/// copying. Copying 4 KiB is cheaper than passing an extra chunk to QUIC.
 pub const COALESCE_BYTES_MAX: usize = 4 << 10;
 
-/// Bytes an unknown peer may send before it is admitted (a hello needs 14).
+/// Maximum number of bytes that a peer may send before it is admitted. A hello frame needs 14
+/// bytes.
 pub const UNADMITTED_WINDOW_BYTES: u32 = 16 << 10;
 
 /// Receive window for an admitted peer: 2 MiB sustains 20 MB/s at a 100 ms round trip.

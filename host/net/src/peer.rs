@@ -2,8 +2,8 @@
 //!
 //! A [`PeerId`] is an ed25519 public key, and a connected peer has proved that it holds the secret
 //! key. A [`PeerAddr`] adds the network address. A wrong address can cause a connection failure,
-//! but never allows impersonation. Text format: 64 hex digits, and `hex@127.0.0.1:4000` or
-//! `hex@n1.example:4000`.
+//! but never allows impersonation. Text format: 64 hex digits for a `PeerId`, and
+//! `hex@127.0.0.1:4000` or `hex@n1.example:4000` for a `PeerAddr`.
 //!
 //! Any 32 bytes are accepted as a `PeerId`; invalid curve points are detected when dialing.
 

@@ -27,7 +27,7 @@ impl SharedPool {
         SharedPool { capacity, held: Arc::default() }
     }
 
-    /// Acquires a slot, unless `owner` has used up its share or only the reserve is left.
+    /// Acquires a slot, unless `owner` has used up its share or only reserved slots are left.
     pub fn take(&self, owner: Owner) -> Option<PoolSlot> {
         self.take_if(owner, |held| held.admits(owner, 1, self.capacity))
     }

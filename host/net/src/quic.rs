@@ -86,7 +86,7 @@ impl IrohTransport {
     ///
     /// Must be called within a tokio runtime; all tasks of the transport run there.
     pub fn bind(config: IrohConfig) -> BoxFuture<Result<Arc<Self>, NetError>> {
-        // Boxed so that it is compiled once in this crate, not in every binary.
+        // Box the future so that it is compiled once in this crate, not in every binary.
         Box::pin(Self::bind_endpoint(config))
     }
 
@@ -105,7 +105,8 @@ impl IrohTransport {
         Ok(Arc::new(Self { local, sockets, handler, core: Arc::new(Core { links, running }) }))
     }
 
-    /// Accepts peers and passes their requests to `handler`. Does nothing once closed.
+    /// Accepts peers and passes their requests to `handler`. Does nothing if the transport is
+    /// closed.
     ///
     /// Panics if called more than once.
     pub fn serve(&self, handler: Arc<dyn Handler>) {
@@ -117,7 +118,7 @@ impl IrohTransport {
 
     /// Stops accepting, closes all connections, stops all tasks and releases the socket.
     ///
-    /// Requests in flight fail as `ConnectionLost`, later ones as `Closed`.
+    /// In-flight requests fail with `ConnectionLost`, and later requests fail with `Closed`.
     pub fn close(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(self.close_endpoint())
     }
@@ -198,7 +199,8 @@ impl Core {
 }
 
 /// Waits until `addr` can be bound again. iroh releases its socket in a separate task, shortly
-/// after the last handle is dropped. A restart must not find the old socket still bound.
+/// after the last handle is dropped. Without this wait, a restart could fail because the old socket
+/// is still bound.
 async fn socket_freed(addr: SocketAddr) {
     while UdpSocket::bind(addr).is_err() {
         sleep(SOCKET_POLL_INTERVAL).await;

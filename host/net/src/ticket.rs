@@ -6,7 +6,7 @@
 //!
 //! The encoding is unpadded base32 (RFC 4648), written in lowercase and parsed in either case. The
 //! checksum is the low half of the SeaHash of version and body, big-endian. Its position is the
-//! same in all versions, so a corrupt ticket is never mistaken for a newer one.
+//! same in all versions, so a corrupt ticket is never mistaken for a ticket in a newer format.
 //!
 //! Guarantees that corruption is detected. Out of scope: authenticating the issuer. A ticket with a
 //! secret is a credential: `Debug` hides the secret, but the text form includes it.
@@ -112,7 +112,7 @@ impl Ticket {
     }
 }
 
-/// The text form, secret included.
+/// Formats the ticket as text, including its secret.
 impl fmt::Display for Ticket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let content = Content {

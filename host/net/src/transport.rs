@@ -37,7 +37,8 @@ pub trait Transport: Send + Sync + 'static {
     ) -> BoxFuture<Result<Bytes, NetError>>;
 
     /// Returns the peers that have closed a connection gracefully since the last call. They are
-    /// shutting down, so requests to them would time out. Empty for a connectionless transport.
+    /// shutting down, so requests to them would time out. The list is empty for a connectionless
+    /// transport.
     fn left(&self) -> Vec<PeerAddr>;
 
     /// Returns a counter that increases with every packet received from a peer, including
@@ -74,8 +75,8 @@ impl From<PeerId> for Origin {
 /// Handles requests from peers.
 pub trait Handler: Send + Sync + 'static {
     /// Decides whether `from` may send requests for this purpose. Called immediately after the
-    /// handshake. A snapshot connection must first be admitted for Raft. On rejection, the error
-    /// message is sent to the peer.
+    /// handshake. A peer that opens a snapshot connection must first pass the admission check for
+    /// Raft. On rejection, the error message is sent to the peer.
     fn admit(&self, from: Origin, purpose: Purpose) -> Result<(), String>;
 
     /// Returns the owner whose share is charged for an admitted client's connections and requests.
@@ -98,8 +99,8 @@ pub trait Handler: Send + Sync + 'static {
     fn handle(&self, from: Origin, purpose: Purpose, body: Bytes) -> BoxFuture<Bytes>;
 }
 
-/// The purpose of a stream. Each peer and purpose has its own connection with one stream, so bulk
-/// traffic never delays other traffic.
+/// The purpose of a stream. Each combination of peer and purpose has its own connection with one
+/// stream, so bulk traffic never delays other traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Purpose {

@@ -84,7 +84,8 @@ impl DevCluster {
         }
         let member = |server: &Server| (server.node().id(), server.address());
         let members: Vec<(NodeId, PeerAddr)> = self.servers.iter().map(member).collect();
-        // The first start may have been interrupted before this step, which is idempotent.
+        // This step is idempotent. Repeat it in case the first startup was interrupted before
+        // reaching it.
         if let Some(first) = self.servers.first() {
             first.node().initialize(&members).await?;
         }
@@ -94,7 +95,7 @@ impl DevCluster {
         Ok(())
     }
 
-    /// Returns the file with the ticket.
+    /// Returns the path of the ticket file.
     pub fn ticket(&self) -> &Path {
         &self.ticket
     }

@@ -20,7 +20,7 @@ use crate::server::{
     same_shards, write_ticket,
 };
 
-/// How long a joining node tolerates an unresponsive cluster.
+/// Maximum time that a joining node waits for an unresponsive cluster.
 const JOIN_LIMIT: Duration = Duration::from_secs(3600);
 
 /// Bootstraps and serves a single-node cluster.
@@ -42,8 +42,8 @@ pub async fn init(
 }
 
 /// Bootstraps a single-node cluster, loads its data with `fill`, and stops the node. The node
-/// serves no clients during the load and can start later only if `fill` succeeded. An interrupted
-/// load restarts from scratch.
+/// serves no clients during the load and can be restarted afterward only if `fill` succeeded. An
+/// interrupted load restarts from scratch.
 pub async fn init_filled<T, E>(
     dir: &Path,
     shards: u16,
@@ -101,7 +101,7 @@ async fn unless_failed(
 }
 
 /// Joins the cluster in `ticket` as a new node, or restarts the directory's node if it is already a
-/// member. Replicas arrive later; see [`wait_for_replicas`].
+/// member. Replicas are copied to the node later; see [`wait_for_replicas`].
 pub async fn join(
     dir: &Path,
     listen_config: ListenConfig,
@@ -208,7 +208,8 @@ async fn resume(directory: Directory, listen_config: ListenConfig) -> Result<Ser
 async fn serve(bound: BoundServer) -> Result<Server, ServerError> {
     let server = bound.serve(Timing::default()).await?;
     let (node, address) = (server.node().clone(), server.address());
-    // The first start may have been interrupted before this step, which is idempotent.
+    // This step is idempotent. Repeat it in case the first startup was interrupted before reaching
+    // it.
     if node.id() == NodeId::new(1)
         && let Err(error) = node.initialize(&[(node.id(), address)]).await
     {

@@ -1,8 +1,8 @@
 //! Where a node listens, and where others reach it: `--listen` and `--advertise`.
 //!
 //! Guarantees that each given option is honored or rejected, that omitted options keep their
-//! values, and that a new node never gets an undialable address. Out of scope: notifying other
-//! nodes (`member.rs`).
+//! previous values, and that a new node never gets an address that peers cannot connect to.
+//! Out of scope: notifying other nodes (`member.rs`).
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::Range;
@@ -16,7 +16,8 @@ use aspen_node::Identity;
 /// 6335), which the kernel could assign to another socket while the node is down.
 const NODE_PORTS: Range<u16> = 20_000..30_000;
 
-/// The interval at which the first candidate port advances by one. It wraps around after 500 s.
+/// The interval at which the first candidate port advances by one. The candidate wraps around to
+/// the start of the range after 500 s.
 const PORT_STEP: Duration = Duration::from_millis(50);
 
 /// Returns the ports to try for a new node. `now` is the time since the Unix epoch.
@@ -115,7 +116,8 @@ mod tests {
         ListenConfig { listen: listen.parse().ok(), advertise: advertised(advertise).ok() }
     }
 
-    /// Checks the socket and advertised addresses chosen for a node that previously had `before`.
+    /// Checks the socket and advertised addresses chosen for a node whose previous addresses were
+    /// `before`.
     fn check(before: Option<(&str, &str)>, choice: ListenConfig, expect: Result<(&str, &str), ()>) {
         let known = before.map(|(address, listen)| {
             let address =

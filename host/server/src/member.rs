@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Guarantees that when a node is no longer allowed to run, it exits with a message giving the
-//! reason and a remedy. Out of scope: changes to the map (`aspen-node`).
+//! reason and a remedy. Out of scope: changes to the placement map (`aspen-node`).
 
 use std::path::Path;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use tokio::time::timeout;
 
 use crate::server::{MismatchSnafu, Server, ServerError, ensure_no_duplicate, write_ticket};
 
-/// How often a node checks its contact with the cluster.
+/// How often a node checks that it is still in contact with the cluster.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Timeout for asking the members whether this node was removed. When the entire cluster starts
@@ -51,8 +51,8 @@ pub async fn follow(server: &Server, hints: &[PeerAddr]) -> ServerError {
         }
         update_ticket(server);
         let address = own.to_string();
-        // Also announce the address if the local map is missing or predates this node's join,
-        // because the node must be reachable to receive a newer map.
+        // Also announce the address if the local placement map is missing or predates this node's
+        // join, because the node must be reachable to receive a newer map.
         if map.placement.address(node.id()) != Some(address.as_str()) {
             silent = match ensure_no_duplicate(node, own, silent.unwrap_or(own), silent).await {
                 Ok(silent) => silent,
@@ -105,8 +105,8 @@ fn ticket_of(dir: &Path) -> Option<Ticket> {
     std::fs::read_to_string(dir.join("ticket")).ok()?.trim().parse().ok()
 }
 
-/// Updates the directory's ticket to list the members, this node first. A deleted ticket is not
-/// recreated.
+/// Updates the directory's ticket to list the cluster's members, starting with this node. A deleted
+/// ticket is not recreated.
 pub fn update_ticket(server: &Server) {
     let (own, dir, map) = (server.address(), server.directory().path(), server.node().map());
     let Some(ticket) = ticket_of(dir) else { return };

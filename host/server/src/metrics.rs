@@ -1,9 +1,9 @@
 //! Node metrics in the Prometheus exposition formats.
 //!
 //! Supports two incompatible formats: text format 0.0.4, which the textfile collector and
-//! `promtool` read, and OpenMetrics 1.0. Guarantees that a family's help text is identical on all
-//! nodes, because the collector drops files that disagree, and that labels contain no keys, values
-//! or public keys. Out of scope: output (`commands/metrics.rs`).
+//! `promtool` read, and OpenMetrics 1.0. Guarantees that a metric family's help text is identical
+//! on all nodes, because the collector drops files with conflicting help text, and that labels
+//! contain no keys, values or public keys. Out of scope: output (`commands/metrics.rs`).
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -63,10 +63,10 @@ pub fn text_of_checks(checks: impl Iterator<Item = (&'static str, usize)>) -> St
 
 /// Atomically replaces a file, since the textfile collector may read it at any time.
 pub fn replace_file(path: &Path, text: &str) -> std::io::Result<()> {
-    // The collector reads names that end in `.prom`.
+    // The collector reads only files whose names end in `.prom`, so it ignores this temporary file.
     let new = path.with_extension("new");
     std::fs::write(&new, text)?;
-    // The collector runs as a different user.
+    // Make the file readable by the collector, which runs as a different user.
     #[cfg(unix)]
     std::fs::set_permissions(&new, std::os::unix::fs::PermissionsExt::from_mode(0o644))?;
     std::fs::rename(new, path)
@@ -300,7 +300,7 @@ impl Nodes {
                     ("error", function.aborted),
                     ("fault", faulted),
                 ];
-                // Two components may have had the same alias.
+                // Add up the counts, because two components may have had the same alias.
                 for (end, count) in counts {
                     *ends.entry(with(labels.clone(), "end", end)).or_default() += count;
                 }

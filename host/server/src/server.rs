@@ -30,7 +30,8 @@ const BIND_ATTEMPTS_MAX: usize = 8;
 static COMPILE_CHECK: OnceLock<CompileCheck> = OnceLock::new();
 
 /// Makes servers started after this call test-compile uploads in a child process. Only the binary
-/// that implements the command calls this; servers in tests compile in-process.
+/// that implements the child process's command calls this function; servers in tests compile
+/// in-process.
 pub fn compile_in_subprocess(check: CompileCheck) {
     // Repeated calls supply the same check and can be ignored.
     let _ = COMPILE_CHECK.set(check);
@@ -43,7 +44,7 @@ pub enum ServerError {
     /// The directory cannot be used.
     #[snafu(display("{source}"), context(false))]
     Directory { source: DirectoryError },
-    /// The socket cannot be bound: the port of a node must be free at every start.
+    /// The socket cannot be bound. A node's port must be free every time the node starts.
     #[snafu(display("{source}"), context(false))]
     Net { source: NetError },
     /// The node failed to start.
@@ -64,7 +65,7 @@ pub enum ServerError {
     /// The cluster rejected the join request.
     #[snafu(display("cannot join: {source}"))]
     Join { source: aspen_client::Error },
-    /// The directory does not match the options.
+    /// The node in the data directory conflicts with the specified options.
     #[snafu(display("{reason}"))]
     Mismatch { reason: String },
 }
@@ -124,12 +125,12 @@ impl BoundServer {
         &self.directory
     }
 
-    /// Returns the key and address that others use.
+    /// Returns the public key and address that peers use to reach this node.
     pub fn address(&self) -> PeerAddr {
         self.address
     }
 
-    /// Makes this node compile in a separate process.
+    /// Makes this node test-compile uploads in a separate process.
     pub fn compiling_in(self, check: CompileCheck) -> BoundServer {
         BoundServer { check: Some(check), ..self }
     }
@@ -142,7 +143,7 @@ impl BoundServer {
 
     /// Starts the directory's node and serves it.
     pub fn serve(self, timing: Timing) -> BoxFuture<Result<Server, ServerError>> {
-        // Boxed so that it is compiled once in this crate, not in every binary.
+        // Box the future so that it is compiled once in this crate, not in every binary.
         Box::pin(async move {
             let server = self.start(timing).await?;
             server.serve();
@@ -286,7 +287,7 @@ pub(crate) async fn ensure_no_duplicate(
     Ok(Some(known))
 }
 
-/// Bootstraps the first node of a new cluster; `client` is the key that tickets carry.
+/// Bootstraps the first node of a new cluster; `client` is the client key embedded in tickets.
 pub fn found(
     bound: &BoundServer,
     shards: u16,

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Guarantees that entries are applied in order, exactly once, and that the first fault stops the
-//! replica. Out of scope: reads (`read`). Start with `state_machine.rs`, then `worker.rs`.
+//! replica. Out of scope: reads (`read`). Start reading at `state_machine.rs`, then `worker.rs`.
 
 mod batch;
 mod entry;

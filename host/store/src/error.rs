@@ -1,8 +1,8 @@
 //! Storage errors, each of which names the file and a remedy.
 //!
-//! These are returned when storage is opened. Later errors reach openraft as a `std::io::Error`
-//! with the same message and stop the replica, since continuing on an unreliable disk would be
-//! worse.
+//! These errors are returned when storage is opened. Later errors reach openraft as a
+//! `std::io::Error` with the same message and stop the replica, because it is not safe to continue
+//! on an unreliable disk.
 
 use std::error::Error;
 use std::fmt;
@@ -93,7 +93,7 @@ pub enum StoreError {
     /// Log I/O failed because the disk is full or failing, or another process has the file open.
     #[snafu(display("raft log {}: {what} failed", path.display()))]
     LogStorage {
-        /// The operation.
+        /// The operation that failed.
         what: &'static str,
         /// Path to the log or to one of its files.
         path: PathBuf,
@@ -102,7 +102,7 @@ pub enum StoreError {
     /// A file could not be read or written, or a worker could not be started.
     #[snafu(display("{what} {} failed", path.display()))]
     File {
-        /// The operation.
+        /// The operation that failed.
         what: &'static str,
         /// The file or directory.
         path: PathBuf,
@@ -111,7 +111,7 @@ pub enum StoreError {
     /// SQLite I/O failed because the disk is full or failing.
     #[snafu(display("state {}: {what} failed", path.display()))]
     StateStorage {
-        /// The operation.
+        /// The operation that failed.
         what: &'static str,
         /// The database.
         path: PathBuf,
@@ -132,7 +132,7 @@ pub enum StoreError {
         shard: ShardId,
         /// The state's directory.
         dir: PathBuf,
-        /// The last entry in the state.
+        /// The last entry applied to the state.
         applied: Option<LogId>,
         /// The last purged log entry.
         purged: LogId,
@@ -195,7 +195,7 @@ pub(crate) fn chain(error: &dyn Error) -> String {
     let mut cause = error.source();
     while let Some(error) = cause {
         let next = error.to_string();
-        // Some errors already show their cause.
+        // Some errors already include their cause in their message.
         if !text.ends_with(&next) {
             text.push_str(": ");
             text.push_str(&next);

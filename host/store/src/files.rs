@@ -93,7 +93,7 @@ pub fn remove_database(path: &Path) -> Result<(), StoreError> {
 
 /// Writes the dirty pages of `file` from offset `from` to disk, [`WRITE_BACK_BYTES`] at a time. A
 /// single 64 MiB sync would block Raft log writes for up to a second. While throttling is
-/// suspended, the writes are started but not awaited. Durability still requires a sync.
+/// suspended, the writes are started but not awaited. Durability still requires a subsequent sync.
 pub fn write_back(file: &File, from: u64, throttle: &IoThrottle) -> io::Result<()> {
     for offset in (from..file.metadata()?.len()).step_by(WRITE_BACK_BYTES as usize) {
         write_back_chunk(file, offset, !throttle.is_boosted())?;

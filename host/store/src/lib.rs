@@ -2,8 +2,8 @@
 //! with recent writes buffered in memory.
 //!
 //! Guarantees that acknowledged writes are durable, that a lost or corrupt state file is either
-//! rebuilt or rejected with a remedy, and that the same code runs in production and in the
-//! simulator (`--cfg madsim`: no threads, simulated time).
+//! rebuilt or rejected with an error that suggests a remedy, and that the same code runs in
+//! production and in the simulator (`--cfg madsim`: no threads, simulated time).
 //!
 //! All shards share the log, which has one redb file per segment and is written by one thread
 //! with group commit. Appends are first synced to a small journal. Each shard's state is a SQLite

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 // Threads.
 
-/// Stack size for apply and background function threads (18 MiB). Functions run on this stack, and
-/// `aspen-node` asserts that it is large enough.
+/// Stack size for apply and background function threads (18 MiB). Guest functions run on this
+/// stack, and `aspen-node` asserts that it is large enough.
 pub const APPLY_STACK_BYTES: usize = 18 << 20;
 
 /// Stack size for flush threads, whose SQLite calls do not recurse deeply.
@@ -24,7 +24,8 @@ pub const LOG_WRITER_STACK_BYTES: usize = 2 << 20;
 #[cfg(not(madsim))]
 pub const POOL_THREADS_PER_CORE: usize = 2;
 
-/// Minimum number of threads in each thread pool. Applies on single-core machines.
+/// Minimum number of threads in each thread pool. This minimum takes effect on single-core
+/// machines.
 #[cfg(not(madsim))]
 pub const POOL_THREADS_MIN: usize = 4;
 
@@ -49,8 +50,8 @@ pub const PROGRESS_INSTRUCTIONS: i32 = 32;
 /// of a CPU core.
 pub const THROTTLE_BYTES_PER_SECOND: u64 = 32 << 20;
 
-/// Additional bytes of background I/O allowed for each byte appended to the Raft log. This covers
-/// the flushes, snapshots, vacuums and log rewrites that the write later causes.
+/// Number of additional bytes of background I/O allowed for each byte appended to the Raft log.
+/// This covers the flushes, snapshots, vacuums and log rewrites that the write later causes.
 pub const THROTTLE_WRITE_CREDIT: u64 = 16;
 
 /// Interval at which a throttled task checks whether it may continue. This is also the longest that
@@ -123,8 +124,9 @@ pub const LOG_SAMPLE_BYTES: u64 = 64 << 10;
 /// creating one delays appends by several fsyncs.
 pub const LOG_SEGMENT_BYTES: u64 = 32 << 20;
 
-/// Number of bytes moved out of a mostly unused log segment in one step, unless the preceding write
-/// was larger. Steps are kept small because they block appends.
+/// Number of bytes moved out of a mostly unused log segment in one step. If the preceding write was
+/// larger, the step moves as many bytes as that write. Steps are kept small because they block
+/// appends.
 pub const LOG_REWRITE_BYTES: u64 = 256 << 10;
 
 // Apply.
@@ -204,12 +206,12 @@ pub const IDLE_CONNECTIONS_MAX: usize = 8;
 /// (`docs/design/performance-history.md`, "Large values").
 pub const INLINE_BYTES_MAX: usize = 900;
 
-/// Write-ahead log growth that triggers a checkpoint. The state is synced once per 64 MiB of
-/// changes, or several hundred thousand small entries.
+/// Amount of write-ahead log growth that triggers a checkpoint. The state is synced once per 64 MiB
+/// of changes, or several hundred thousand small entries.
 pub const CHECKPOINT_BYTES: u64 = 64 << 20;
 
-/// Size up to which a vacuum does not truncate the write-ahead log. Reclaiming so little space is
-/// not worth an fsync.
+/// Maximum size of a write-ahead log that a vacuum leaves untruncated. Reclaiming so little space
+/// is not worth an fsync.
 pub const IDLE_WAL_BYTES_MAX: u64 = 1 << 20;
 
 /// Vacuum threshold for a state file. The state is copied to a new file when its free space exceeds
@@ -234,8 +236,9 @@ pub const CHANGE_ROW_BYTES: usize = 64 << 10;
 /// a change log can exceed its retention by about this amount.
 pub const CHANGE_SEGMENT_BYTES: u64 = 16 << 20;
 
-/// Maximum number of change log segments deleted per flush or vacuum, because apply may be waiting.
-/// This is far more than a flush adds, so deletion keeps up with writes.
+/// Maximum number of change log segments deleted per flush or vacuum, because the apply worker may
+/// be waiting for that task to finish. This is far more than a flush adds, so deletion keeps up
+/// with writes.
 pub const EXPIRED_CHANGE_SEGMENTS_MAX: usize = 32;
 
 /// Maximum number of change set batches read from memory at a time. The limit keeps each read
@@ -246,8 +249,8 @@ pub const CHANGE_BATCHES_READ: usize = 256;
 /// since changed.
 pub const UNDO_BYTES_MAX: usize = 64 << 20;
 
-/// Amount of expired request outcomes that may remain on disk without triggering a cleanup. Loading
-/// this much data takes only milliseconds.
+/// Maximum total size of the expired request outcomes that may remain on disk without triggering a
+/// cleanup. Loading this much data takes only milliseconds.
 pub const UNCLEANED_OUTCOME_BYTES: usize = 4 << 20;
 
 /// Target size of a database row that stores request outcomes. A new row is started once the

@@ -7,8 +7,9 @@
 //! ```
 //!
 //! Guarantees that appends and votes are durable when acknowledged, that entries are readable as
-//! soon as they are appended, and that a corrupt, failing or foreign log is rejected with a remedy.
-//! All shards share the files, so one fsync covers them all (group commit).
+//! soon as they are appended, and that a log that is corrupt, is unreadable or belongs to another
+//! node is rejected with an error that suggests a remedy. All shards share the files, so one fsync
+//! covers the writes of every shard (group commit).
 //!
 //! Out of scope: interpreting entries. Start with `shard_log.rs`, then `writer.rs` and
 //! `segment_set.rs`.

@@ -48,7 +48,7 @@ impl Memtable {
         self.records.len() + self.components.len() + self.aliases.len()
     }
 
-    /// Adds the writes of later entries.
+    /// Merges a newer memtable into this one.
     fn absorb(&mut self, newer: Memtable) {
         self.records.extend(newer.records);
         self.components.extend(newer.components);
@@ -60,16 +60,16 @@ impl Memtable {
     }
 }
 
-/// A stack of memtables. Clones share them.
+/// A stack of memtables. Clones share the same memtables.
 #[derive(Clone, Debug, Default)]
 pub struct Memtables {
     oldest_first: Vec<Arc<Memtable>>,
 }
 
 impl Memtables {
-    /// Pushes `batch`, merging it into the top memtable unless a reader shares it. A shared
-    /// memtable is copied only if it is small relative to the new writes, so each record is copied
-    /// a logarithmic number of times. The oldest `immutable` memtables are not modified.
+    /// Pushes `batch`, merging it into the top memtable unless a reader is using that memtable. A
+    /// shared memtable is copied only if it is small relative to the new writes, so each record is
+    /// copied a logarithmic number of times. The oldest `immutable` memtables are not modified.
     pub fn push(&mut self, batch: Memtable, immutable: usize) {
         if batch.is_empty() {
             return;

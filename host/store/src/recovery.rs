@@ -1,4 +1,4 @@
-//! Recovers a usable state from a shard's directory, or fails with a remedy.
+//! Recovers a usable state from a shard's directory, or fails with an error that suggests a remedy.
 //!
 //! Guarantees that a lost or corrupt state is either rebuilt from a valid snapshot and the log, or
 //! rejected. Out of scope: the log itself. Start with `recover.rs`.

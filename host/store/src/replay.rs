@@ -91,7 +91,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Applies an entry that does not come from the log.
+    /// Applies an entry that the caller created, rather than one read from the log.
     pub fn apply_own(&mut self, functions: &dyn Functions, entry: &Entry) -> io::Result<()> {
         self.state.begin();
         let applied = apply(&mut self.state, functions, self.owner.shard, self.router, entry);

@@ -1,4 +1,5 @@
-//! The parts of one replica's state that apply, readers and snapshots share.
+//! The parts of one replica's state that are shared by the apply worker, readers and snapshot
+//! builders.
 //!
 //! Guarantees that these parts are thread-safe and that the replica's first failure is recorded in
 //! one place. Out of scope: the operations on them (`read`, `apply`). Start reading at `shared.rs`.

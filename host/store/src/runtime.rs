@@ -24,10 +24,10 @@ pub use pool::Pool;
 pub use sim_runtime::Delay;
 pub use worker::{Worker, spawn_worker, worker_timeout};
 
-/// openraft's runtime: tokio.
+/// The runtime that openraft uses in production, which is based on tokio.
 #[cfg(not(madsim))]
 pub type Runtime = openraft_rt_tokio::TokioRuntime;
 
-/// openraft's runtime: the simulation.
+/// The runtime that openraft uses in the simulator.
 #[cfg(madsim)]
 pub type Runtime = sim_runtime::SimRuntime;

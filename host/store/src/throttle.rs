@@ -6,9 +6,10 @@
 //! speeds up with the write load that causes it.
 //!
 //! Guarantees that requests are granted in order, and that a boost (a temporary suspension of
-//! throttling) releases all of them within one [`THROTTLE_TICK`]. A boost applies to the whole
-//! node, because a paused task may hold a thread or a lock that the urgent task needs. Out of
-//! scope: single calls that cannot be paused, such as a SQLite commit or the deletion of a file.
+//! throttling) releases all waiting requests within one [`THROTTLE_TICK`]. A boost applies to the
+//! whole node, because a paused task may hold a thread or a lock that the urgent task needs.
+//! Out of scope: single calls that cannot be paused, such as a SQLite commit or the deletion of a
+//! file.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -22,7 +23,7 @@ use crate::sync::lock;
 #[derive(Clone, Debug)]
 pub struct IoThrottle(Arc<Mutex<Bucket>>);
 
-/// Suspends throttling until dropped.
+/// A guard that suspends throttling until it is dropped.
 #[must_use]
 pub struct Boost(IoThrottle);
 
@@ -32,9 +33,9 @@ pub struct Reservation(u64);
 
 #[derive(Debug)]
 struct Bucket {
-    /// Total bytes requested.
+    /// Total number of bytes requested.
     requested: u64,
-    /// Total bytes granted. Any excess over `requested` is available immediately.
+    /// Total number of bytes granted. Any excess over `requested` is available immediately.
     granted: u64,
     refilled_at: Instant,
     /// The number of live [`Boost`] guards.

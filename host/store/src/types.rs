@@ -1,7 +1,7 @@
 //! The openraft type configuration, and aliases for the types derived from it.
 //!
-//! A proposal is opaque here: it is an encoded [`aspen_core::entry::Entry`] or batch, which
-//! apply decodes once. Out of scope: the disk and wire formats (`log/entry_codec.rs`).
+//! A proposal is opaque here: it is an encoded [`aspen_core::entry::Entry`] or batch, which the
+//! apply worker decodes once. Out of scope: the disk and wire formats (`log/entry_codec.rs`).
 
 use std::fmt;
 
@@ -50,9 +50,9 @@ pub type Vote = alias::VoteOf<TypeConfig>;
 pub type LogId = alias::LogIdOf<TypeConfig>;
 /// A Raft log entry. Its payload may hold one or more [`aspen_core::entry::Entry`] values.
 pub type RaftEntry = alias::EntryOf<TypeConfig>;
-/// The last entry in a snapshot, and the members as of that entry.
+/// The last entry in a snapshot, and the Raft membership as of that entry.
 pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
-/// The members, and the entry that set them.
+/// A Raft group's membership, and the log entry that established it.
 pub type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 
 /// Returns the number of entries batched in a Raft entry, or 1 if it is not a batch.

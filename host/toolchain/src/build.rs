@@ -33,7 +33,8 @@ pub struct BuildOptions {
     /// Cargo's target directory; defaults to the workspace's `target/guests`. Crates built in the
     /// same directory share dependencies.
     pub target_dir: Option<PathBuf>,
-    /// The exports of the world. The SDKs for Python and TypeScript need them; Rust does not.
+    /// The functions that the WIT world exports. The SDKs for Python and TypeScript need them; Rust
+    /// does not.
     pub functions: Vec<FunctionSignature>,
 }
 
@@ -52,7 +53,7 @@ pub fn build(dir: &Path, options: &BuildOptions) -> Result<BuiltComponent, Build
         return Ok(BuiltComponent { component, path });
     }
     let manifest = fs::read_to_string(dir.join("Cargo.toml")).unwrap_or_default();
-    // Without a package, cargo would use a crate from a parent directory.
+    // If the directory contains no Cargo package, cargo would use a crate from a parent directory.
     ensure!(
         manifest.lines().any(|line| line.trim_start().starts_with("[package]")),
         NoCrateSnafu { dir }
@@ -78,8 +79,8 @@ pub fn build(dir: &Path, options: &BuildOptions) -> Result<BuiltComponent, Build
     Ok(BuiltComponent { component, path })
 }
 
-/// Converts a core module file into a component. The module must embed its world in a section, as
-/// `wit-bindgen` bindings do, including those for C.
+/// Converts a core module file into a component. The module must embed its WIT world in a custom
+/// section, as `wit-bindgen` bindings do, including those for C.
 pub fn componentize(core: &Path) -> Result<Vec<u8>, BuildError> {
     let module = fs::read(core).context(FileSnafu { path: core })?;
     encode(&module).context(ComponentSnafu { path: core })

@@ -52,7 +52,8 @@ pub struct TestCall {
     pub fuel: Option<u64>,
 }
 
-/// Keeps a line of the report readable when an argument is a large value.
+/// Maximum number of characters shown for a call's arguments. The limit keeps the report readable
+/// when an argument is large.
 pub const ARGUMENTS_SHOWN_MAX: usize = 60;
 
 #[derive(Deserialize)]
@@ -90,9 +91,10 @@ impl TestEngine {
     /// Compiles a component.
     ///
     /// # Errors
-    /// If a node would refuse the component.
+    /// Fails if a node would reject the component.
     pub fn new(component: &Bytes) -> Result<Self, Box<dyn std::error::Error>> {
-        // The optimization level affects neither results nor fuel, so use the fastest to compile.
+        // The optimization level affects neither results nor fuel usage, so use the level that
+        // compiles fastest.
         let functions = WasmFunctions::new(Options { level: Level::None, ..Options::default() })?;
         let manifest = functions.describe(component)?;
         functions.compile(&manifest.component, component, &|| false)?;
@@ -103,7 +105,7 @@ impl TestEngine {
     /// [`aspen_functions::STACK_BYTES`].
     ///
     /// # Errors
-    /// If the connection fails.
+    /// Returns an error if the connection fails.
     pub fn serve(&self, mut stream: &UnixStream) -> io::Result<()> {
         for line in BufReader::new(stream).lines() {
             let response = self.answer(&line?);
@@ -184,8 +186,8 @@ impl TestEngine {
     }
 }
 
-/// A view that records a call's reads in order to enforce the tag rule and the limits on
-/// cross-shard calls.
+/// A view that records a call's reads in order to enforce the rule that a call may access only one
+/// tag, as well as the limits on cross-shard calls.
 struct RuleCheck<'a> {
     model: &'a Model,
     /// Maps each key that was read to the combined size of the key and its value.
@@ -195,7 +197,7 @@ struct RuleCheck<'a> {
     reads: Cell<usize>,
     /// The first key accessed under each tag. At most two tags are recorded.
     keys: RefCell<Vec<Vec<u8>>>,
-    /// The first range that was not within one tag.
+    /// The first scanned range that was not limited to a single tag.
     wide: OnceCell<KeyRange>,
 }
 

@@ -1,9 +1,10 @@
 //! Accepts incoming connections: handshake, admission, hello, and then `serve`.
 //!
-//! Until it is admitted, a peer is limited to one small window, one hello and a few seconds. Node
-//! and client connections are counted separately, so neither can exhaust the other's slots, and
-//! each tenant has a share of the client slots. An unauthorized peer is rejected as soon as its key
-//! is known. Senders with unvalidated addresses get at most half of the handshake slots.
+//! Until it is admitted, a peer is limited to a small receive window and one hello frame, which it
+//! must send within a few seconds. Node and client connections are counted separately, so neither
+//! can exhaust the other's slots, and each tenant has a share of the client slots. An unauthorized
+//! peer is rejected as soon as its key is known. Senders with unvalidated addresses get at most
+//! half of the handshake slots.
 //!
 //! Also defines `HandlerSlot`, which holds the handler only while the transport is serving.
 
@@ -42,7 +43,7 @@ use crate::peer::PeerId;
 use crate::pool::{PoolSlot, SharedPool};
 use crate::transport::{Handler, Origin, Purpose};
 
-/// Available slots.
+/// The slots available for incoming connections.
 #[derive(Debug)]
 struct Places {
     handshakes: Arc<Semaphore>,
@@ -80,7 +81,7 @@ pub(super) async fn run(endpoint: Endpoint, handler: Arc<HandlerSlot>, silent_di
                     silent_dials.clone(),
                 ));
             }
-            // Not serving, or overloaded. In both cases the peer should retry.
+            // The transport is not serving or is overloaded. In both cases the peer should retry.
             _ => incoming.refuse(),
         }
     }
@@ -134,7 +135,8 @@ async fn connection(
     }
 }
 
-/// Reads the hello and sends the welcome. The caller keeps the streams even on failure.
+/// Reads the hello frame and replies with a welcome frame. The caller keeps the streams even on
+/// failure.
 async fn welcome(
     connection: &Connection,
     streams: &mut Option<(SendStream, RecvStream)>,
@@ -242,8 +244,8 @@ impl From<FrameError> for Rejection {
     }
 }
 
-/// The handler of a transport. `close` empties the slot, because a handler often holds the
-/// transport.
+/// The handler of a transport. `close` empties the slot, because a handler often holds a reference
+/// to the transport, which forms a cycle.
 #[derive(Default)]
 pub(super) struct HandlerSlot(Mutex<Option<Arc<dyn Handler>>>);
 

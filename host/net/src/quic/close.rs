@@ -17,11 +17,11 @@ pub enum CloseCode {
     Refused = 2,
     /// The peer sent invalid frames; the message describes the error.
     Malformed = 3,
-    /// Too many connections exist, or the peer's hello took too long. Try later.
+    /// Too many connections exist, or the peer's hello took too long. The peer should retry later.
     Busy = 4,
     /// The peer stopped reading its replies for too long.
     Stalled = 5,
-    /// The peer must be readmitted.
+    /// The peer must reconnect and pass the admission check again.
     Dismissed = 6,
 }
 
@@ -40,7 +40,7 @@ pub(super) enum ConnectionEnd {
     /// Connecting and being admitted took longer than `DIAL_TIMEOUT`.
     #[snafu(display("connection attempt timed out"))]
     Timeout,
-    /// The first frame was not a welcome.
+    /// The first frame was not a welcome frame.
     #[snafu(display("peer did not complete the handshake"))]
     Unwelcome,
 }

@@ -1,7 +1,7 @@
 //! Opens a stream to a peer: resolves its name, connects, sends a hello and awaits the welcome.
 //!
-//! Guarantees that no request is sent before the welcome, so a request that fails here was never
-//! executed.
+//! Guarantees that no request is sent before the welcome frame arrives, so a request that fails
+//! here was never executed.
 
 use std::{io, net::SocketAddr, sync::Arc};
 

@@ -52,8 +52,8 @@ pub(super) async fn open(config: &IrohConfig) -> Result<Endpoint, NetError> {
     builder.bind().await.map_err(|error| failed(Arc::new(error)))
 }
 
-/// Returns the bind address for the other family. It is a loopback address if `addr` is, and uses
-/// the same port if `addr` is a wildcard address.
+/// Returns the bind address for the other address family. It is a loopback address if `addr` is a
+/// loopback address, and uses the same port if `addr` is a wildcard address.
 fn of_other_family(addr: SocketAddr) -> SocketAddr {
     let (ip, is_loopback) = (addr.ip(), addr.ip().is_loopback());
     let other: IpAddr = match (ip, is_loopback) {
@@ -72,7 +72,7 @@ fn transport_config() -> QuicTransportConfig {
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .datagram_receive_buffer_size(None)
         .stream_receive_window(VarInt::from_u32(RECEIVE_WINDOW_BYTES))
-        // Increased by `admitted` once the peer is identified.
+        // `admitted` enlarges this window once the peer is identified.
         .receive_window(VarInt::from_u32(UNADMITTED_WINDOW_BYTES))
         .send_window(SEND_WINDOW_BYTES)
         .initial_rtt(INITIAL_RTT)

@@ -81,7 +81,7 @@ struct Call<'a> {
     is_settled: bool,
 }
 
-/// Closes a link regardless of how its task exits.
+/// A guard that closes a link regardless of how the link's task exits.
 struct EndOnDrop<'a> {
     link: &'a Link,
     connection: &'a Connection,
@@ -109,7 +109,7 @@ impl Link {
         paths.iter().map(|path| path.rtt()).min().unwrap_or_default()
     }
 
-    /// Returns true if no call can succeed any more.
+    /// Returns true if the link has closed, so that no further call can succeed.
     pub fn has_ended(&self) -> bool {
         lock(&self.calls).end.is_some()
     }
@@ -181,7 +181,7 @@ impl Link {
         });
     }
 
-    /// Hands replies to their callers; a reply without a caller is dropped.
+    /// Delivers replies to their callers. A reply is dropped if its caller is no longer waiting.
     fn settle(&self, replies: &mut Vec<Frame>) {
         let mut calls = lock(&self.calls);
         let settled = replies.drain(..).filter_map(|frame| {
@@ -253,8 +253,8 @@ impl Link {
         drop(last);
     }
 
-    /// Completes when no packet has arrived for [`SILENT_PERIODS_MAX`] consecutive periods. A pause
-    /// of this process counts as one period, however long it is.
+    /// Completes when no packet has arrived for [`SILENT_PERIODS_MAX`] consecutive periods. If this
+    /// process is suspended, the suspension counts as one period regardless of its length.
     async fn silence(&self) {
         let mut silent = 0;
         while silent < SILENT_PERIODS_MAX {

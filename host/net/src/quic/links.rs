@@ -71,7 +71,7 @@ impl Links {
         outcome.as_ref()?.as_ref().ok().cloned()
     }
 
-    /// Returns the peers that have left since the last call.
+    /// Returns the peers that have closed a link gracefully since the last call.
     pub fn take_departed(&self) -> Vec<PeerAddr> {
         mem::take(&mut *lock(&self.left)).into_iter().collect()
     }
@@ -86,7 +86,7 @@ fn is_usable(outcome: &Outcome) -> bool {
 }
 
 impl LinkWaiter {
-    /// Waits for the attempt to finish. Returns `Closed` if its task was stopped first.
+    /// Waits for the connection attempt to finish. Returns `Closed` if its task was stopped first.
     pub async fn wait(mut self) -> Result<Arc<Link>, NetError> {
         let outcome = self.0.wait_for(Option::is_some).await;
         outcome.ok().and_then(|outcome| outcome.clone()).unwrap_or(Err(NetError::Closed))

@@ -1,4 +1,4 @@
-//! Locking the mutexes of the transport.
+//! A helper for locking the transport's mutexes.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -32,7 +32,7 @@ pub(super) struct QueuedFrame {
     pub space: OwnedSemaphorePermit,
 }
 
-/// The queue in front of a writer.
+/// The queue of frames waiting to be written to a stream.
 #[derive(Debug)]
 pub(super) struct Outbox {
     queue: Mutex<Vec<QueuedFrame>>,
@@ -95,7 +95,7 @@ impl Outbox {
             }
             self.filled.notified().await;
             // The scheduler runs the most recently woken task first. Without yielding, the writer
-            // would send a single frame while a hundred tasks are about to push theirs.
+            // would send a single frame while a hundred tasks are about to queue more frames.
             if !self.is_alone.load(Ordering::Relaxed) {
                 yield_now().await;
             }
@@ -112,7 +112,8 @@ impl Outbox {
         loop {
             let mut batch = self.take().await;
             keep(&mut batch);
-            // Released at the end of this iteration, once everything is written.
+            // These permits are released at the end of the iteration, once the whole batch is
+            // written.
             let mut permits = Vec::with_capacity(batch.len());
             let mut chunks =
                 encode_frames(batch.into_iter().map(|QueuedFrame { frame, space }| {

@@ -48,7 +48,7 @@ pub(super) struct InFlight {
     bytes: Arc<Semaphore>,
 }
 
-/// One request's part of an [`InFlight`].
+/// The permits that one request holds from an [`InFlight`].
 type Permits = (OwnedSemaphorePermit, OwnedSemaphorePermit);
 
 /// The state that all requests of one stream share.
@@ -61,7 +61,7 @@ struct StreamState {
     tenant: Option<Arc<InFlight>>,
 }
 
-/// Why serving ended.
+/// The reason that the server stopped serving a stream.
 enum ServeEnd {
     Lost,
     Stalled,
@@ -69,7 +69,7 @@ enum ServeEnd {
     Malformed(FrameError),
 }
 
-/// Closes a connection regardless of how its task exits.
+/// A guard that closes a connection regardless of how the connection's task exits.
 struct CloseOnDrop(Connection);
 
 /// Serves until the connection ends or the task is aborted.
@@ -95,7 +95,8 @@ pub(super) async fn run(
     writer.spawn(async move { writing.outbox.write_to(&mut send, |_| {}).await });
     let mut answers = JoinSet::new();
     let mut dismissed = stream_state.handler.dismissed(from.id, purpose);
-    // A reader waiting for a slot does not notice a closed connection, so watch for that too.
+    // A reader waiting for a slot does not notice a closed connection, so also wait for the
+    // connection to close.
     let end = select! {
         biased;
         end = read(&stream_state, &mut recv, decoder, &mut answers) => end,

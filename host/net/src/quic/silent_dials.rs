@@ -26,7 +26,7 @@ impl Default for SilentDials {
 impl SilentDials {
     /// Reports that a dial received no response.
     pub fn record(&self, peer: PeerId, begun: Instant) {
-        // Fails if no node is connected.
+        // Sending fails if no node is connected, in which case there is nothing to notify.
         let _ = self.0.send((peer, begun));
     }
 
@@ -34,7 +34,8 @@ impl SilentDials {
     /// ignored.
     pub async fn wait_for(&self, peer: PeerId) {
         let (mut dials, now) = (self.0.subscribe(), Instant::now());
-        // The only possible error is a missed notification, and the next dial sends another.
+        // The only possible error is a missed notification, which is harmless because the next
+        // unanswered dial sends another.
         while !dials.recv().await.is_ok_and(|(to, begun)| to == peer && begun >= now) {}
     }
 }

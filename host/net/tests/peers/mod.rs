@@ -25,7 +25,7 @@ pub const LOCALHOST: &str = "127.0.0.1:0";
 pub struct Script {
     /// Peers that connect for this purpose are rejected with this message.
     pub refuse: Option<(Purpose, String)>,
-    /// Connections admitted.
+    /// Number of connections admitted.
     pub admitted: AtomicUsize,
     /// One permit is added each time the handler starts a `HANG` request.
     pub hanging: Arc<Semaphore>,
@@ -35,7 +35,7 @@ pub struct Script {
 pub const HANG: &[u8] = b"hang";
 /// The handler panics on this body.
 pub const PANIC: &[u8] = b"panic";
-/// The reply to this body is one byte too long.
+/// The reply to this body exceeds the size limit by one byte.
 pub const HUGE: &[u8] = b"huge";
 
 impl Script {

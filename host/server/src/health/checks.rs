@@ -24,18 +24,19 @@ const LAG_MAX: u64 = 20_000;
 const SYSTEM_LAG_MAX: u64 = 200;
 
 /// Maximum amount by which a shard's time may be ahead of the node's clock, in milliseconds.
-/// Timestamps from clients and other nodes can legitimately advance it by several seconds.
+/// Timestamps from clients and other nodes can legitimately advance a shard's time by several
+/// seconds.
 const AHEAD_MS_MAX: u64 = 60_000;
 
 /// Maximum consumer lag in milliseconds. This is one twelfth of the default change log retention.
 const CONSUMER_LAG_MS_MAX: u64 = 300_000;
 
-/// One check.
+/// A single health check.
 #[derive(Debug)]
 pub struct Check {
     /// The value of the label `check` in the metric `aspen_check_problems`.
     pub name: &'static str,
-    /// Returns the problems.
+    /// Runs the check and returns the problems that it finds.
     pub find: fn(&Diagnosis<'_>) -> Vec<String>,
 }
 
@@ -144,7 +145,7 @@ fn node_down(diagnosis: &Diagnosis<'_>) -> Vec<String> {
 }
 
 fn replica_reverted(diagnosis: &Diagnosis<'_>) -> Vec<String> {
-    // A replica that was moved away and back is a learner until it has caught up.
+    // A replica that was moved to another node and back is a learner until it has caught up.
     let is_reverted = |node, replica: &ReplicaStatus| {
         replica.lost_up_to.filter(|_| diagnosis.voters(replica.shard).contains(&node)).map(drop)
     };
@@ -315,7 +316,8 @@ mod tests {
             format!("n{id} (127.0.0.1:400{id}) is unreachable: {remedy}")
         };
         check(&[of(1, None)], &[idle, &lost(2), &lost(3)]);
-        // A dead leader does not count, even though a follower still reports it.
+        // A dead node is not counted as the leader, even though a follower still reports it as
+        // such.
         let idle = "no leader for s0 to s3 and the system group, although a quorum is reachable: \
             check the network between the nodes";
         check(&[of(2, Some(1)), of(3, Some(1))], &[idle, &away(1)]);
@@ -334,7 +336,8 @@ mod tests {
         check(&[warned, of(2, Some(1)), of(3, Some(1))], &["s0 to s3 on n1: clock"]);
     }
 
-    /// Returns the names of the checks that fail after `change`, with the first line of each.
+    /// Returns the names of the checks that fail after `change`, with the first problem that each
+    /// reports.
     fn failing(
         change: impl FnOnce(&mut [NodeStatus]),
         mut extend: impl FnMut(&mut Diagnosis<'_>),

@@ -32,14 +32,14 @@ pub struct Observation {
     now: Timestamp,
 }
 
-/// A replica's progress in its log, its state and any incoming snapshot.
+/// A replica's progress in appending entries, applying them, and receiving a snapshot.
 type Position = (LogIndex, LogIndex, Option<(u64, u64)>);
 
 impl Observation {
     /// Collects the state of the cluster that the client is connected to.
     ///
     /// # Errors
-    /// If no node returns the placement map.
+    /// Fails if no node returns the placement map.
     pub async fn of(client: &Client) -> Result<Observation, Error> {
         let until = Instant::now() + SETTLE_WAIT;
         let mut lagging: Option<BTreeMap<(NodeId, ShardId), Position>> = None;

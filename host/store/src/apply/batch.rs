@@ -102,7 +102,7 @@ impl ApplyWorker {
         let count = weight(&entry);
         let awaited = if is_awaited { count } else { 0 };
         let (mut outcomes, mut verify) = (Vec::with_capacity(awaited), None);
-        // Large enough for the outcomes of plain writes.
+        // Reserve enough space for the encoded outcomes of plain writes.
         let mut buffer = BytesMut::with_capacity(24 * awaited);
         let each = |state: &BufferedState, entry: &mut Entry, AppliedEntry { outcome, called }| {
             if let Some(id) = entry.request {

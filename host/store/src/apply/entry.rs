@@ -1,7 +1,7 @@
 //! Applies one Raft log entry: an Aspen entry, a batch of them, or an internal Raft entry.
 //!
-//! Guarantees that an entry is applied only once; one at or before the last applied index is a
-//! fault. Out of scope: command semantics (`aspen-core`).
+//! Guarantees that an entry is applied only once. An attempt to apply an entry at or before the
+//! last applied index is a fault. Out of scope: command semantics (`aspen-core`).
 
 use aspen_core::apply::AppliedEntry;
 use aspen_core::entry::{Entry, decode_batch};

@@ -37,8 +37,8 @@ impl ApplyWorker {
         files::remove_database(&current.path)
     }
 
-    /// Switches to `file`, which contains all flushed data, and keeps the memtables. Readers switch
-    /// too, and the flusher deletes the old file.
+    /// Switches to `file`, which contains all flushed data, and keeps the memtables. Readers also
+    /// switch to the new file, and the flusher deletes the old file.
     pub(super) fn switch_to(
         &mut self,
         file: StateFile,

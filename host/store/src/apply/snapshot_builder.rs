@@ -25,7 +25,8 @@ use crate::types::TypeConfig;
 /// Builds a snapshot of one shard.
 pub struct SnapshotBuilder {
     pub(super) handle: Weak<WorkerHandle>,
-    /// True if Raft is blocked on the snapshot. Other snapshots are throttled.
+    /// True if Raft is blocked waiting for this snapshot. Otherwise, building the snapshot is
+    /// throttled.
     pub(super) is_awaited: bool,
 }
 
@@ -57,7 +58,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         shared.throttle.drain().await;
         drop((copying, handle, boost));
         shared.confirmation.of(built.meta.last_log_id.index().unwrap_or(0)).await;
-        // Held until the snapshot is in place, so that the directory cannot be reopened.
+        // Hold the handle until the snapshot is in place, so that the directory cannot be reopened
+        // in the meantime.
         let _handle = self.handle()?;
         let adopt = move |shared: &Shared| {
             let current = shared.snapshots.adopt(built)?;

@@ -46,12 +46,12 @@ pub struct StateConfig {
     pub dir: PathBuf,
     /// The shard that owns this state.
     pub shard: ShardId,
-    /// The map of all shards.
+    /// The router that maps keys to shards.
     pub router: ShardRouter,
     /// The node and its cluster.
     pub identity: Identity,
-    /// The last purged log entry ([`crate::ShardLog::purged`]). A state that ends before this entry
-    /// is considered lost.
+    /// The last purged log entry ([`crate::ShardLog::purged`]). A state whose last applied entry
+    /// precedes this entry is considered lost.
     pub purged: Option<LogId>,
     /// The node's record cache.
     pub cache: RecordCache,
@@ -177,8 +177,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    /// Returns `None` if a snapshot is not worth its cost. Raft requests one every n entries and
-    /// can continue without it.
+    /// Returns `None` if a snapshot is not worth its cost. Raft requests a snapshot every n entries
+    /// and can continue if none is built.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         let shared = &self.handle.shared;
         let is_due = force || shared.snapshot_due.take(shared.state_bytes().pages);

@@ -7,11 +7,12 @@
 //!
 //! The resident parts are those held entirely in memory, such as sessions, leases and tombstones.
 //! Guarantees that the hash covers exactly the state after the entry, read through a separate
-//! connection to bypass cached pages. A corrupt row stops the replica, as it would in apply.
-//! Copying the resident parts blocks apply for a few milliseconds, or a few hundred with the
-//! maximum number of leases. Their rows on disk lag behind memory and are not loaded until the next
-//! startup, so only the row checksums are verified. The same applies to the blocks of the change
-//! log. Out of scope: comparing hashes (`aspen-client`).
+//! connection to bypass cached pages. A corrupt row stops the replica, as it would while applying
+//! an entry. Copying the resident parts blocks apply for a few milliseconds, or a few hundred
+//! milliseconds with the maximum number of leases. Their rows on disk lag behind memory and are not
+//! loaded until the next startup, so only the row checksums are verified. Likewise, only the
+//! checksums of the change log's blocks are verified. Out of scope: comparing hashes
+//! (`aspen-client`).
 
 use std::sync::Arc;
 
@@ -122,7 +123,8 @@ fn hash(
     let Some(hash) = hash_state(&view, resident, header, &continues)? else { return Ok(None) };
     let stored = ResidentStore::load(transaction.db());
     stored.map_err(|error| HostError::new("loading the memory-resident state", error))?;
-    // Keep the replica running: all replicas may share the wrong count, and the data is intact.
+    // Keep the replica running even if a quota usage count is wrong. All replicas may have the same
+    // wrong count, and the data itself is intact.
     Ok(Some(match resident.quotas.first_miscounted(&view, &|| requested.is_wanted())? {
         None => Verification::Done(hash),
         Some(quota) => {

@@ -36,12 +36,13 @@ pub struct ApplyWorker {
     pub next_flush_waiters: Vec<CompletionSender>,
     /// The pending vacuum request.
     pub vacuum_waiter: Option<CompletionSender>,
-    /// Held while the flusher reclaims space.
+    /// A lock that is held while the flusher reclaims space.
     pub copying: Option<OwnedMutexGuard<()>>,
     pub functions: Arc<dyn Functions>,
     pub router: ShardRouter,
     pub requests: mpsc::Receiver<ApplyRequest>,
-    /// Dropped after the file is closed, which wakes [`crate::StateReader::closed`].
+    /// This receiver is dropped after the state file is closed. Dropping it wakes
+    /// [`crate::StateReader::closed`].
     pub alive: mpsc::Receiver<()>,
 }
 
@@ -88,7 +89,8 @@ impl ApplyWorker {
                 )
                 .await;
                 let applied = self.guarded(|worker| worker.apply(entries, replies));
-                // A full memtable stalls apply, so stop throttling the flush well before then.
+                // A full memtable stalls apply, so stop throttling the flush well before the
+                // memtable fills up.
                 if self.state.unwritten_bytes() >= self.memtable_bytes_max / 2 {
                     self.flusher.boost();
                 }
@@ -116,8 +118,8 @@ impl ApplyWorker {
         let _: io::Result<()> = result;
     }
 
-    /// Runs an inspection, then pauses apply until the caller releases it. The caller must limit
-    /// the length of the pause.
+    /// Runs an inspection, then pauses apply until the caller releases the gate. The caller must
+    /// limit the length of the pause.
     async fn hold(&mut self, inspection: HeldInspection) {
         if self.shared.failed().is_none()
             && let Some(opened) = inspection(&self.state)
@@ -127,7 +129,7 @@ impl ApplyWorker {
         }
     }
 
-    /// Flushes the last memtables, unless something failed, and closes the file.
+    /// Flushes the remaining memtables, unless the replica has failed, and closes the state file.
     async fn finish(mut self) {
         while self.flusher.is_running() {
             self.wait_for_flush().await;
@@ -139,7 +141,8 @@ impl ApplyWorker {
         let Self { shared, state, flusher, verifier, alive, .. } = self;
         shared.verifications.abort();
         verifier.stop().await;
-        // Close readers first, so that the writer closes last and empties the write-ahead log.
+        // Close the read connections first, so that the write connection closes last and empties
+        // the write-ahead log.
         drop(state);
         shared.close_idle();
         let closed = flusher.stop().await.map(|file| file.close());
@@ -163,7 +166,8 @@ impl ApplyWorker {
         result
     }
 
-    /// Starts a flush if none is running and the memtables are full or a request needs one.
+    /// Starts a flush if the memtables are full or a request is waiting for a flush, unless the
+    /// flusher is busy.
     fn flush_if_due(&mut self) {
         let is_due = self.is_full() || !self.next_flush_waiters.is_empty();
         if self.flusher.is_running() {

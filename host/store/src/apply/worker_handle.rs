@@ -22,7 +22,8 @@ pub struct WorkerHandle {
 
 impl Drop for WorkerHandle {
     fn drop(&mut self) {
-        // Wake any waiting snapshot so that it sees that the worker has stopped.
+        // Wake any snapshot that is waiting for confirmation, so that it detects that the worker
+        // has stopped.
         self.shared.confirmation.confirm(u64::MAX);
     }
 }

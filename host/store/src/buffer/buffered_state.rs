@@ -38,14 +38,15 @@ pub struct BufferedState {
     db: Connection,
     is_reading: Cell<bool>,
     batch: Memtable,
-    /// The batch's change sets that fill complete blocks. The rest are in `open_changes`.
+    /// The batch's change sets that have already been grouped into full blocks. The remaining
+    /// change sets are in `open_changes`.
     changes: ChangeBatches,
     open_changes: ChangeBatch,
     /// The digest after each entry of the batch.
     digests: Vec<(u64, Digest)>,
     /// The memtables that hold the writes of earlier batches.
     below: Memtables,
-    /// Must be the same handle as the live state's.
+    /// The record cache. This must be the same handle that the live state uses.
     pub cache: RecordCache,
     /// The previous change set's buffer, kept for reuse.
     change_buffer: Vec<Change>,
@@ -85,7 +86,7 @@ impl BufferedState {
         })
     }
 
-    /// Switches reads to the state's new file at `path`. Call between batches.
+    /// Switches reads to the state's new file at `path`. Must be called between batches.
     pub fn read_from(&mut self, path: &Path) -> Result<(), StateFileError> {
         assert!(!self.is_reading.get(), "a batch is still reading the file");
         self.db = state::open_for_apply(path)?;
@@ -97,14 +98,14 @@ impl BufferedState {
         self.progress.applied
     }
 
-    /// Returns the members as of the last applied entry.
+    /// Returns the Raft membership as of the last applied entry.
     pub fn membership(&self) -> &StoredMembership {
         &self.membership
     }
 
     /// Returns the memory used by writes not yet handed to a flush, or by their change sets,
-    /// whichever is larger. If the two were added, the change log would cause more frequent
-    /// flushes, each of which rewrites record pages.
+    /// whichever is larger. If the two sizes were summed, the change log would cause more frequent
+    /// flushes, each of which rewrites the database pages that hold records.
     pub fn unwritten_bytes(&self) -> usize {
         self.unwritten_bytes.max(self.unwritten_change_bytes)
     }
@@ -134,7 +135,8 @@ impl BufferedState {
             let end = self.db.prepare_cached("COMMIT").and_then(|mut end| end.execute([]));
             end.map_err(|error| HostError::new("committing a batch", error))?;
         }
-        // Release the newest memtable so that it can absorb the batch without being copied.
+        // Drop this reference to the newest memtable, so that the batch can be merged into the
+        // memtable without copying it.
         self.below = Memtables::default();
         self.close_changes();
         let (batch, changes) = (std::mem::take(&mut self.batch), std::mem::take(&mut self.changes));
@@ -143,7 +145,7 @@ impl BufferedState {
         Ok(())
     }
 
-    /// Returns all unflushed data. Call between batches.
+    /// Returns all unflushed data. Must be called between batches.
     pub fn flush(&mut self) -> Flush {
         assert!(self.batch.is_empty(), "cannot flush in the middle of a batch");
         (self.unwritten_bytes, self.unwritten_change_bytes) = (0, 0);
@@ -157,8 +159,8 @@ impl BufferedState {
         }
     }
 
-    /// Returns the read connection. Its transaction starts later than the batch, so it sees
-    /// everything that is no longer in the memtables.
+    /// Returns the read connection. Its transaction starts after the batch begins, so it sees all
+    /// writes that have been flushed out of the memtables.
     fn file(&self) -> Result<&Connection, HostError> {
         if !self.is_reading.replace(true) {
             let begin = self.db.prepare_cached("BEGIN").and_then(|mut begin| begin.execute([]));

@@ -1,8 +1,8 @@
-//! The latest digests of a shard's chain, for comparison with other replicas.
+//! The latest digests in a shard's hash chain, for comparison with other replicas.
 //!
 //! Guarantees bounded memory use. Digests are added in order and only for applied entries, so two
-//! replicas have the same digest at an index unless they have diverged. The ring starts at the
-//! entry where the state was opened or installed. Out of scope: the comparison (`aspen-node`).
+//! replicas have the same digest at an index unless they have diverged. The ring buffer starts at
+//! the entry where the state was opened or installed. Out of scope: the comparison (`aspen-node`).
 
 use std::collections::VecDeque;
 
@@ -23,7 +23,8 @@ impl DigestRing {
         Self { first: index, digests: VecDeque::from([digest]) }
     }
 
-    /// Adds the digest for `index`, evicting the oldest if full. A gap clears the ring first.
+    /// Adds the digest for `index`, evicting the oldest digest if the ring is full. If `index` does
+    /// not directly follow the last index, the ring is cleared first.
     pub fn push(&mut self, index: u64, digest: Digest) {
         if index != self.first + self.digests.len() as u64 {
             self.digests.clear();

@@ -6,9 +6,9 @@
 //! flusher        one SQLite transaction, and a checkpoint if one is due
 //! ```
 //!
-//! Guarantees one task at a time and a single writer: ownership of the file passes to the worker
-//! with each task and returns with the result. Out of scope: flush scheduling and failure handling
-//! (`apply/worker.rs`).
+//! Guarantees that only one task runs at a time and that the file has a single writer: ownership of
+//! the file passes to the worker with each task and returns with the result. Out of scope: flush
+//! scheduling and failure handling (`apply/worker.rs`).
 
 use std::future::pending;
 use std::io;
@@ -25,7 +25,7 @@ use crate::state::{Flush, MovedState, SqliteState, StateBytes, StateFile, vacuum
 use crate::throttle::{Boost, IoThrottle};
 use crate::types::LogId;
 
-/// Work to be done on the file.
+/// A background task that operates on the state file.
 pub struct FileTask {
     file: SqliteState,
     work: FileWork,
@@ -42,12 +42,13 @@ enum FileWork {
     Remove(Box<SqliteState>),
 }
 
-/// The writes of a flush, and a receiver that resolves when apply has released them.
+/// The writes of a flush, and a receiver that resolves when the apply worker has released them.
 type FlushedWrites = Option<(Memtables, Arc<ChangeBatches>, oneshot::Receiver<()>)>;
 
-/// The result of work on the file.
+/// The result of a background task on the state file.
 pub enum FileResult {
-    /// The memtables were flushed, up to this entry. Drop the sender after releasing them.
+    /// The memtables were flushed, up to this entry. The recipient must drop the sender after it
+    /// has released the memtables.
     Flushed(Option<LogId>, oneshot::Sender<()>),
     /// Any reclaimable space was freed.
     Vacuumed,
@@ -57,7 +58,7 @@ pub enum FileResult {
 
 /// The apply worker's handle for background file tasks.
 pub struct Flusher {
-    /// `None` while a task is running, or after one panics.
+    /// The state file, or `None` while a task is running or after a task has panicked.
     file: Option<SqliteState>,
     running: Option<RunningTask>,
     throttle: IoThrottle,
@@ -70,10 +71,10 @@ pub struct Flusher {
 
 struct RunningTask {
     boost: Option<Boost>,
-    /// Interrupts work that can be deferred.
+    /// A handle for interrupting the running task, if that task can be deferred.
     interrupt: Option<InterruptHandle>,
-    /// Interrupts work that has not started. SQLite ignores interrupts when no statement is
-    /// running.
+    /// A flag that interrupts work that has not started yet. It is needed because SQLite ignores
+    /// interrupts when no statement is running.
     is_interrupted: Arc<AtomicBool>,
     done: oneshot::Receiver<(SqliteState, io::Result<FileResult>)>,
 }
@@ -134,7 +135,8 @@ impl Flusher {
         });
         if let Some(file) = self.file.take() {
             let throttle = self.throttle.clone();
-            // One task runs at a time, so the channel is never full. `done` reports a dead worker.
+            // One task runs at a time, so the channel is never full. If the worker has died, the
+            // failure is detected through `done`.
             let _: Result<(), _> = self.tasks.try_send(FileTask {
                 file,
                 work,
@@ -152,7 +154,7 @@ impl Flusher {
         }
     }
 
-    /// Interrupts any task other than a flush, because the file is needed.
+    /// Interrupts any task other than a flush, so that the state file becomes available.
     pub fn interrupt(&self) {
         if let Some(RunningTask { interrupt: Some(interrupt), is_interrupted, .. }) = &self.running
         {
@@ -161,7 +163,8 @@ impl Flusher {
         }
     }
 
-    /// Waits for the running task to finish, or forever if there is none. Cancel safe.
+    /// Waits for the running task to finish. Never completes if no task is running. This method is
+    /// cancel safe.
     pub async fn finished(&mut self) -> io::Result<FileResult> {
         let Some(running) = &mut self.running else { return pending().await };
         let ended = (&mut running.done).await;
@@ -197,8 +200,8 @@ async fn work(mut tasks: mpsc::Receiver<FileTask>) {
         #[cfg(madsim)]
         task.throttle.drain().await;
         // Whichever thread drops the flushed writes last must free hundreds of thousands of
-        // allocations. Keep them until apply has released them, so that apply does not pay that
-        // cost.
+        // allocations. Keep the writes until the apply worker has released them, so that this
+        // thread pays that cost instead.
         if let Some((_memtables, _changes, released)) = task.run() {
             let _: Result<(), _> = released.await;
         }

@@ -6,12 +6,12 @@
 //!                            flush runs        batches go here
 //! ```
 //!
-//! A single lock guarantees that all parts reflect the same batch. The file covers at least
-//! `flushed`, and the memtables cover everything from there to the applied entry in `status`. The
-//! file may be further ahead just after a flush commits, which is harmless because the immutable
-//! memtables hold the same writes. Memtables do not change while in use, so readers hold no lock.
-//! After a crash, Raft reapplies the unflushed entries. Tens of thousands of entries take about a
-//! second.
+//! A single lock guarantees that all parts reflect the same batch. The file contains at least the
+//! entries up to `flushed`, and the memtables cover everything from there to the applied entry in
+//! `status`. The file may be further ahead just after a flush commits, which is harmless because
+//! the immutable memtables hold the same writes. Memtables do not change while in use, so readers
+//! hold no lock. After a crash, Raft reapplies the unflushed entries. Reapplying tens of thousands
+//! of entries takes about a second.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub struct LiveState {
     pub bytes: StateBytes,
     /// The digests after the latest entries.
     pub digests: DigestRing,
-    /// The change sets that are not in the file.
+    /// The change sets that have not been flushed yet.
     pub changes: ChangeTail,
     pub cache: RecordCache,
     memtables: Memtables,
@@ -53,9 +53,9 @@ pub struct Status {
     pub snapshot: Option<LogId>,
     /// Entry time of the next lease expiry or scheduled run.
     pub next_due: Option<Timestamp>,
-    /// The extent of the change log.
+    /// The range of changes that the change log retains.
     pub change_log: ChangeLogStatus,
-    /// The reason why the replica stopped applying, if it did.
+    /// The reason that the replica stopped applying entries, or `None` if it has not failed.
     pub failed: Option<String>,
 }
 

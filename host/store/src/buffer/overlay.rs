@@ -1,9 +1,9 @@
-//! Reading a shard's state through the memtables and the file below them.
+//! Reads a shard's state from the memtables, falling back to the state file.
 //!
-//! Guarantees the same results as an [`aspen_core::state::Model`] with these writes. Each key is
-//! read from the newest memtable that has it, or else from the file. The caller ensures that the
-//! file contains nothing newer than the memtables, although they may overlap (`buffered_state.rs`,
-//! `replica/read_transaction.rs`).
+//! Guarantees the same results as an [`aspen_core::state::Model`] that received the same writes.
+//! Each key is read from the newest memtable that has it, or else from the file. The caller ensures
+//! that the file contains nothing newer than the memtables, although they may overlap
+//! (`buffered_state.rs`, `replica/read_transaction.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,8 @@ pub struct OverlayView<'a> {
     pub memtables: &'a Memtables,
     /// The record cache, and the revision of this view.
     pub cache: Option<(&'a RecordCache, Revision)>,
-    /// A connection in a transaction. Without one, reads that need the file fail.
+    /// A connection with an open read transaction. If it is `None`, reads that need the state file
+    /// fail.
     pub db: Option<&'a Connection>,
 }
 

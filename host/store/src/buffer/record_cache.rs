@@ -1,9 +1,9 @@
 //! A write-through cache of records, shared by all shards of a node.
 //!
-//! Guarantees that a cached record is the latest one that apply has written for its key. Only the
-//! apply worker updates a state's records, and it does so before the batch becomes visible. A
-//! reader can therefore use any cached record that is not newer than its own revision. Whether a
-//! record is cached never affects a result. Out of scope: absent keys and scans.
+//! Guarantees that a cached record is the latest one that the apply worker has written for its key.
+//! Only the apply worker updates a state's records, and it does so before the batch becomes
+//! visible. A reader can therefore use any cached record that is not newer than the revision being
+//! read. Whether a record is cached never affects a result. Out of scope: absent keys and scans.
 
 use std::fmt;
 use std::sync::Arc;
@@ -32,12 +32,13 @@ struct SharedCache {
 struct RecordBytes;
 
 impl RecordCache {
-    /// Sets the memory limit for all states together, evicting records if necessary.
+    /// Sets the memory limit shared by all shards, evicting records if necessary.
     pub fn resize(&self, bytes: u64) {
         self.shared.records.set_capacity(bytes);
     }
 
-    /// Returns a handle with no records. The records of closed states are evicted over time.
+    /// Returns a handle for a newly opened state, which has no cached records. The records of
+    /// closed states are evicted over time.
     pub(crate) fn for_new_state(&self) -> Self {
         let state = self.shared.next_state.fetch_add(1, Ordering::Relaxed);
         Self { shared: self.shared.clone(), state }

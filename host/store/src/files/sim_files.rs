@@ -87,7 +87,7 @@ pub fn renamed(from: &Path, to: &Path) {
 /// Records that `path` was deleted.
 pub fn removed(path: &Path) {
     if let Some(copy) = copy_of(path) {
-        // As above.
+        // A file that was never synced has no copy to delete.
         let _: io::Result<()> = fs::remove_file(copy);
     }
 }

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! Guarantees that malformed input yields a typed error and that proposals are decoded without
-//! copying. The golden vectors below pin the format; if one fails, existing logs are no longer
-//! readable.
+//! copying. The golden tests below check the exact bytes of the format; if one of these tests
+//! fails, existing logs are no longer readable.
 
 use bytes::{Buf, Bytes};
 use openraft::EntryPayload;
@@ -28,21 +28,21 @@ const MEMBERS: u8 = 2;
 /// The reason a log entry could not be decoded.
 #[derive(Debug, Snafu)]
 pub enum EntryError {
-    /// Shorter than the header, or a blank entry with a payload.
+    /// The input is shorter than the header, or is a blank entry that has a payload.
     #[snafu(display("log entry has an invalid length of {bytes} bytes"))]
     Length {
         /// Length of the input.
         bytes: usize,
     },
-    /// Written by a newer version, or not by Aspen.
+    /// The entry was written by a newer version of Aspen or by another application.
     #[snafu(display(
         "log entry has format {format} and kind {kind}; this binary supports format \
          {FORMAT}"
     ))]
     Format {
-        /// The first byte.
+        /// The format version, from the entry's first byte.
         format: u8,
-        /// The second byte.
+        /// The entry kind, from the entry's second byte.
         kind: u8,
     },
     /// The list of members cannot be read.

@@ -1,7 +1,8 @@
 //! Failures of the log.
 //!
-//! Guarantees that an unsupported format or a full disk is never reported as corruption, whose
-//! remedy is to delete the node's data, and that nothing is written after the first failure.
+//! Guarantees that an unsupported format or a full disk is never reported as corruption, because
+//! the remedy for corruption is to delete the node's data. Also guarantees that nothing is written
+//! after the first failure.
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
@@ -14,7 +15,7 @@ use aspen_core::codec::CodecError;
 use super::entry_codec::EntryError;
 use crate::error::{StoreError, chain};
 
-/// The reason the log has failed, if it has.
+/// The reason that the log failed. It is unset until a failure occurs.
 pub type Failure = Arc<OnceLock<String>>;
 
 /// Runs `work` unless the log has already failed. Any failure, including a redb panic on a corrupt

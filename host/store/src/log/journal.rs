@@ -1,9 +1,9 @@
 //! The journal: a small file that makes appends durable before they reach redb.
 //!
 //! A redb commit writes around ten pages, however few entries it contains. The journal writes only
-//! the entries, to a preallocated file. When it fills up, one commit moves its entries to redb, and
-//! a new generation of records starts at the beginning of the file. The design follows SQLite's
-//! write-ahead log ("Database File Format", section 4).
+//! the entries, to a preallocated file. When that file fills up, one commit moves its entries to
+//! redb, and a new generation of records starts at the beginning of the file. The design follows
+//! SQLite's write-ahead log ("Database File Format", section 4).
 //!
 //! ```text
 //! file     | record | record .... | record | older generations            block-aligned records
@@ -55,7 +55,7 @@ pub struct Journal {
 
 impl JournalMarker {
     fn checksum(self, bytes: &[u8]) -> u64 {
-        // The other seeds are those of `seahash::hash`.
+        // The remaining three seeds are the constants that `seahash::hash` uses.
         let (b, c, d) = (0xb480_a793_d8e6_c86c, 0x6fe2_e5aa_f078_ebc9, 0x14f9_94a4_c525_9381);
         seahash::hash_seeded(bytes, self.salt, b, c, d)
     }
@@ -76,8 +76,8 @@ impl Journal {
     /// file's old records.
     pub fn new(file: JournalFile) -> io::Result<Journal> {
         if file.len()? != JOURNAL_BYTES as u64 {
-            // Preallocate: writing into a hole changes metadata, which costs each fsync an extra
-            // write.
+            // Preallocate the file. Writing to an unallocated region changes file system metadata,
+            // which adds an extra write to each fsync.
             for at in (0..JOURNAL_BYTES).step_by(JOURNAL_BLOCK_BYTES) {
                 file.write(at as u64, &[0; JOURNAL_BLOCK_BYTES])?;
             }
@@ -119,7 +119,8 @@ impl Journal {
         record[HEAD_BYTES - 4..HEAD_BYTES].copy_from_slice(&length.to_le_bytes());
         let checksum = self.mark.checksum(&record[CHECKSUM_BYTES..]);
         record[..CHECKSUM_BYTES].copy_from_slice(&checksum.to_le_bytes());
-        // A partial block write could make the kernel read the block first.
+        // Pad the record to whole blocks, because writing part of a block could force the kernel to
+        // read the block first.
         record.resize(blocks, 0);
         self.file.write(self.end as u64, record)?;
         if !is_injected(Bug::AckBeforeSync) {

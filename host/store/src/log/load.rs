@@ -38,7 +38,7 @@ pub fn load(
     // The previous run may have crashed between renaming a segment and syncing the directory.
     let names = directory.sync().and_then(|()| directory.names()).map_err(failed)?;
     let mut numbers: BTreeSet<u64> = names.iter().filter_map(|name| segment_number(name)).collect();
-    // This also locks the log against other processes.
+    // Opening the last segment also locks the log against other processes.
     let last = numbers.pop_last().map(|last| open(directory, identity, last, true)).transpose()?;
     if names.iter().any(|name| name == NEXT_SEGMENT) {
         directory.remove(NEXT_SEGMENT).map_err(failed)?;
@@ -62,7 +62,7 @@ pub fn load(
         let (segment, header) = open(directory, identity, number, false)?;
         sealed.insert(number, (segment, header.bytes));
     }
-    // Do this before replaying the journal, which may need the space.
+    // Delete unused segments before replaying the journal, which may need the disk space.
     numbers.into_iter().try_for_each(|it| directory.remove(&segment_name(it))).map_err(failed)?;
     let mut segments = SegmentSet {
         directory: directory.clone(),
@@ -105,7 +105,8 @@ fn open(
     let is_sealed = match (!is_last).then(|| directory.view(&name, &builder).map(drop)) {
         Some(Ok(())) => segment.header()?.is_sealed,
         // If a crash interrupts the rollback of a torn commit, a read-only open reports corruption.
-        // Only a writable open can distinguish the two: it completes the rollback, or fails.
+        // Only a writable open can distinguish this case from real corruption: it either completes
+        // the rollback or fails.
         None | Some(Err(RepairAborted | Storage(StorageError::Corrupted(_)))) => false,
         Some(Err(error)) => return Err(log_error("opening", path, error)),
     };

@@ -6,8 +6,8 @@
 //! truncate from 80                             50..80 in segment 2
 //! ```
 //!
-//! Guarantees that extents are ordered, disjoint and not empty. An entry outside them is not part
-//! of the log, even if a segment still contains it. Out of scope: disk access.
+//! Guarantees that extents are ordered, disjoint and not empty. An entry outside the extents is not
+//! part of the log, even if a segment still contains it. Out of scope: disk access.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -36,7 +36,8 @@ pub struct ShardManifest {
 pub struct Extent {
     pub segment: u64,
     pub indexes: Range<u64>,
-    /// The size of the entries. It is an estimate if the extent has been shortened.
+    /// The total size of the entries, in bytes. This is an estimate if entries have been removed
+    /// from the extent.
     pub bytes: u64,
 }
 

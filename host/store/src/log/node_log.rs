@@ -97,13 +97,13 @@ impl Log {
         Ok(path.try_exists()? && has_segment(LogFiles(path.into()).names()?))
     }
 
-    /// Adds simulated time to every commit from now on.
+    /// Adds simulated latency to every subsequent commit.
     #[cfg(madsim)]
     pub fn slow_down(&self, commit: std::time::Duration) {
         self.handle.delay.set(commit);
     }
 
-    /// Returns the log of `shard`, empty if it has none yet.
+    /// Returns the log of `shard`, which is empty if the shard has no log on this node yet.
     pub fn shard(&self, shard: ShardId) -> ShardLog {
         ShardLog { log: self.handle.clone(), tail: tail_of(&self.handle.shards, shard) }
     }
@@ -113,7 +113,7 @@ impl Log {
         self.throttle.clone()
     }
 
-    /// Returns the shards that have a log here.
+    /// Returns the shards that have a log on this node.
     pub fn shards(&self) -> Vec<ShardId> {
         lock(&self.handle.shards).keys().copied().collect()
     }

@@ -73,8 +73,8 @@ impl ShardLog {
         bytes_max: usize,
     ) -> io::Result<Vec<RaftEntry>> {
         while !self.log.requests.is_closed() {
-            // Capture the cache and the extents together. Otherwise the writer could evict an entry
-            // that the extents do not include.
+            // Read the cache and the extents under one lock. Otherwise the writer could evict an
+            // entry between the two reads, and the entry would be found in neither.
             let memory = lock(&self.tail.memory);
             let (range, truncations) = (memory.clip(range.clone()), memory.truncations);
             let split = memory.cached_from().clamp(range.start, range.end.max(range.start));

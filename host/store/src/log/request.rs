@@ -12,7 +12,7 @@ use crate::types::{LogId, RaftEntry, TypeConfig, Vote};
 /// A change to the log. The writer responds once it is durable.
 pub enum LogRequest {
     /// Appends entries. `append` is the sequence number from [`Tail::append`]. `done` is consumed
-    /// once the entries are journaled.
+    /// once the entries have been written to the journal.
     Append {
         tail: ShardTail,
         entries: Vec<RaftEntry>,
@@ -21,9 +21,9 @@ pub enum LogRequest {
     },
     /// Stores a vote.
     Vote { tail: ShardTail, vote: Vote, done: CompletionSender },
-    /// Deletes everything from index `from` on.
+    /// Deletes all entries starting at index `from`.
     Truncate { tail: ShardTail, from: u64, done: CompletionSender },
-    /// Deletes everything up to `upto`.
+    /// Deletes all entries up to `upto`.
     Purge { tail: ShardTail, upto: LogId },
     /// Deletes everything except the vote and the last log position.
     Forget { tail: ShardTail, done: CompletionSender },

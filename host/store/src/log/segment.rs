@@ -10,9 +10,9 @@
 //! redb rounds the space for a row up to a power of two, so entries are concatenated and the result
 //! is cut into blocks that fill their pages exactly.
 //!
-//! Guarantees that an entry is read back intact or rejected with a remedy, and that a sealed
-//! segment uses a file descriptor and a page cache only during a read. Out of scope: which entries
-//! are still part of the log (`manifest.rs`).
+//! Guarantees that an entry is read back intact or rejected with an error that suggests a remedy,
+//! and that a sealed segment uses a file descriptor and a page cache only during a read.
+//! Out of scope: which entries are still part of the log (`manifest.rs`).
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -44,20 +44,24 @@ pub const BLOCKS: TableDefinition<u64, &[u8]> = TableDefinition::new("blocks");
 
 /// redb's page size, which is not configurable.
 const PAGE_BYTES: usize = 4 << 10;
-/// Maximum size of a block's pages. Reading an entry loads its blocks in full.
+/// Maximum total size of the pages that one block occupies. Reading an entry loads its blocks in
+/// full.
 const BLOCK_BYTES_MAX: usize = 64 << 10;
-/// redb's overhead for a block with its own pages: 8 bytes for the page and 8 for the key.
+/// redb's storage overhead for a block that does not share its pages with another block: 8 bytes
+/// for the page and 8 for the key.
 const BLOCK_OVERHEAD_BYTES: usize = 16;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct SegmentHeader {
     pub identity: Identity,
     pub number: u64,
-    /// Length of the byte stream.
+    /// Length of the byte stream formed by concatenating the segment's entries.
     pub end: u64,
-    /// The size of all entries ever written here, measured in the same way as extents.
+    /// The total size of all entries ever written to this segment, measured in the same way as the
+    /// size of an extent.
     pub bytes: u64,
-    /// `None` if the log was closed cleanly.
+    /// Identifies the journal records to replay at startup, or `None` if the log was closed
+    /// cleanly.
     pub journal: Option<JournalMarker>,
     /// True once a later segment exists.
     pub is_sealed: bool,
@@ -67,13 +71,13 @@ pub struct SegmentHeader {
 pub struct Segment {
     directory: Arc<dyn LogDirectory>,
     name: String,
-    /// `None` unless the file is open for writing.
+    /// The open database, or `None` if the file is not open for writing.
     db: RwLock<Option<Database>>,
     /// Once this is set, the file is deleted after its last reader has finished.
     pub obsolete: OnceLock<mpsc::UnboundedSender<Cleanup>>,
 }
 
-/// Slow file operations, which run in the background. Each occurs once per segment.
+/// Slow file operations, which run in the background. Each operation occurs once per segment.
 pub enum Cleanup {
     Seal(Arc<Segment>),
     Remove(String),
@@ -124,7 +128,8 @@ impl Segment {
                 let row = entries.get((shard.get(), index))?;
                 let (offset, length, checksum) = row.ok_or_else(|| invalid("is missing"))?.value();
                 let bytes = read_blocks(&blocks, &mut block, offset, length as usize)?;
-                // redb verifies its own checksums only at startup.
+                // Verify the checksum on every read, because redb verifies its own checksums only
+                // at startup.
                 if seahash::hash(&bytes) != checksum {
                     return Err(invalid("does not match its checksum").into());
                 }
@@ -172,7 +177,8 @@ impl Segment {
         self.close()
     }
 
-    /// Closes the file. Readers wait, because they cannot reopen it until this is complete.
+    /// Closes the file. Readers are blocked in the meantime, because they cannot reopen the file
+    /// until it is fully closed.
     pub fn close(&self) -> Result<(), StoreError> {
         let mut db = self.db.write().unwrap_or_else(PoisonError::into_inner);
         let closed = db.take().map_or(Ok(()), Database::close);

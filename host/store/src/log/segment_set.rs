@@ -7,9 +7,10 @@
 //! ```
 //!
 //! Guarantees that the segment with the highest number describes the whole log after a crash at any
-//! step, and that a file is deleted only when no durable manifest refers to it. Rewrites keep idle
-//! shards from pinning old segments, as in TiKV's raft-engine. Out of scope: startup (`load.rs`).
-//! See `docs/design/log-segments.md` for the rationale.
+//! step, and that a file is deleted only when no durable manifest refers to it. Live entries are
+//! moved out of mostly unused segments so that idle shards do not prevent their deletion, as in
+//! TiKV's raft-engine. Out of scope: startup (`load.rs`). See `docs/design/log-segments.md` for the
+//! rationale.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,11 +32,11 @@ use crate::types::RaftEntry;
 /// The segments and the changes staged for the next commit. No writes are allowed after an error.
 pub struct SegmentSet {
     pub directory: Arc<dyn LogDirectory>,
-    /// The size at which the active segment is replaced.
+    /// The size at which the active segment is sealed and a new segment is started.
     pub segment_bytes: u64,
     pub active: Arc<Segment>,
     pub header: SegmentHeader,
-    /// The other segments and their sizes, by number.
+    /// The sealed segments and their sizes, keyed by segment number.
     pub sealed: BTreeMap<u64, (Arc<Segment>, u64)>,
     pub manifests: Manifests,
     pub staged: Vec<(ShardId, RaftEntry)>,
@@ -126,7 +127,8 @@ impl SegmentSet {
         self.staged.push((shard, entry));
     }
 
-    /// Releases the segments without live entries, and decides whether to rewrite one.
+    /// Releases the segments that have no live entries, and decides whether to rewrite one of the
+    /// remaining segments.
     fn reclaim(&mut self) {
         let mut live = BTreeMap::<u64, u64>::new();
         for extent in self.manifests.values().flat_map(|manifest| &manifest.extents) {

@@ -45,7 +45,7 @@ pub struct ShardLog {
 impl LogHandle {
     /// Sends a request, unless the log has failed.
     pub async fn send(&self, request: LogRequest) -> io::Result<()> {
-        // A failed writer must still be able to stop.
+        // Allow a close request even after a failure, so that the writer can be stopped.
         let ends = matches!(request, LogRequest::Close { .. });
         if let Some(failure) = self.failure.get().filter(|_| !ends) {
             return Err(io::Error::other(failure.clone()));
@@ -72,7 +72,7 @@ impl ShardLog {
 
     /// Returns the last entry that this replica acknowledged, if that entry is now missing from the
     /// log. This happens when a replica is deleted or restored from an older copy. Its peers assume
-    /// that it still has the entry, so it must neither vote nor campaign.
+    /// that it still has the entry, so it must neither vote nor start an election.
     pub fn promised(&self) -> Option<LogId> {
         lock(&self.tail.memory).promised.filter(|_| !is_injected(Bug::ForgetPromise))
     }
@@ -93,14 +93,14 @@ impl ShardLog {
         lock(&self.tail.memory).sizes.cut(upto, bytes)
     }
 
-    /// Drops log entries that conflict with a received snapshot whose last entry is `applied`. Call
-    /// before Raft starts. Returns the entry up to which the log will be purged once Raft is
-    /// running.
+    /// Drops log entries that conflict with a received snapshot whose last entry is `applied`. Must
+    /// be called before Raft starts. Returns the entry up to which the log will be purged once Raft
+    /// is running.
     ///
-    /// `applied` is committed. If the log reaches that index but ends in an older term, it holds a
-    /// different entry there, and nothing from that point on was committed. Earlier entries are
-    /// already in the state. A log that is merely shorter is kept; openraft closes the gap by
-    /// purging up to `applied`.
+    /// The entry `applied` is known to be committed. If the log reaches that index but ends in an
+    /// older term, the log holds a conflicting entry at that index, and none of its entries from
+    /// that index onward was committed. Earlier entries are already in the state. A log that is
+    /// merely shorter is kept; openraft closes the gap by purging up to `applied`.
     pub async fn fit(&mut self, applied: Option<LogId>) -> io::Result<Option<LogId>> {
         let (last, purged) = {
             let memory = lock(&self.tail.memory);
@@ -145,8 +145,8 @@ impl RaftLogStorage<TypeConfig> for ShardLog {
         self.log.request(|done| LogRequest::Vote { tail, vote, done }).await
     }
 
-    /// Keeps the id in memory for a later transaction to write. A crash before then loses no
-    /// entries; the replica only waits briefly for the leader to resend the id.
+    /// Keeps the committed log ID in memory until a later transaction writes it. A crash before
+    /// then loses no entries; the replica only waits briefly for the leader to resend the ID.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let mut memory = lock(&self.tail.memory);
         memory.committed = committed;
@@ -175,7 +175,8 @@ impl RaftLogStorage<TypeConfig> for ShardLog {
         self.log.request(|done| LogRequest::Truncate { tail, from, done }).await
     }
 
-    /// Returns before the entries are deleted. A crash in between only leaves extra entries.
+    /// Returns before the entries are deleted. A crash before the deletion is harmless, because it
+    /// only leaves extra entries in the log.
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let upto = if is_injected(Bug::PurgeEarly) {
             lock(&self.tail.memory).committed.unwrap_or(upto).max(upto)

@@ -16,13 +16,13 @@ use crate::limits::LOG_SAMPLE_BYTES;
 /// Size samples for a log that is appended at the back and purged from the front.
 #[derive(Debug, Default)]
 pub struct LogSizes {
-    /// Pairs of an index and the cumulative size up to it.
+    /// Pairs of a log index and the cumulative size of the entries up to that index.
     marks: VecDeque<(u64, u64)>,
-    /// Bytes of the deleted entries.
+    /// Total size of the deleted entries, in bytes.
     deleted: u64,
-    /// Bytes of all entries, deleted or not.
+    /// Total size of all entries, including deleted ones, in bytes.
     total: u64,
-    /// The last entry.
+    /// The index of the last entry.
     last: u64,
 }
 
@@ -96,7 +96,7 @@ mod tests {
         sizes.truncate(9);
         sizes.push(9, 1);
         assert_eq!(sizes.between(6, 9), 2 * LOG_SAMPLE_BYTES + 1);
-        // A snapshot from another replica extends past the end of the log.
+        // Simulate installing a snapshot that extends past the end of the log.
         sizes.purge(500);
         assert_eq!((sizes.between(0, 600), sizes.cut(600, 0)), (0, None));
         sizes.push(501, 7);

@@ -42,7 +42,8 @@ pub fn tail_of(shards: &ShardTails, shard: ShardId) -> ShardTail {
 pub struct Tail {
     /// The last vote that is on disk.
     pub vote: Option<Vote>,
-    /// The last entry of a previously deleted local replica, kept until the log catches up to it.
+    /// The last log entry that this node held before its previous replica of the shard was deleted.
+    /// It is kept until the current log reaches that entry.
     pub promised: Option<LogId>,
     /// The last committed entry reported by openraft.
     pub committed: Option<LogId>,
@@ -52,7 +53,7 @@ pub struct Tail {
     pub purged: Option<LogId>,
     /// The log's size, including pending writes.
     pub sizes: LogSizes,
-    /// The segment that holds each range of indexes, as of the last commit.
+    /// The segment that holds each range of indexes, as of the last redb commit.
     pub extents: Vec<(Range<u64>, Arc<Segment>)>,
     /// The number of truncations so far. After a truncation, stored entries may be overwritten.
     pub truncations: u64,
@@ -80,13 +81,13 @@ impl Tail {
         Self { vote, promised, committed, purged, last, ..Self::default() }
     }
 
-    /// Returns the last entry, or the last deleted one if the log is empty.
+    /// Returns the last entry, or the last purged entry if the log is empty.
     pub fn last(&self) -> Option<LogId> {
         self.last.max(self.purged)
     }
 
-    /// Returns the position to retain if the log is deleted: the end of this log or of an earlier
-    /// one, whichever is later.
+    /// Returns the position to retain if the log is deleted: the end of this log or the end of a
+    /// previously deleted log for this shard, whichever is later.
     pub fn promise(&self) -> Option<LogId> {
         self.last().max(self.promised)
     }
@@ -117,7 +118,7 @@ impl Tail {
     /// `append` are written.
     pub fn is_committed_written(&self, append: u64) -> bool {
         let written = self.flushed.max(append);
-        // An entry that is not cached was written long ago.
+        // An entry that is no longer cached has already been written to redb.
         let cached = self.committed.and_then(|committed| self.cached.get(&committed.index));
         cached.is_none_or(|cached| cached.append <= written)
     }
@@ -133,7 +134,7 @@ impl Tail {
         }
     }
 
-    /// Deletes everything after `last`.
+    /// Deletes all entries after `last`.
     pub fn truncate(&mut self, last: Option<LogId>) {
         let end = last.map_or(0, |last| last.index + 1);
         self.truncations += 1;
@@ -144,7 +145,7 @@ impl Tail {
         }
     }
 
-    /// Deletes everything up to `upto`.
+    /// Deletes all entries up to `upto`.
     pub fn purge(&mut self, upto: LogId) {
         self.purged = self.purged.max(Some(upto));
         self.sizes.purge(upto.index);
@@ -162,7 +163,7 @@ impl Tail {
         range.start.max(first)..range.end.min(end)
     }
 
-    /// Returns the first index of the cached suffix of the log.
+    /// Returns the index of the first cached entry. All later entries are also cached.
     pub fn cached_from(&self) -> u64 {
         self.cached.first_key_value().map_or(u64::MAX, |(index, _)| *index)
     }

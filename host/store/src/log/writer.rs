@@ -11,7 +11,7 @@
 //! Guarantees that each shard's requests take effect in order and are acknowledged only once
 //! durable. After the first failure all requests are rejected, because the disk contents are
 //! unknown. Segments are rolled over and rewritten between requests. A second worker, the cleaner,
-//! seals and deletes them.
+//! seals and deletes segments.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -51,7 +51,8 @@ pub struct LogWriter {
     /// Write latencies in microseconds.
     pub commits: Arc<Mutex<Histogram>>,
     pub throttle: IoThrottle,
-    /// The throttle reservation for the last rewrite step. The next step waits until it is granted.
+    /// The throttle reservation for the last rewrite step. The next step waits until this
+    /// reservation is granted.
     pub reservation: Reservation,
     #[cfg(madsim)]
     pub delay: crate::runtime::Delay,
@@ -77,7 +78,8 @@ impl LogWriter {
                 requests.iter().for_each(LogRequest::record_written);
             }
             // Respond in reverse order, which openraft permits. Acknowledging the last append
-            // implies the earlier ones, so openraft wakes once and commits them all together.
+            // implicitly acknowledges the earlier appends, so openraft wakes once and commits them
+            // all together.
             requests.drain(..).rev().for_each(|request| request.answer(&result));
             if open && guarded(&failure, || self.maintain(appended)).is_err() {
                 self.segments.sparse = None;
@@ -97,8 +99,8 @@ impl LogWriter {
         }
     }
 
-    /// Receives all pending requests, waiting for one if idle. Returns false if the queue is
-    /// closed.
+    /// Receives all pending requests, waiting for a request if there is no other work. Returns
+    /// false if the queue is closed.
     async fn receive(&mut self, requests: &mut Vec<LogRequest>) -> bool {
         let mut receive = pin!(self.requests.recv_many(requests, LOG_REQUESTS_MAX));
         if self.segments.sparse.is_none() {
@@ -174,7 +176,8 @@ impl LogWriter {
         shards.get(&ShardId::SYSTEM).is_some_and(|tail| lock(&tail.memory).committed_unsaved)
     }
 
-    /// Journals the requests if they are all appends and fit. Returns true if they were written.
+    /// Writes the requests to the journal if they are all appends and there is enough space.
+    /// Returns true if they were written.
     fn write_to_journal(&mut self, requests: &[LogRequest]) -> Result<bool, StoreError> {
         let appends: Option<Vec<_>> = requests.iter().map(LogRequest::for_journal).collect();
         let Some(appends) = appends.filter(|appends| !appends.is_empty()) else { return Ok(false) };
@@ -222,9 +225,10 @@ impl LogWriter {
         }
     }
 
-    /// Returns the unsaved commit indexes whose entries will be durable after this transaction. An
-    /// entry can be committed while still queued here, and startup must not look for one that is
-    /// not on disk. If the transaction fails, the log is unusable anyway.
+    /// Returns the unsaved commit indexes whose entries will be durable after this transaction.
+    /// Raft can commit an entry that is still in this writer's queue. Saving its index too early
+    /// would make startup look for an entry that is not on disk. If the transaction fails, the log
+    /// is unusable anyway.
     fn unsaved_committed(&self, requests: &[LogRequest]) -> Vec<(ShardId, Option<LogId>)> {
         let mut written: BTreeMap<ShardId, u64> = BTreeMap::new();
         for request in requests {
@@ -256,8 +260,9 @@ pub async fn clean(
     while let Some(task) = tasks.recv().await {
         match task {
             Cleanup::Seal(segment) => drop(guarded(&failure, || segment.seal())),
-            // This also runs after a failure, since it frees space. A file that remains, or that
-            // reappears after a power failure, is deleted at the next startup.
+            // Files are deleted even after the log has failed, because deletion frees space. A file
+            // that remains, or that reappears after a power failure, is deleted at the next
+            // startup.
             Cleanup::Remove(name) => {
                 if let Err(error) = directory.remove(&name) {
                     tracing::warn!("deleting {name} from the raft log failed: {error}");

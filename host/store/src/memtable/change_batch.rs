@@ -1,8 +1,8 @@
 //! Consecutive change sets in their on-disk encoding.
 //!
-//! Apply encodes a change set while its keys and values are still in the CPU cache. A flush then
-//! copies and frees a few large allocations instead of many small ones. Guarantees that a batch is
-//! decoded only once, regardless of the number of readers.
+//! The apply worker encodes a change set while its keys and values are still in the CPU cache. A
+//! flush then copies and frees a few large allocations instead of many small ones. Guarantees that
+//! a batch is decoded only once, regardless of the number of readers.
 
 use std::sync::OnceLock;
 
@@ -36,7 +36,8 @@ impl ChangeBatch {
         append(&mut self.encoded, set);
     }
 
-    /// Moves the change sets into a batch with no spare capacity. Returns `None` if empty.
+    /// Moves the change sets into a batch with no spare capacity. Returns `None` if there are no
+    /// change sets.
     pub fn take(&mut self) -> Option<ChangeBatch> {
         (self.count > 0).then(|| {
             let mut batch = std::mem::take(self);
@@ -68,7 +69,8 @@ impl ChangeBatch {
 
     /// Encodes all the batches' change sets as a single list, as [`encode`] would.
     pub fn join(batches: &[&ChangeBatch]) -> Vec<u8> {
-        // A list is its length, then its items (postcard's wire format, "seq").
+        // postcard encodes a list as its length followed by its items (see "seq" in its wire
+        // format).
         let length = encode(&batches.iter().map(|batch| batch.count).sum::<usize>());
         let items = batches.iter().map(|batch| &batch.encoded[..]);
         std::iter::once(&length[..]).chain(items).collect::<Vec<_>>().concat()

@@ -1,8 +1,8 @@
 //! Batches of unflushed change sets.
 //!
-//! Readers and flushes hold a lock that blocks apply, so this module guarantees that a reader
-//! copies only a few pointers and a flush copies only one. Out of scope: flushed change sets
-//! (`state/change_index.rs`).
+//! Readers and flushes access the batches under a lock that blocks the apply worker. This module
+//! therefore guarantees that, while holding the lock, a reader copies only a few pointers and a
+//! flush copies only one. Out of scope: flushed change sets (`state/change_index.rs`).
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ impl ChangeTail {
     }
 
     /// Returns the next batches after `revision`, or `None` if the next change set must be read
-    /// from the file.
+    /// from disk.
     pub fn after(&self, revision: Revision) -> Option<ChangeBatches> {
         let all = [&self.immutable[..], &self.batches[..]];
         let first = all.iter().find_map(|batches| batches.first())?.first;
@@ -62,8 +62,8 @@ impl ChangeTail {
         is_here.then(|| later.take(CHANGE_BATCHES_READ).cloned().collect())
     }
 
-    /// Returns the first in-memory batch with a timestamp after `time`, if any, and whether the
-    /// file may have an earlier one.
+    /// Returns the first in-memory batch with a timestamp after `time`, if any, and whether an
+    /// earlier change set on disk may also have such a timestamp.
     pub fn first_after(&self, time: Timestamp) -> (Option<Arc<ChangeBatch>>, bool) {
         let first =
             self.immutable.iter().chain(&self.batches).find(|batch| batch.latest > time).cloned();

@@ -43,7 +43,7 @@ struct Reading<'a> {
 
 impl Reading<'_> {
     /// Visits a change set unless it was already read. Returns false if the visitor is done or
-    /// there is a gap before this one.
+    /// there is a gap before this change set.
     fn take(&mut self, set: &ChangeSet) -> bool {
         if set.revision <= self.through {
             return true;
@@ -61,8 +61,8 @@ impl Reading<'_> {
 
 impl StateReader {
     /// Calls `visit` for each change set after `after`, oldest first. If `visit` returns false, the
-    /// read stops and that change set is treated as unread. The inner error reports the horizon if
-    /// the next change set was compacted. Blocks on disk I/O.
+    /// read stops and that change set is treated as unread. If the next change set has been
+    /// compacted, the inner `Err` contains the retention horizon. Blocks on disk I/O.
     pub fn changes(
         &self,
         after: Revision,
@@ -85,7 +85,7 @@ impl StateReader {
             }
             if read_before == Some(through) {
                 let missing = format!("{} is missing", through.next());
-                // Failing over to another replica would hide the fault from the simulator.
+                // Panic in simulation, because failing over to another replica would hide the bug.
                 #[cfg(madsim)]
                 panic!("{}: {missing}", self.shared.owner.shard);
                 #[cfg(not(madsim))]
@@ -103,8 +103,8 @@ impl StateReader {
         }
     }
 
-    /// Returns the revision just before the first change with a timestamp later than `time`. The
-    /// inner error reports the horizon if those changes were compacted.
+    /// Returns the revision just before the first change with a timestamp later than `time`. If the
+    /// changes after `time` have been compacted, the inner `Err` contains the retention horizon.
     pub fn revision_at(
         &self,
         time: Timestamp,
@@ -120,14 +120,15 @@ impl StateReader {
                 self.read_flushed(|db, dir| state::first_change_after(db, dir, time))?.or(first);
         }
         let found = first.map_or(revision, |first| Revision::new(first.get().saturating_sub(1)));
-        // Check this last, because the horizon may have passed `time` during the read.
+        // Check the retention horizon last, because it may have advanced past `time` during the
+        // read.
         let log = lock(&self.shared.live).status.change_log;
         let is_kept = log.retention.is_on() && time >= log.horizon_time;
         Ok(if is_kept { Ok(found.max(log.horizon)) } else { Err(log) })
     }
 
-    /// Runs `read` on the change log on disk. A transaction does not prevent the deletion of
-    /// segments, so a failed read is repeated with the segments pinned. If that read finds
+    /// Runs `read` on the change log on disk. A SQLite transaction does not prevent the deletion of
+    /// segments, so a failed read is repeated with the segments pinned. If the second read finds
     /// corruption, the replica stops.
     fn read_flushed<T>(
         &self,
@@ -152,8 +153,9 @@ impl StateReader {
         })
     }
 
-    /// Waits for the shard to advance past `revision`, which it must already have reached. Only one
-    /// task may wait at a time, and it must use a timeout because a stopped replica never advances.
+    /// Waits for the shard to advance past `revision`. The shard must already have reached that
+    /// revision. Only one task may wait at a time, and it must use a timeout because a stopped
+    /// replica never advances.
     pub async fn beyond(&self, revision: Revision) {
         while lock(&self.shared.live).status.header.revision <= revision {
             self.shared.changed.notified().await;

@@ -35,7 +35,7 @@ pub enum HistoryRefusal {
     ValueNotKept(Key),
 }
 
-/// The previous records for the changes being undone.
+/// The records as they were before the changes that are being undone.
 struct UndoBuffer<'a> {
     range: &'a KeyRange,
     at: At,
@@ -76,8 +76,9 @@ impl UndoBuffer<'_> {
 }
 
 impl StateReader {
-    /// Returns a view of `range` at a point in time that the replica has already applied. Aliases
-    /// and components are the current ones. Blocks on disk I/O while reading all later changes.
+    /// Returns a view of `range` at a point in time that the replica has already applied. The view
+    /// shows the current aliases and components, not historical ones. Blocks on disk I/O while
+    /// reading all later changes.
     pub fn pin_historical(
         &self,
         range: &KeyRange,
@@ -104,7 +105,8 @@ impl StateReader {
         Ok(undone.refusal.map_or_else(|| Ok(view.with(undone.records, header)), Err))
     }
 
-    /// Returns a revision's timestamp. The inner error reports the horizon if it was compacted.
+    /// Returns a revision's timestamp. If the revision has been compacted, the inner `Err` contains
+    /// the retention horizon.
     fn time_of(&self, revision: Revision) -> Result<Result<Timestamp, ChangeLogStatus>, HostError> {
         let log = self.status().change_log;
         if revision == log.horizon {

@@ -8,9 +8,9 @@
 //!
 //! Guarantees that every read from a [`PinnedView`] sees the state as of the batch at which the
 //! view was pinned. While the view's [`Gate`] exists, the replica does not apply, acknowledge or
-//! expose any new writes. An open view retains its memtables (at most twice a shard's limit), a
-//! connection, the write-ahead log from that point on, and the old state file if that file is
-//! replaced. Out of scope: limits on view count and lifetime (`aspen-node`).
+//! expose any new writes. An open view retains its memtables (at most twice a shard's memtable size
+//! limit), a connection, the write-ahead log written since the view was pinned, and the old state
+//! file if that file is replaced. Out of scope: limits on view count and lifetime (`aspen-node`).
 
 use std::sync::Mutex;
 
@@ -34,7 +34,7 @@ pub struct PinnedView {
     records: Memtable,
 }
 
-/// Pauses apply until dropped.
+/// A guard that pauses the apply worker until it is dropped.
 #[derive(Debug)]
 pub struct Gate(#[expect(dead_code, reason = "held only to be dropped")] oneshot::Sender<()>);
 
@@ -61,8 +61,8 @@ impl PinnedView {
 }
 
 impl StateReader {
-    /// Pins the state between batches. Returns the view and a gate that blocks the next batch, or
-    /// the error that `refuse` reports at that point.
+    /// Pins the state between batches. Returns the view and a gate that blocks the next batch. If
+    /// `refuse` returns an error for the state, returns that error instead.
     pub async fn pin<E: Send + 'static>(
         &self,
         refuse: impl FnOnce(&Resident) -> Option<E> + Send + 'static,

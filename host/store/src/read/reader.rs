@@ -27,13 +27,14 @@ use crate::runtime::Runtime;
 use crate::snapshot::{SnapshotFile, SnapshotReceiver};
 use crate::sync::{CompletionSender, lock};
 
-/// Reads the state of one shard. A clone is another handle.
+/// Reads the state of one shard. Clones are handles to the same state.
 #[derive(Clone)]
 pub struct StateReader {
     pub(crate) shared: Arc<Shared>,
-    /// Never used for sending. The receiver is dropped when the apply worker exits.
+    /// Used only to detect that the worker has exited; nothing is ever sent. The receiver is
+    /// dropped when the apply worker exits.
     pub(crate) worker: mpsc::Sender<()>,
-    /// Does not keep the worker alive.
+    /// The apply worker's request queue. This weak sender does not keep the worker alive.
     pub(crate) requests: mpsc::WeakSender<ApplyRequest>,
 }
 
@@ -87,7 +88,8 @@ impl StateReader {
         }
     }
 
-    /// Notifies `observer` of every subsequent call. Only the first observer is registered.
+    /// Notifies `observer` of every subsequent function call. Only the first observer is
+    /// registered.
     pub fn watch_calls(&self, observer: CallObserver) {
         self.shared.calls.observe(observer);
     }
@@ -129,7 +131,8 @@ impl StateReader {
         bytes.pages + bytes.changes
     }
 
-    /// Returns the size of the current snapshot file, without the segments that it shares.
+    /// Returns the size of the current snapshot file, excluding the change log segments that it
+    /// shares with the state.
     pub fn snapshot_bytes(&self) -> u64 {
         self.shared.snapshots.current().map_or(0, |snapshot| snapshot.snapshot.file_bytes)
     }
@@ -147,18 +150,19 @@ impl StateReader {
             [|done| ApplyRequest::Flush { done }, |done| ApplyRequest::Vacuum { done }];
         for request in requests {
             let (done, answer) = oneshot::channel();
-            // The replica records any failure itself.
+            // The result can be ignored, because the replica records any failure itself.
             self.send(request(done)).await;
             let _ = answer.await;
         }
     }
 
-    /// Allows the next snapshot that Raft requests, regardless of the state's size.
+    /// Ensures that the next snapshot that Raft requests is built, regardless of the state's size.
     pub fn want_snapshot(&self) {
         self.shared.snapshot_due.want();
     }
 
-    /// Like [`Self::want_snapshot`], but for a waiting caller: disables throttling for `time`.
+    /// Like [`Self::want_snapshot`], but also disables throttling for `time`, because the caller is
+    /// waiting for the snapshot.
     pub fn need_snapshot(&self, time: Duration) {
         self.want_snapshot();
         self.shared.throttle.boost_for(time);
@@ -169,12 +173,13 @@ impl StateReader {
         self.shared.confirmation.begin();
     }
 
-    /// Confirms the state through entry `index`, allowing snapshots up to it to become current.
+    /// Confirms the state through entry `index`, allowing snapshots that end at or before that
+    /// entry to become the current snapshot.
     pub fn confirm(&self, index: u64) {
         self.shared.confirmation.confirm(index);
     }
 
-    /// Returns the reason why the replica stopped, if it did.
+    /// Returns the reason that the replica stopped, or `None` if it has not failed.
     pub fn failed(&self) -> Option<String> {
         self.shared.failed()
     }
@@ -184,7 +189,8 @@ impl StateReader {
         lock(&self.shared.live).digests.window()
     }
 
-    /// Returns the digests after these entries; `None` for those that are not in memory.
+    /// Returns the digest after each entry in `at`, or `None` for an entry whose digest is not in
+    /// memory.
     pub fn digests(&self, at: &[u64]) -> Vec<Option<Digest>> {
         let live = lock(&self.shared.live);
         at.iter().map(|index| live.digests.get(*index)).collect()
@@ -196,7 +202,8 @@ impl StateReader {
         let shared = self.shared.clone();
         let marked = Runtime::spawn_blocking(move || {
             let marked = recovery::mark(&shared.dir, &divergence);
-            // Without the marker file, the divergence is detected again after a restart.
+            // If the marker file cannot be written, the divergence will be detected again after a
+            // restart.
             if let Err(error) = marked {
                 tracing::error!(
                     "cannot mark {} as diverged: {}",
@@ -214,10 +221,11 @@ impl StateReader {
         }
     }
 
-    /// Returns the logs and faults of calls after index `after` that this replica has applied since
-    /// it was opened, optionally filtered by alias or component.
+    /// Returns the log lines and faults of the calls after index `after`, optionally filtered by
+    /// alias or component. Only calls applied since this replica was opened are included.
     pub fn call_records(&self, after: LogIndex, of: Option<&ComponentRef>) -> Vec<CallRecord> {
-        // The caller resumes after the last index, so it must not get a partial batch.
+        // The caller's next request starts after the last index returned, so do not return calls
+        // from a partially applied batch.
         let applied = LogIndex::new(self.applied());
         let mut notes = self.shared.calls.call_records(after, of);
         notes.retain(|note| note.index <= applied);
@@ -290,7 +298,7 @@ impl StateReader {
     /// Waits until the state machine is dropped and its file is closed, so that the directory can
     /// be reopened. The caller must first drop or shut down the [`crate::Raft`].
     pub async fn closed(&self) {
-        // A snapshot may be in progress.
+        // Suspend throttling, because closing may have to wait for a snapshot that is being built.
         let _boost = self.shared.throttle.boost();
         self.worker.closed().await;
         self.shared.close_idle();

@@ -39,9 +39,9 @@ pub struct Divergence {
     pub own: Digest,
     /// The digest of the other replicas at `index`.
     pub theirs: Digest,
-    /// Number of voters that have the other digest.
+    /// Number of voters whose digest is `theirs`.
     pub others: u64,
-    /// Number of voters.
+    /// Total number of voters.
     pub voters: u64,
     /// Addresses of the shard's other members, which can supply a snapshot.
     pub members: Vec<String>,
@@ -87,8 +87,8 @@ pub fn recorded_divergence(dir: &Path) -> Result<Option<Divergence>, StoreError>
     Ok(read(dir)?.map(|mark| mark.divergence))
 }
 
-/// Discards the tainted files. The state is moved aside with `quarantine`, and any snapshot newer
-/// than the last known good entry is deleted.
+/// Discards the files affected by a divergence. The state is moved aside with `quarantine`, and any
+/// snapshot newer than the last known good entry is deleted.
 pub fn discard_diverged(
     dir: &Path,
     shard: ShardId,

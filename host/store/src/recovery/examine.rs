@@ -1,7 +1,8 @@
 //! Checks a stopped replica's files and reports what the next startup would find.
 //!
 //! Reads the entire state and snapshot without modifying them. If either is corrupt, leaves a
-//! marker file, because startup skips most checks after a clean shutdown. Out of scope: the log.
+//! marker file that forces a full check at the next startup, which would otherwise skip most checks
+//! after a clean shutdown. Out of scope: the log.
 
 use std::path::Path;
 
@@ -20,7 +21,7 @@ use crate::types::LogId;
 pub struct ReplicaFiles {
     /// The state's last applied index, or `None` if the state is empty or unusable.
     pub state: Option<u64>,
-    /// Entry time of that state.
+    /// The entry time as of the state's last applied entry.
     pub time: Option<Timestamp>,
     /// The snapshot's last index, or `None` if there is no usable snapshot.
     pub snapshot: Option<u64>,
@@ -39,7 +40,8 @@ pub fn examine(dir: &Path, identity: Identity, shard: ShardId) -> Result<Replica
     if let Some(file) = state::find_newest(dir)? {
         let path = file.path.display();
         match state::examine(&file.path) {
-            // The replica's entries are correct, but its state is not.
+            // A diverged replica's log entries are correct, but its state is not, so ignore the
+            // state.
             Ok(_) if diverged.is_some() => {}
             Ok((owner, progress)) if owner == (Owner { identity, shard }) => {
                 files.state = index(progress.applied);

@@ -11,9 +11,10 @@
 //! after the divergence. A state with a corrupt change log is set aside only if it can be rebuilt,
 //! because the snapshot may share the corrupt segment. Otherwise the result is `ChangeLogLost`.
 //!
-//! Guarantees that the state covers at least the last purged log entry. After a power failure it
-//! may trail the committed entries, which Raft then reapplies. A state that belongs to another node
-//! indicates operator error rather than corruption, and is rejected without being modified.
+//! Guarantees that the state covers at least the last purged log entry. After a power failure the
+//! state may lag behind the committed entries, which Raft then reapplies. A state that belongs to
+//! another node indicates operator error rather than corruption, and is rejected without being
+//! modified.
 
 use std::fs;
 use std::path::Path;
@@ -29,7 +30,8 @@ use crate::state::{Owner, SqliteState, StateFile, StateFileError, newest};
 use crate::throttle::IoThrottle;
 use crate::types::LogId;
 
-/// A marker file that exists while a state is open. At startup, it indicates an unclean shutdown.
+/// A marker file that exists while a state is open. If it exists at startup, the previous shutdown
+/// was unclean.
 const OPEN_MARKER: &str = "state.open";
 
 /// Opens or rebuilds the state in directory `dir`. `purged` is the last deleted entry of the log.
@@ -65,7 +67,8 @@ fn recover_with(
     })?;
     let unclean = dir.join(OPEN_MARKER).exists();
     if unclean && needs_changes {
-        // The replica may have stopped because of its snapshot, even if the state is intact.
+        // Check the snapshot even if the state is intact, because a corrupt snapshot may be what
+        // stopped the replica.
         valid_snapshot(snapshots)?;
     }
     let opened = match newest(dir)? {
@@ -93,7 +96,7 @@ fn recover_with(
     // Raft may purge the log up to the reported applied entry, so the state must be durable.
     opened.state.checkpoint().context(StateStorageSnafu { what: "checkpointing", path })?;
     mark_unclean(dir)?;
-    // An empty state also counts as rebuilt, since the log is complete.
+    // An empty state also counts as rebuilt, because in that case the log still has every entry.
     divergence::remove_marker(dir)?;
     Ok(opened)
 }
@@ -101,7 +104,8 @@ fn recover_with(
 /// Makes the next startup check all files in `dir`, unless [`mark_closed`] is called first.
 pub(super) fn mark_unclean(dir: &Path) -> Result<(), StoreError> {
     let mark = dir.join(OPEN_MARKER);
-    // An existing marker may belong to another user who examined the directory.
+    // Do not overwrite an existing marker. It may be owned by another operating system user who
+    // examined the directory.
     if !mark.exists() {
         fs::write(&mark, []).context(FileSnafu { what: "creating", path: &mark })?;
     }
@@ -197,7 +201,8 @@ fn quarantine(file: &StateFile) -> Result<(), StoreError> {
             files::remove(&dir.join(name))?;
         }
     }
-    // Move the database first. Without its WAL, it could pass for a valid state after a crash.
+    // Move the database first. Without its WAL, it could be mistaken for a valid state after a
+    // crash.
     files::publish(&file.path, &files::with_suffix(&file.path, ".corrupt"))?;
     let wal = files::with_suffix(&file.path, "-wal");
     if wal.exists() {

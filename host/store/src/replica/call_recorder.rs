@@ -20,11 +20,11 @@ pub struct CallOrigin {
     pub index: LogIndex,
     pub time: Timestamp,
     pub caller: Caller,
-    /// `None` for a scheduled call.
+    /// The ID of the client's request, or `None` for a scheduled call.
     pub request: Option<RequestId>,
 }
 
-/// The calls of one replica since it was opened.
+/// Records the calls that one replica has applied since it was opened.
 pub struct CallRecorder {
     shard: ShardId,
     notes: Mutex<CallLog>,

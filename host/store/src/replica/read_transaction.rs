@@ -1,8 +1,9 @@
-//! A read of a shard's state as of one batch: a transaction on the file, and the memtables over it.
+//! A read of a shard's state as of one batch, which combines a SQLite transaction on the state file
+//! with the memtables.
 //!
 //! Guarantees that all reads see one revision. The memtables are captured after the transaction
-//! begins. If no flush completed in between, they hold everything after the file's last entry.
-//! After a snapshot is installed, the next transaction uses the new file.
+//! begins. If no flush completed between those two steps, the memtables hold every write after the
+//! file's last entry. After a snapshot is installed, the next transaction uses the new file.
 
 use std::sync::Mutex;
 
@@ -16,7 +17,7 @@ use crate::state::{self, PROGRESS, Progress, StateFile, StateFileError};
 use crate::sync::lock;
 use crate::types::LogId;
 
-/// A connection in a read transaction, and the memtables over its file.
+/// A connection with an open read transaction, and the memtables layered over its state file.
 pub struct ReadTransaction {
     /// The sequence number of the state file.
     number: u64,
@@ -27,7 +28,8 @@ pub struct ReadTransaction {
 }
 
 impl ReadTransaction {
-    /// Begins a read of the live state, reusing the `kept` connection if it matches the file.
+    /// Begins a read of the live state, reusing the `kept` connection if it is open on the current
+    /// state file.
     pub fn begin(
         live: &Mutex<LiveState>,
         kept: impl Fn(&StateFile) -> Option<Connection>,
@@ -62,7 +64,7 @@ impl ReadTransaction {
         self.header
     }
 
-    /// Returns the connection, which reads only the file.
+    /// Returns the connection, which sees only the state file and not the memtables.
     pub fn db(&self) -> &Connection {
         &self.db
     }

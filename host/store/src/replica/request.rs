@@ -17,7 +17,7 @@ pub enum ApplyRequest {
         replies: mpsc::UnboundedSender<Vec<EntryReply>>,
         done: CompletionSender,
     },
-    /// Writes everything applied to the file.
+    /// Flushes all applied entries to the state file.
     Flush { done: CompletionSender },
     /// Reclaims disk space, unless the file is busy.
     Vacuum { done: CompletionSender },
@@ -27,7 +27,7 @@ pub enum ApplyRequest {
     Inspect(Inspection),
     /// Like `Inspect`, but pauses apply until the returned receiver resolves.
     Hold(HeldInspection),
-    /// Returns the last applied entry and the members.
+    /// Returns the last applied entry and the Raft membership.
     Applied { done: oneshot::Sender<(Option<LogId>, StoredMembership)> },
 }
 

@@ -1,4 +1,5 @@
-//! The parts of a replica's state that apply, readers and snapshots share, in one structure.
+//! A structure that holds the parts of a replica's state shared by the apply worker, readers and
+//! snapshot builders.
 //!
 //! Guarantees that the first failure is recorded. A failed replica stops applying entries and
 //! serving reads.
@@ -33,14 +34,15 @@ pub struct Shared {
     pub throttle: IoThrottle,
     pub confirmation: Confirmation,
     pub live: Arc<Mutex<LiveState>>,
-    /// Held while a snapshot is copied from the state's file, and while the state moves to another
-    /// file.
+    /// A lock that is held while a snapshot is copied from the state's file, and while the state is
+    /// moved to another file.
     pub copying: Arc<tokio::sync::Mutex<()>>,
     /// Idle read connections, each with its file number.
     idle: Mutex<Vec<(u64, Connection)>>,
     pub calls: CallRecorder,
-    /// The number of entries applied since startup, excluding the first in each Raft entry. Adding
-    /// it to the applied index gives a counter that includes batched entries.
+    /// The number of entries applied since startup, excluding the first of the entries batched in
+    /// each Raft entry. Adding this number to the applied index gives a counter that includes
+    /// batched entries.
     pub batched: AtomicU64,
     /// Flush durations, in microseconds.
     pub flush_times: Mutex<Histogram>,
@@ -89,7 +91,7 @@ impl Shared {
         lock(&self.live).status.failed.get_or_insert(reason);
     }
 
-    /// Returns why the replica stopped, if it did.
+    /// Returns the reason that the replica stopped, or `None` if it has not failed.
     pub fn failed(&self) -> Option<String> {
         lock(&self.live).status.failed.clone()
     }

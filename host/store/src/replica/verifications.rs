@@ -31,12 +31,12 @@ pub struct VerificationTask {
     pub header: Header,
 }
 
-/// The latest requests.
+/// The most recent verification requests.
 #[derive(Default)]
 pub struct Verifications(Mutex<VecDeque<Arc<RequestedVerification>>>);
 
 impl RequestedVerification {
-    /// Hands over the state to hash.
+    /// Supplies the state that the verifier is to hash.
     pub fn give(&self, task: VerificationTask) {
         *lock(&self.task) = Some(task);
     }

@@ -12,6 +12,6 @@ pub enum Pool {
     Apply,
     /// Flushes memtables.
     Flush,
-    /// Runs functions that are not part of the log, and hashes states.
+    /// Runs functions that are not invoked by a log entry, and computes state hashes.
     Background,
 }

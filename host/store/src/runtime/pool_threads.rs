@@ -2,10 +2,12 @@
 //!
 //! The apply, flush and background pools each have [`POOL_THREADS_PER_CORE`] threads per core,
 //! shared by all shards in the process. A worker processes at most one batch and then yields its
-//! thread. The only permitted wait is apply waiting for a flush, so workers cannot deadlock.
+//! thread. An apply worker may wait for a flush worker, but no other waits between workers are
+//! allowed, so workers cannot deadlock.
 //!
-//! Guarantees that a pool starts its threads once, on first use. They run until the process exits.
-//! Out of scope: scheduling workers on threads (`threads.rs`) and worker shutdown (`worker.rs`).
+//! Guarantees that a pool starts its threads once, on first use. The threads run until the process
+//! exits. Out of scope: scheduling workers on threads (`threads.rs`) and worker shutdown
+//! (`worker.rs`).
 
 use std::cell::Cell;
 use std::future::Future;

@@ -38,7 +38,7 @@ impl fmt::Display for Elapsed {
     }
 }
 
-/// A future with a deadline. madsim's equivalent has an unnameable type.
+/// A future with a deadline. madsim's equivalent cannot be used because its type cannot be named.
 pub struct Timeout<F> {
     future: Pin<Box<F>>,
     sleep: Pin<Box<madsim::time::Sleep>>,

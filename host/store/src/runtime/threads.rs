@@ -82,7 +82,8 @@ impl Threads {
                 continue;
             };
             drop(state);
-            // The joining task observes the exit. The worker's state is not used after a panic.
+            // A panic can be ignored here: the task that joins the worker sees that it has exited,
+            // and the worker's state is not used again.
             let _ = catch_unwind(AssertUnwindSafe(|| runnable.run()));
         }
     }
@@ -104,7 +105,8 @@ mod tests {
         let threads = Threads::start("test", 2, 1 << 20, || ()).unwrap();
         threads.spawn(async { panic!("on purpose") });
         threads.spawn(async { panic!("on purpose") });
-        // The workers wait for each other, which proves that both threads survived.
+        // The two workers block on each other, so their completion proves that both threads
+        // survived.
         let ((to_a, at_a), (to_b, at_b)) = (mpsc::channel(), mpsc::channel());
         let (done, ended) = mpsc::channel();
         let done_too = done.clone();

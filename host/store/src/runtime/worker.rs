@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::pool::Pool;
 
 /// A running worker. In production, dropping it blocks until the worker exits, so the owner must
-/// stop it first, usually by dropping the channel's sender.
+/// stop the worker first, usually by dropping the channel's sender.
 #[derive(Debug)]
 pub struct Worker {
     ended: Option<oneshot::Receiver<()>>,
@@ -130,15 +130,16 @@ impl Pool {
 impl Drop for Worker {
     fn drop(&mut self) {
         let Some(ended) = self.ended.take() else { return };
-        // This can run on the worker itself, if the worker drops a request that holds the last
-        // handle.
+        // This destructor can run on the worker itself, if the worker drops a request that holds
+        // the last handle.
         let waits_for_itself = match self.thread {
             WorkerThread::Own(thread) => thread == thread::current().id(),
             WorkerThread::Pooled(Pool::Apply) => Pool::current().is_some(),
             WorkerThread::Pooled(pool) => Pool::current() == Some(pool),
         };
         if !waits_for_itself {
-            // A panic was already reported by the panic hook and by every unanswered request.
+            // Any panic has already been reported by the panic hook, and as an error to every
+            // pending request.
             let _: Result<(), _> = futures::executor::block_on(ended);
         }
     }

@@ -19,11 +19,11 @@ pub const DATABASE_HEADER_BYTES: usize = 32;
 #[derive(Default)]
 pub struct Checksum {
     hash: Sha256,
-    /// The hash of the current block, or `None` within the database.
+    /// The hash of the current block, or `None` while the database section is being hashed.
     block: Option<SeaHasher>,
     /// The part of the current section's header that has been seen.
     header: Vec<u8>,
-    /// The remaining length of the section, once its header is complete.
+    /// The number of bytes remaining in the section. Valid once the section's header is complete.
     left: u64,
 }
 
@@ -60,7 +60,7 @@ impl Checksum {
     }
 
     pub fn finish(mut self) -> [u8; 32] {
-        // The header is empty unless the content ends within a section.
+        // The header buffer is empty unless the content ends in the middle of a section.
         self.hash.update(&self.header);
         self.hash.finalize().into()
     }

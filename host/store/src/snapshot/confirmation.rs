@@ -5,8 +5,8 @@
 //! ```
 //!
 //! Until then, the previous snapshot remains current and the log retains all later entries. A
-//! lagging replica therefore applies them itself, and never receives a state that only the leader
-//! computed. Out of scope: comparing digests (`aspen-node`).
+//! lagging replica therefore applies those entries itself, and never receives a state that only the
+//! leader computed. Out of scope: comparing digests (`aspen-node`).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -16,12 +16,12 @@ use tokio::sync::Notify;
 #[derive(Debug)]
 pub struct Confirmation {
     upto: AtomicU64,
-    /// At most one snapshot waits at a time.
+    /// Wakes the snapshot that is waiting for confirmation. At most one snapshot waits at a time.
     reported: Notify,
 }
 
 impl Default for Confirmation {
-    /// Treats everything as confirmed, because there are no other replicas.
+    /// Treats every entry as confirmed, which is appropriate when there are no other replicas.
     fn default() -> Self {
         Self { upto: AtomicU64::new(u64::MAX), reported: Notify::new() }
     }

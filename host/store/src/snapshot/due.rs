@@ -38,7 +38,8 @@ impl SnapshotDue {
         wanted || state_bytes <= SMALL_STATE_BYTES || log_bytes >= state_bytes
     }
 
-    /// Returns the log bytes covered by a snapshot that starts now, to pass to [`Self::made`].
+    /// Returns the number of log bytes covered by a snapshot that starts now, to pass to
+    /// [`Self::made`].
     pub fn begun(&self) -> u64 {
         self.log_bytes.load(Ordering::Relaxed)
     }

@@ -1,7 +1,7 @@
 //! Snapshot files.
 //!
 //! A snapshot's content is a SQLite database followed by the blocks of its change log. A received
-//! snapshot has all of it in one file. The file of a locally built snapshot has only the database,
+//! snapshot stores both in one file. The file of a locally built snapshot has only the database,
 //! and the blocks are read from the state's segments.
 //!
 //! Guarantees that the content remains readable during a transfer, even if a newer snapshot
@@ -34,7 +34,7 @@ pub type Snapshot = alias::SnapshotOf<TypeConfig, SnapshotFile>;
 /// The immutable content of a snapshot.
 #[derive(Clone, Debug)]
 pub struct SnapshotFile {
-    /// The file's path. A newer snapshot may have replaced the file.
+    /// The file's path. The file may since have been replaced by a newer snapshot.
     pub path: PathBuf,
     /// Length of the content.
     pub bytes: u64,
@@ -42,7 +42,8 @@ pub struct SnapshotFile {
     pub checksum: [u8; 32],
     file: Arc<File>,
     pub(crate) file_bytes: u64,
-    /// The content that follows the file.
+    /// The ranges of change log segments that make up the rest of the content, after the file
+    /// itself.
     pub(super) extents: Arc<[Extent]>,
     pub(super) pin: SegmentPin,
     /// The length and checksum of the content that [`Self::read_checked`] has seen so far.
@@ -93,8 +94,9 @@ impl SnapshotFile {
         Ok(self.chunk(offset, bytes_max)?)
     }
 
-    /// Like [`Self::read_chunk`], but fails at the last of a series of consecutive chunks if they
-    /// do not match the checksum. Concurrent transfers contribute to the same series.
+    /// Like [`Self::read_chunk`], but also computes a running checksum over consecutive chunks.
+    /// Reading the final chunk fails if the result does not match the snapshot's checksum.
+    /// Concurrent transfers share the same running checksum.
     pub(crate) fn read_checked(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StoreError> {
         let chunk = self.chunk(offset, bytes_max)?;
         let (length, checksum) = &mut *lock(&self.checked);
@@ -151,7 +153,7 @@ impl SnapshotFile {
         self.expect(found)
     }
 
-    /// Durably copies the first `bytes` to the new file `to`, and verifies the whole content.
+    /// Durably copies the first `bytes` bytes to the new file `to`, and verifies the whole content.
     pub(crate) fn copy_to(&self, to: &Path, mut bytes: u64) -> Result<(), StoreError> {
         let context = || FileSnafu { what: "writing", path: to };
         let mut copy = File::create(to).context(context())?;

@@ -1,4 +1,5 @@
-//! The manifest of the current snapshot: its files, the checksum, the last entry and the members.
+//! The manifest of the current snapshot: its files, the checksum, the last entry and the Raft
+//! membership.
 //!
 //! Guarantees that the manifest is replaced atomically, by a rename.
 
@@ -15,7 +16,7 @@ use crate::types::SnapshotMeta;
 
 /// Name of the manifest's file.
 pub const NAME: &str = "snapshot.meta";
-/// Name of a manifest that is not yet complete.
+/// Temporary file name used while a new manifest is being written.
 pub const NEW_NAME: &str = "snapshot.meta.new";
 
 /// The content of the file.

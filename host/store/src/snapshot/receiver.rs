@@ -38,12 +38,12 @@ impl SnapshotReceiver {
         Ok(Self { path, file: Some(file), bytes, checksum, received: 0, synced: 0, hash })
     }
 
-    /// Returns the bytes received so far: the offset of the next chunk.
+    /// Returns the number of bytes received so far, which is also the offset of the next chunk.
     pub fn received(&self) -> u64 {
         self.received
     }
 
-    /// Returns the announced length of the whole file.
+    /// Returns the length of the whole file, as announced by the sender.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -53,8 +53,8 @@ impl SnapshotReceiver {
         (self.bytes, self.checksum) == (bytes, checksum)
     }
 
-    /// Appends the next chunk. Duplicate chunks, which follow a lost reply, are ignored. If a chunk
-    /// leaves a gap or exceeds the announced length, the transfer must restart.
+    /// Appends the next chunk. Duplicate chunks, which are sent when a reply is lost, are ignored.
+    /// If a chunk leaves a gap or exceeds the announced length, the transfer must restart.
     pub fn write(&mut self, offset: u64, chunk: &[u8]) -> Result<(), StoreError> {
         if offset.saturating_add(chunk.len() as u64) <= self.received {
             return Ok(());

@@ -50,7 +50,8 @@ impl Snapshots {
     /// Finds the current snapshot in `dir` and deletes files left by interrupted operations. A
     /// corrupt manifest is treated as missing.
     pub fn open(dir: &Path) -> Result<Self, StoreError> {
-        // The previous run may have crashed before syncing a rename that made a file obsolete.
+        // Sync before deleting anything, because the previous run may have crashed before syncing
+        // the rename that made a file obsolete.
         files::sync(dir)?;
         let current = manifest::current(dir);
         let keep = current.as_ref().and_then(|snapshot| snapshot.snapshot.path.file_name());
@@ -96,7 +97,8 @@ impl Snapshots {
     /// Takes a consistent copy of the state file `from` without blocking flushes. The copy is
     /// complete and synced, but is not yet the current snapshot.
     pub fn build(&self, from: &Path, throttle: &IoThrottle) -> Result<Snapshot, StoreError> {
-        // The segments that the copy refers to are not known until it is complete.
+        // Pin all segments, because the ones that the copy refers to are not known until the copy
+        // is complete.
         let _all = self.pins.pin_all();
         let path = self.fresh("snapshot");
         let context = StateStorageSnafu { what: "creating a snapshot", path: from };
@@ -165,7 +167,7 @@ impl Snapshots {
     }
 }
 
-/// Reads the last entry and the members of a state file.
+/// Reads the last applied entry and the Raft membership from a state file.
 fn read_meta(path: &Path) -> Result<SnapshotMeta, StateFileError> {
     let db = state::open_read_only(path)?;
     let Progress { applied, .. } = state::get(&db, PROGRESS)?;

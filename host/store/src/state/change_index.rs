@@ -108,8 +108,8 @@ pub fn first_after(
     Ok(first)
 }
 
-/// Calls `visit` with the change sets after `revision`, oldest first, until it returns false. The
-/// first few may belong to earlier revisions.
+/// Calls `visit` with the change sets after `revision`, oldest first, until it returns false.
+/// Blocks are read in full, so the first few change sets may be at or before `revision`.
 pub fn read(
     db: &Connection,
     dir: &Path,
@@ -152,8 +152,8 @@ pub fn used_segments(db: &Connection) -> Result<Range<u64>, StateFileError> {
     Ok(segments::span(extent(OLDEST)?, extent(NEWEST)?))
 }
 
-/// Visits the rows after revision `after` until `visit` returns false. Each row is a separate
-/// query, so `visit` may modify the table.
+/// Visits the rows after revision `after` until `visit` returns false. Each row is read by a
+/// separate query, so `visit` may modify the table.
 fn scan(
     db: &Connection,
     mut after: u64,

@@ -28,7 +28,7 @@ pub fn examine(path: &Path) -> Result<(Owner, Progress), StateFileError> {
 /// Scans the whole file for corrupt pages and rows. The change log is checked separately.
 pub fn check(db: &Connection) -> Result<(), StateFileError> {
     schema::check_format(db)?;
-    // Also compares indexes with their tables, which a quick check does not.
+    // Use `integrity_check` because, unlike `quick_check`, it compares indexes with their tables.
     let report: String = db.query_row("PRAGMA integrity_check(1)", [], |row| row.get(0))?;
     if report != "ok" {
         return CheckSnafu { report }.fail();
@@ -39,7 +39,7 @@ pub fn check(db: &Connection) -> Result<(), StateFileError> {
     rows.and_then(|()| others()).map_err(|fault| StateFileError::of_row(&fault))
 }
 
-/// Reads every component, which verifies its hash.
+/// Reads every component. Reading a component verifies its hash.
 fn check_components(db: &Connection) -> Result<(), HostError> {
     let hashes = || -> Result<Vec<ComponentHash>, rusqlite::Error> {
         let mut statement = db.prepare("SELECT hash FROM component ORDER BY hash")?;

@@ -51,7 +51,7 @@ pub fn corrupt(
     rusqlite::Error::FromSqlConversionFailure(at, kind, Box::new(error))
 }
 
-/// The row has changed since it was written.
+/// The row does not match its checksum.
 #[derive(Debug, Snafu)]
 #[snafu(display("row checksum mismatch"))]
 struct SumError;

@@ -1,7 +1,8 @@
 //! Copies a state file, for a snapshot or a vacuum.
 //!
 //! Guarantees that the copy is throttled and written back as it grows, so that syncing the Raft log
-//! never waits for all of it. Out of scope: renaming the copy, and deleting it after an error.
+//! never waits for the entire copy to be written. Out of scope: renaming the copy, and deleting it
+//! after an error.
 
 use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt;
@@ -24,7 +25,7 @@ pub fn copy(
     is_interrupted: impl Fn() -> bool + Send + 'static,
 ) -> Result<(), StoreError> {
     let context = FileSnafu { what: "writing", path };
-    // SQLite accepts an empty file as the target. The mode is SQLite's default.
+    // SQLite accepts an empty file as the target. The file permissions match SQLite's default.
     let file = File::options().write(true).create_new(true).mode(0o644).open(path);
     let file = file.context(context)?;
     // Linux reports a write-back error once per open file description. The progress handler can

@@ -58,8 +58,8 @@ impl StateFileError {
             Self::Sqlite { source } => {
                 let code = source.sqlite_error_code();
                 let corruption = [ErrorCode::DatabaseCorrupt, ErrorCode::NotADatabase];
-                // An error without a code is a column type mismatch. `Unknown` indicates a missing
-                // table or column.
+                // An error without a code indicates a column type mismatch. `Unknown` indicates a
+                // missing table or column.
                 code.is_none_or(|code| corruption.contains(&code) || code == ErrorCode::Unknown)
             }
         }

@@ -13,18 +13,18 @@ use super::records::write_row;
 use crate::error::Identity;
 use crate::types::LogId;
 
-/// The row with the [`Owner`].
+/// The row that stores the [`Owner`].
 pub const OWNER: &str = "owner";
-/// The row with the [`Progress`].
+/// The row that stores the [`Progress`].
 pub const PROGRESS: &str = "progress";
-/// The row with the members as of the last applied entry.
+/// The row that stores the Raft membership as of the last applied entry.
 pub const MEMBERSHIP: &str = "membership";
-/// The row with the revision up to which tombstones have been purged.
+/// The row that stores the revision up to which tombstones have been purged.
 pub const HORIZON: &str = "horizon";
-/// The row with the extent of the change log.
+/// The row that stores the range of changes that the change log retains.
 pub const CHANGE_LOG: &str = "change_log";
 
-/// The node and the shard whose state a file holds.
+/// The node and the shard that a state file belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
     pub identity: Identity,

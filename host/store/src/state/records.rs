@@ -24,7 +24,7 @@ const SET_LARGE: &str = "INSERT INTO large VALUES (?1, ?2)
     ON CONFLICT (key) DO UPDATE SET value = excluded.value";
 
 /// Stores records, and removes each key whose record is `None`. Each key may appear only once. A
-/// key to be removed may not be in the file, if it was created since the last flush.
+/// key to be removed might be absent from the file if it was created since the last flush.
 pub fn write<'a>(
     db: &Connection,
     records: impl Iterator<Item = (&'a Key, &'a Option<Record>)>,
@@ -85,7 +85,7 @@ pub fn write_component(
 }
 
 /// Stores or deletes a row of a table whose columns are an id, a blob and their checksum. `column`
-/// is the name of the first.
+/// is the name of the id column.
 pub fn write_row(
     db: &Connection,
     table: &str,

@@ -37,7 +37,7 @@ pub struct ResidentStore {
 }
 
 impl ResidentStore {
-    /// Reads all resident parts.
+    /// Loads all of the memory-resident state from the database.
     pub fn load(db: &Connection) -> Result<(Self, Resident), StateFileError> {
         let (store, sessions) = SessionStore::load(db)?;
         let tombstones = load_tombstones(db)?;

@@ -1,8 +1,8 @@
 //! The SQLite database of a shard's state: its tables and its settings.
 //!
 //! Guarantees that a file is rejected unless it holds a complete state of this shard: files are
-//! created under a temporary name and renamed when complete. Apply never calls fsync, because the
-//! log provides durability. Files that must be durable are synced explicitly (see
+//! created under a temporary name and renamed when complete. Applying entries never calls fsync,
+//! because the Raft log provides durability. Files that must be durable are synced explicitly (see
 //! `sqlite_state.rs`).
 //!
 //! Out of scope: row contents (`meta.rs`, `records.rs`, `view.rs`, `resident_store.rs`).
@@ -88,7 +88,8 @@ pub fn open(path: &Path) -> Result<Connection, StateFileError> {
     db.pragma_update(None, "journal_mode", "wal")?;
     db.pragma_update(None, "synchronous", "normal")?;
     db.pragma_update(None, "wal_autocheckpoint", 0)?;
-    // Truncate the WAL after a checkpoint, so that its length reflects the backlog.
+    // Truncate the WAL after a checkpoint, so that its length reflects the amount of data not yet
+    // checkpointed.
     db.pragma_update(None, "journal_size_limit", 0)?;
     db.pragma_update(None, "cache_size", -STATE_PAGE_CACHE_KIB)?;
     Ok(db)
@@ -114,8 +115,8 @@ pub fn check_format(db: &Connection) -> Result<(), StateFileError> {
     if format == FORMAT { Ok(()) } else { Err(StateFileError::Format { format, expected: FORMAT }) }
 }
 
-/// Opens a read connection for apply, with a page cache large enough for the interior B-tree pages
-/// of a few million keys.
+/// Opens a read connection for the apply worker, with a page cache large enough for the interior
+/// B-tree pages of a few million keys.
 pub fn open_for_apply(path: &Path) -> Result<Connection, StateFileError> {
     let db = open_read_only(path)?;
     db.pragma_update(None, "cache_size", -STATE_PAGE_CACHE_KIB)?;

@@ -20,7 +20,8 @@ use crate::limits::{CHANGE_SEGMENT_BYTES, UNSYNCED_BYTES_MAX};
 use crate::sync::lock;
 use crate::throttle::IoThrottle;
 
-/// A simulation writes too little to fill a segment of the normal size.
+/// The simulator uses smaller segments, because it writes too little to fill a segment of the
+/// normal size.
 const SEGMENT_BYTES: u64 = if cfg!(madsim) { 16 << 10 } else { CHANGE_SEGMENT_BYTES };
 
 /// A range of bytes in a segment.
@@ -120,7 +121,8 @@ impl SegmentPins {
         pins.push(Arc::downgrade(pin));
     }
 
-    /// Keeps every segment that a later transaction refers to, until the result is dropped.
+    /// Prevents the deletion of any segment until the returned pin is dropped. This protects every
+    /// segment that a transaction started after this call refers to.
     pub fn pin_all(&self) -> SegmentPin {
         let all = Arc::new(0..u64::MAX);
         self.add(&all);

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Guarantees that loading returns exactly the stored sessions. With one row per outcome, a flush
-//! would modify a page for every session; with this layout, it only appends. Each flush
+//! would modify a page for every session; with this layout, a flush only appends rows. Each flush
 //! garbage-collects two bytes of old rows for every byte it writes, so the rows take at most about
 //! twice the size of the live data, plus [`UNCLEANED_OUTCOME_BYTES`].
 
@@ -22,7 +22,7 @@ use super::checksum::{compare, number, sum};
 use super::error::StateFileError;
 use crate::limits::{OUTCOME_ROW_BYTES, UNCLEANED_OUTCOME_BYTES};
 
-/// Session, sequence number, encoded outcome.
+/// A session ID, a request's sequence number, and the request's encoded outcome.
 type RetainedOutcome = (SessionId, u64, Bytes);
 
 /// The bookkeeping needed to persist changes.
@@ -30,7 +30,8 @@ type RetainedOutcome = (SessionId, u64, Bytes);
 pub struct SessionStore {
     /// For each open session, the sequence number up to which outcomes are discarded.
     floors: BTreeMap<SessionId, u64>,
-    /// Outcomes above their session's floor that have been replaced with an empty outcome.
+    /// Outcomes that have been replaced with an empty outcome, and whose sequence numbers are above
+    /// their session's entry in `floors`.
     superseded: BTreeSet<(SessionId, u64)>,
     /// Total size of the outcome rows.
     bytes: usize,

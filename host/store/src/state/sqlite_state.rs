@@ -4,8 +4,8 @@
 //! entry are written in one SQLite transaction. Commits are not fsynced and checkpoints are rare,
 //! so call [`sync`] when the state must be durable. Out of scope: unflushed writes (`buffer`).
 //!
-//! After an error, the partial flush is rolled back and memory is ahead of the file. The only valid
-//! operation is then to close the state.
+//! After an error, the partial flush is rolled back and the in-memory state is ahead of the file.
+//! The only valid operation is then to close the state.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -51,11 +51,12 @@ pub struct Flush {
 /// The disk usage of a state.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StateBytes {
-    /// The used pages of the database.
+    /// Total size of the database pages that are in use.
     pub pages: u64,
-    /// The segments that hold the state's change log.
+    /// Total size of the segments that hold the state's change log.
     pub changes: u64,
-    /// The other segments, which a snapshot needs or which await deletion.
+    /// Total size of the remaining segments, which are needed by a snapshot or are awaiting
+    /// deletion.
     pub expired: u64,
 }
 
@@ -147,7 +148,8 @@ impl SqliteState {
         change_index::check(&self.db, directory_of(&self.path))
     }
 
-    /// Protects the segments that snapshots need from deletion. Call before the first write.
+    /// Prevents the deletion of segments that snapshots need. Must be called before the first
+    /// write.
     pub fn set_pins(&mut self, pins: SegmentPins) {
         self.pins = pins;
     }
@@ -158,7 +160,8 @@ impl SqliteState {
         let mut unused = segments::list(dir)?;
         unused.retain(|segment| !used.contains(segment) && !self.pins.contains(*segment));
         if !unused.is_empty() {
-            // A power failure must not bring back the rows that referred to these segments.
+            // Sync first, so that a power failure cannot restore rows that refer to deleted
+            // segments.
             sync(&self.path, throttle)?;
         }
         for segment in unused.into_iter().take(EXPIRED_CHANGE_SEGMENTS_MAX) {
@@ -198,7 +201,7 @@ impl SqliteState {
         self.progress.applied
     }
 
-    /// Returns the members as of the last applied entry in the file.
+    /// Returns the Raft membership as of the last applied entry in the file.
     pub fn membership(&self) -> &StoredMembership {
         &self.membership
     }
@@ -208,7 +211,7 @@ impl SqliteState {
         self.resident.next_due()
     }
 
-    /// Returns the extent of the change log, as of when the file was opened.
+    /// Returns the range of changes that the change log retained, as of when the file was opened.
     pub fn change_log(&self) -> ChangeLogStatus {
         self.resident.change_log.status()
     }
@@ -221,11 +224,11 @@ impl SqliteState {
     /// Writes `flush`, and checkpoints if a checkpoint is due.
     pub fn write(&mut self, flush: &Flush, throttle: &IoThrottle) -> Result<(), StoreError> {
         let written = self.write_all(flush, throttle).map_err(StateFileError::into_sqlite);
-        // Apply also uses this connection and must not be throttled. The call fails only for a
-        // connection that is borrowed from another library.
+        // Remove the progress handler, so that it does not throttle later uses of this connection.
+        // The call fails only for a connection that is borrowed from another library.
         let _: Result<(), _> = self.db.progress_handler(0, None::<fn() -> bool>);
         if written.is_err() {
-            // If the rollback fails, closing the file rolls back instead.
+            // If the rollback fails, closing the file rolls the transaction back instead.
             let _: Result<(), rusqlite::Error> = self.run("ROLLBACK");
         }
         let path = &self.path;
@@ -307,8 +310,8 @@ impl SqliteState {
         copied.context(StateStorageSnafu { what, path })
     }
 
-    /// Durably copies the entire WAL into the database and truncates it, unless readers block this
-    /// for too long.
+    /// Durably copies the entire WAL into the database and truncates the WAL, unless readers block
+    /// the checkpoint for too long.
     pub fn checkpoint(&mut self) -> Result<(), rusqlite::Error> {
         self.db.busy_timeout(CHECKPOINT_WAIT)?;
         self.db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()))?;
@@ -344,7 +347,7 @@ impl SqliteState {
 
     /// Closes and deletes the files, after [`Self::switch_to`].
     pub fn remove(self) -> Result<(), StoreError> {
-        // If this fails, closing merely takes longer.
+        // If this option cannot be set, closing the database only takes longer.
         let _ = self.db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
         let path = self.path.clone();
         drop(self);

@@ -1,7 +1,8 @@
 //! The names of a shard's state files.
 //!
-//! State files are numbered, and the highest number is current. A single rename therefore activates
-//! a new state, and an old state's WAL can never be mistaken for the new one's.
+//! State files are numbered, and the file with the highest number is the current one. A single
+//! rename therefore activates a new state, and an old state's WAL can never be mistaken for the new
+//! state's WAL.
 
 use std::path::{Path, PathBuf};
 

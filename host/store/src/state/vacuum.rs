@@ -46,7 +46,7 @@ pub fn vacuum(
     }
     state.prepare_checkpoint(throttle)?;
     unless_interrupted(state.checkpoint(), "checkpointing", &current.path)?;
-    // There may now be enough disk space for the copy.
+    // Truncating the WAL may have freed enough disk space for the copy.
     if should_stop() {
         Ok(None)
     } else {

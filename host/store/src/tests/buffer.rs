@@ -1,5 +1,5 @@
-//! Tests that memtables layered over a file match the model at every step of a flush, both for
-//! apply within a batch and for readers between batches.
+//! Tests that memtables layered over a file match the model at every step of a flush, both for the
+//! apply worker within a batch and for readers between batches.
 
 use std::sync::{Arc, Mutex};
 
@@ -61,7 +61,7 @@ fn range() -> impl Strategy<Value = KeyRange> {
         .prop_map(|(start, end)| KeyRange { start: start.into(), end: end.map(Into::into) })
 }
 
-/// At most `limit` records of `range`.
+/// Returns at most `limit` records from `range`.
 fn scan(view: &dyn View, range: &KeyRange, reverse: bool, limit: usize) -> Vec<(Vec<u8>, Record)> {
     let mut found = vec![];
     let mut visit = |key: &[u8], record| {
@@ -152,7 +152,7 @@ fn storage_flushed_records_are_read_from_the_cache() {
         passes.get()
     };
     assert_eq!(passes(), 1);
-    // The cache now holds an uncommitted record, so the reader needs the file.
+    // The cache now holds an uncommitted record, so the reader must read from the state file.
     state.set(&key, Record { mod_revision: revision.next(), ..record.clone() });
     assert_eq!(passes(), 2);
 }

@@ -54,7 +54,8 @@ fn segment(dir: &Path, number: u64) -> PathBuf {
     segments::path(&dir.join("s0"), number)
 }
 
-/// Opens a state with revisions 1 to 10 in segment 1 and in a snapshot, and 11 to 20 in segment 2.
+/// Opens a state in which revisions 1 to 10 are in segment 1 and are covered by a snapshot, and
+/// revisions 11 to 20 are in segment 2.
 async fn two_segments(dir: &Path) -> (StateMachine, StateReader) {
     let (mut machine, reader) = open_state(dir);
     write(&mut machine, 1..=10).await;
@@ -198,7 +199,7 @@ fn storage_snapshot_keeps_expired_segments_until_it_has_been_sent() {
         write(&mut follower, 1..=3).await;
         let mut receiver =
             reader.receive_snapshot(sent.snapshot.bytes, sent.snapshot.checksum).unwrap();
-        // Chunks this small split every header.
+        // Use chunks small enough that every header is split across chunks.
         for chunk in sent.snapshot.read_chunk(0, usize::MAX).unwrap().chunks(3) {
             receiver.write(receiver.received(), chunk).unwrap();
         }

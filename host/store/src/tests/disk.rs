@@ -41,14 +41,14 @@ enum Change {
 
 type File = Arc<Mutex<Disk>>;
 
-/// A directory of log files. Syncing one file affects neither the others nor the directory.
+/// A directory of log files. Syncing one file affects neither the other files nor the directory.
 #[derive(Clone, Debug, Default)]
 pub struct Disks {
     /// The first segment.
     pub log: File,
     pub journal: File,
     pub outage: Arc<Mutex<Option<Outage>>>,
-    /// Deletions wait while this is locked.
+    /// File deletions block while this mutex is locked.
     pub deletion: Arc<futures::lock::Mutex<()>>,
     names: Arc<Mutex<Names>>,
 }
@@ -65,7 +65,8 @@ pub struct Outage {
 struct Names {
     durable: BTreeMap<String, File>,
     view: BTreeMap<String, File>,
-    /// Atomic changes, each of which removes one name and may add another.
+    /// Directory changes that have not been synced. Each change is atomic, removes one file name
+    /// and may add another.
     unsynced: Vec<(String, Option<(String, File)>)>,
     has_created: bool,
 }
@@ -75,7 +76,7 @@ impl Disks {
         Log::open_in(Arc::new(self.clone()), ME, LOG_SEGMENT_BYTES).unwrap()
     }
 
-    /// Cuts the power. Each unsynced change to the directory is randomly kept or lost.
+    /// Simulates a power failure. Each unsynced change to the directory is randomly kept or lost.
     pub fn crash(&self, rng: &mut SmallRng) {
         let names = &mut *self.names.lock().unwrap();
         for (old, new) in names.unsynced.drain(..).filter(|_| rng.random()) {
@@ -226,7 +227,7 @@ impl redb::StorageBackend for Power {
     }
 }
 
-/// Cuts the power. Each unsynced sector is randomly kept or lost.
+/// Simulates a power failure. Each unsynced sector is randomly kept or lost.
 fn crash(disk: &File, rng: &mut SmallRng) {
     let mut disk = disk.lock().unwrap();
     let mut image = std::mem::take(&mut disk.durable);
@@ -249,7 +250,8 @@ fn crash(disk: &File, rng: &mut SmallRng) {
     disk.budget = None;
 }
 
-/// Appends and votes until the disk fails. Returns the last acknowledged entry and vote.
+/// Appends entries and saves votes until the disk fails. Returns the last acknowledged entry and
+/// vote.
 async fn write_until_failure(log: &Log, mut index: u64, mut term: u64) -> (u64, u64) {
     let mut shard = log.shard(SHARD);
     loop {

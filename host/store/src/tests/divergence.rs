@@ -160,7 +160,7 @@ fn storage_log_discards_only_entries_that_contradict_the_state() {
         for fitting in [None, Some(log_id(2, 3)), last] {
             assert_eq!(fit(fitting).await, (last, purged), "{fitting:?}");
         }
-        // If the state is ahead of the log, openraft purges the log up to it.
+        // If the state is ahead of the log, openraft purges the log up to the last applied entry.
         assert_eq!(fit(Some(log_id(3, 9))).await, (last, Some(log_id(3, 9))));
         assert_eq!(fit(Some(log_id(3, 4))).await, (purged, Some(log_id(3, 4))));
     });

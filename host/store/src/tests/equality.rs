@@ -30,7 +30,7 @@ use super::{SHARD, apply, close_state, crashed_copy, open_bounded, proposal, run
 use crate::StateReader;
 use crate::limits::INLINE_BYTES_MAX;
 
-/// A step of the test between batches.
+/// An action that the test performs between batches.
 #[derive(Clone, Copy, Debug)]
 enum Pause {
     Nothing,
@@ -119,13 +119,13 @@ fn expectation() -> impl Strategy<Value = Expectation> {
     ]
 }
 
-/// Change log retention: disabled, limited by age or size, or unlimited.
+/// Generates change log retention settings: disabled, limited by age or size, or unlimited.
 fn retain() -> impl Strategy<Value = Command> {
     let bound = || prop_oneof![1 => Just(0), 2 => 1..2_000u64, 3 => Just(u64::MAX)];
     (bound(), bound()).prop_map(|(ms, bytes)| Command::Retain(Retention { ms, bytes }))
 }
 
-/// A quota that some keys exceed, or its removal.
+/// Generates a command that either sets a quota low enough to be exceeded or removes the quota.
 fn quota() -> impl Strategy<Value = Command> {
     use proptest::option::weighted;
     let limit = (weighted(0.5, 0..12u64), weighted(0.5, 0..3_000u64));
@@ -208,7 +208,7 @@ fn command() -> impl Strategy<Value = Command> {
 
 fn request() -> impl Strategy<Value = Option<RequestId>> {
     // A few sessions with widely spaced sequence numbers produce duplicates, expired requests and
-    // window slot collisions.
+    // slot collisions in the deduplication window.
     let sequence = prop_oneof![1..6u64, Just(1024 + 3), Just(2048 + 3), Just(u64::MAX)];
     let request = (1..3u64, sequence, 0..5u64).prop_map(|(session, sequence, acknowledged)| {
         RequestId { session: SessionId::new(session), sequence, acknowledged }

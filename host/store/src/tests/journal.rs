@@ -163,8 +163,8 @@ fn storage_journal_is_needed_only_until_the_log_is_closed() {
     });
 }
 
-/// Regression test: a bootstrap node killed soon after other nodes joined forgot them and rejected
-/// them forever.
+/// Regression test: if a bootstrap node was killed soon after other nodes joined, it lost track of
+/// their membership and rejected their connections permanently.
 #[test]
 fn storage_next_write_stores_what_the_system_group_has_committed() {
     run(async {

@@ -158,7 +158,8 @@ fn storage_log_cannot_be_opened_twice() {
     });
 }
 
-/// For any corrupted byte, either an error with a remedy is reported or no data is lost.
+/// Whichever byte is corrupted, either the log reports an error that suggests a remedy or no data
+/// is lost.
 #[test]
 fn storage_log_never_returns_corrupt_entries() {
     let dir = tempfile::tempdir().unwrap();
@@ -257,8 +258,8 @@ fn storage_rolled_back_log_keeps_its_promised_id_until_it_catches_up() {
     });
 }
 
-/// A removed replica leaves only its vote and last log position. If it returns, it starts with an
-/// empty log. Other shards are unaffected.
+/// A removed replica leaves only its vote and last log position. If the replica is added again, it
+/// starts with an empty log. Other shards are unaffected.
 #[test]
 fn storage_log_reset_keeps_only_its_promises() {
     let dir = tempfile::tempdir().unwrap();
@@ -294,14 +295,14 @@ fn storage_log_reset_keeps_only_its_promises() {
         let log = open_log(dir.path()).unwrap();
         let mut gone = log.shard(SHARD);
         assert_eq!((all(&mut gone).await.len(), gone.promised()), (1, Some(log_id(1, 9000))));
-        // A later term takes precedence over any index.
+        // An entry from a later term counts as catching up, regardless of its index.
         append(&mut gone, vec![entry(8, 2, 10)]).await.await.unwrap().unwrap();
         assert_eq!(gone.promised(), None);
         log.close().await.unwrap();
         let log = open_log(dir.path()).unwrap();
         let mut gone = log.shard(SHARD);
         assert_eq!((all(&mut gone).await.len(), gone.promised()), (2, None));
-        // A snapshot that covers the position also counts as catching up.
+        // A snapshot that covers the saved log position also counts as catching up.
         gone.forget().await.unwrap();
         gone.purge(log_id(8, 1)).await.unwrap();
         append(&mut gone, vec![]).await.await.unwrap().unwrap();

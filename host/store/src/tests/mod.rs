@@ -78,7 +78,8 @@ pub fn members(index: u64, ids: &[u64]) -> RaftEntry {
     RaftEntry { log_id: log_id(1, index), payload: EntryPayload::Membership(membership) }
 }
 
-/// An entry that sets `key` to `value` as request `sequence` of session 1, or outside of sessions.
+/// An entry that sets `key` to `value` as request `sequence` of session 1, or without a session if
+/// `sequence` is `None`.
 pub fn put(index: u64, sequence: Option<u64>, key: &str, value: &str) -> RaftEntry {
     let request = sequence.map(|sequence| RequestId {
         session: SessionId::new(1),

@@ -32,8 +32,8 @@ enum Step {
     Forget,
 }
 
-/// Rolls over three times, truncates across segments, and leaves two segments that only an idle
-/// shard still uses.
+/// A script that starts a new segment three times, truncates across segments, and leaves two
+/// segments that only an idle shard still uses.
 const SCRIPT: [(ShardId, Step); 16] = [
     (GONE, Step::Append(10)),
     (GONE, Step::Vote),
@@ -131,8 +131,8 @@ async fn recover(disks: &Disks, allowed: [Vec<Model>; 2], case: &str) -> Vec<Mod
     found
 }
 
-/// Fails each I/O operation of the script in turn. The cleaner's operations are counted separately,
-/// so that thread scheduling cannot cause one to be skipped.
+/// Injects a failure into each I/O operation of the script in turn. The cleaner's operations are
+/// counted separately, so that thread scheduling cannot cause an operation to be skipped.
 fn fail_at_every_step(restart: impl Fn(&Disks, &mut SmallRng)) {
     for in_cleaner in [false, true] {
         for steps in 0.. {

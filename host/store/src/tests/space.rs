@@ -18,7 +18,7 @@ use crate::log::LogFiles;
 use crate::types::RaftEntry;
 use crate::{Log, ShardLog};
 
-/// Sizes near the capacity of a page or a run of pages.
+/// Entry sizes close to the capacity of one page or of several consecutive pages.
 const SIZES: [usize; 9] =
     [0, 2_000, 4_030, 4_040, 5_000, 64 << 10, (64 << 10) + 1, 1 << 20, (1 << 20) + 99_999];
 
@@ -72,7 +72,8 @@ fn storage_log_reclaims_the_space_of_deleted_entries() {
             append(&mut shard, vec![entry(term, next + 1, 100)]).await.await.unwrap().unwrap();
             next += 2;
         }
-        // Wait without appending, or a slow cleaner would let the log outgrow the limit for good.
+        // Do not append while waiting. Otherwise, if the cleaner is slow, the log could exceed the
+        // limit permanently.
         while log.disk_bytes() > 12 << 20 {
             std::thread::yield_now();
         }
@@ -100,7 +101,7 @@ fn delete(index: u64, key: &str) -> RaftEntry {
     proposal(index, None, Command::Transact(Transact::writes([WriteOp::Delete { key }])))
 }
 
-/// The lengths of a state's files: its database, and the write-ahead log.
+/// Returns the lengths of a state's database file and write-ahead log.
 fn lengths(dir: &Path) -> (u64, u64) {
     let (mut database, mut log) = (0, 0);
     for file in fs::read_dir(dir.join("s0")).unwrap().map(Result::unwrap) {

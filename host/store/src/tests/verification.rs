@@ -1,6 +1,6 @@
 //! Tests for full state hashes: external changes on disk are detected, corruption stops the
-//! replica, and each result identifies its entry. `equality.rs` tests that the hash matches the
-//! model's after flushing, reopening and moving.
+//! replica, and each result identifies the entry at which the hash was computed. `equality.rs`
+//! tests that the hash matches the model's after flushing, reopening and moving the state.
 
 use std::path::Path;
 
@@ -28,7 +28,7 @@ fn verify(index: u64) -> RaftEntry {
     proposal(index, None, Command::Verify)
 }
 
-/// Applies an entry that asks for the hash, and waits for it.
+/// Applies an entry that requests a state hash, and waits for the result.
 async fn hash(machine: &mut StateMachine, reader: &StateReader, index: u64) -> StateHash {
     apply(machine, vec![verify(index)]).await.unwrap();
     match verified(reader, index).await {
@@ -37,7 +37,7 @@ async fn hash(machine: &mut StateMachine, reader: &StateReader, index: u64) -> S
     }
 }
 
-/// Opens the file of a state while the replica has it open.
+/// Opens a second connection to a state file that the replica has open.
 fn file(dir: &Path) -> Connection {
     Connection::open(dir.join("s0/state-1.db")).unwrap()
 }
@@ -152,7 +152,7 @@ fn storage_hash_is_unaffected_by_a_snapshot_install() {
         apply(&mut machine, log(1..=100)).await.unwrap();
         machine.install_snapshot(&built.meta, file).await.unwrap();
         assert_eq!(verified(&reader, 101).await, Verification::Done(at_101));
-        // The state restored from the snapshot matches from that point on.
+        // The state restored from the snapshot matches the original from that point on.
         let both =
             (hash(&mut machine, &reader, 301).await, hash(&mut ahead, &ahead_reader, 301).await);
         assert_eq!(both.0, both.1);

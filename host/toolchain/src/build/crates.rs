@@ -8,8 +8,8 @@ use snafu::ensure;
 
 use super::error::{BuildError, RandomnessSnafu};
 
-/// A crate in the output of `cargo tree`, which lists each crate after, and one level deeper than,
-/// the crate that depends on it.
+/// A crate in the output of `cargo tree`, which lists each crate below the crate that depends on
+/// it, indented by one more level.
 #[derive(Debug, PartialEq, Eq)]
 struct ListedCrate {
     depth: usize,
@@ -20,7 +20,8 @@ struct ListedCrate {
     is_own: bool,
 }
 
-/// The remedy for `getrandom` 0.2, which uses a custom source only if configured to.
+/// The remedy for `getrandom` 0.2, which uses a custom source of randomness only if it is
+/// configured to do so.
 const GETRANDOM_REMEDY: &str =
     "add `getrandom = { version = \"0.2\", features = [\"custom\"] }` to the dependencies";
 
@@ -58,8 +59,8 @@ impl Crates {
         self.0.iter().filter(|it| it.is_own).map(|it| &*it.name)
     }
 
-    /// Returns the `getrandom` versions that need a custom backend: `0.2`, and `0.3` for all later
-    /// ones.
+    /// Returns the `getrandom` versions that need a custom backend. Each is either `0.2` or `0.3`,
+    /// which also stands for all later versions.
     pub(super) fn randomness(&self) -> Result<Vec<&'static str>, BuildError> {
         let mut formats = vec![];
         for (at, it) in self.0.iter().enumerate() {

@@ -57,7 +57,7 @@ pub enum BuildError {
     /// A file could not be read or written.
     #[snafu(display("cannot access {}: {source}", path.display()))]
     File { path: PathBuf, source: io::Error },
-    /// The core module does not match its world.
+    /// The core module does not match its WIT world.
     #[snafu(display("cannot convert {} to a component: {source}", path.display()))]
     Component {
         /// The core module.

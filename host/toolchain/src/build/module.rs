@@ -1,9 +1,9 @@
 //! Converts a core module into a component.
 //!
-//! Guarantees that errors name the import, function or missing world and give a remedy, which the
-//! encoder's errors do not. Rejects modules in which an export overrides a function that the
-//! compiler calls implicitly. Modules built with the SDK cannot have such exports; see
-//! `export_prefix` in `guest-sdk/src/lib.rs`.
+//! Guarantees that errors, unlike those of the component encoder, name the offending import,
+//! function or missing WIT world and suggest a remedy. Rejects modules in which an export overrides
+//! a function that the compiler calls implicitly. Modules built with the SDK cannot have such
+//! exports; see `export_prefix` in `guest-sdk/src/lib.rs`.
 
 use snafu::{OptionExt, Snafu, ensure};
 use wasmparser::{
@@ -39,7 +39,7 @@ pub enum ModuleError {
         "the world exports interface {interface}; export functions directly from the world"
     ))]
     Interface { interface: String },
-    /// A function of the world is asynchronous.
+    /// A function in the WIT world is asynchronous.
     #[snafu(display("function {function:?} cannot be called: it is asynchronous: remove `async`"))]
     Asynchronous { function: String },
     /// An export would override a function in the compiler's runtime library.
@@ -134,7 +134,7 @@ fn check_world(module: &[u8]) -> Result<(), ModuleError> {
     let decoded = metadata::decode(module);
     let (rest, decoded) =
         decoded.map_err(|error| ModuleError::Encode { message: format!("{error:#}") })?;
-    // Nothing is extracted if there is no world section.
+    // `rest` is `None` if the module has no section that contains a WIT world.
     rest.context(NoWorldSnafu)?;
     for (key, item) in &decoded.resolve.worlds[decoded.world].exports {
         match item {

@@ -1,8 +1,9 @@
 //! Builds functions in languages whose SDK provides a build script.
 //!
 //! The script installs its compiler on first use. It prints the component's path to standard output
-//! and everything else to standard error. `ASPEN_FUNCTIONS` passes it the world's function types as
-//! JSON (see docs/design/aspen-test.md), so that the SDK can check results against them.
+//! and everything else to standard error. The `ASPEN_FUNCTIONS` environment variable gives the
+//! script the WIT world's function types as JSON (see docs/design/aspen-test.md), so that the SDK
+//! can check results against those types.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

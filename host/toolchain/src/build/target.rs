@@ -3,9 +3,10 @@
 //! Guarantees that the same source yields the same component and hash in any directory: compiler
 //! flags keep local paths out of panic messages. Crates built in one target directory share
 //! registry crates, and also the standard library if it is built from source. Cargo would rebuild
-//! these whenever the flags changed, so the flags refer to a file that holds the workspace path
-//! instead of containing the path itself. Workspace crates are not shared, because cargo identifies
-//! them by name and timestamp and could mistakenly reuse another workspace's artifacts.
+//! the shared crates whenever the flags changed, so the flags refer to a file that holds the
+//! workspace path instead of containing the path itself. Workspace crates are not shared, because
+//! cargo identifies them by name and timestamp and could mistakenly reuse another workspace's
+//! artifacts.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

@@ -1,8 +1,8 @@
-//! Locates and configures a cargo that can build functions.
+//! Locates and configures a Cargo installation that can build functions.
 //!
 //! Uses the default toolchain if it has the `wasm32-unknown-unknown` target; otherwise uses
-//! Debian's and builds the standard library from source. Settings from a parent cargo process are
-//! ignored. The crate's own `.cargo/config.toml` applies, including compiler flags.
+//! Debian's toolchain and builds the standard library from source. Settings from a parent cargo
+//! process are ignored. The crate's own `.cargo/config.toml` applies, including compiler flags.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -25,7 +25,7 @@ pub const GUEST_STACK_BYTES: usize = 64 << 10;
 /// Initial guest heap size, large enough that a typical call never grows its memory.
 pub const GUEST_HEAP_BYTES: usize = 128 << 10;
 
-/// A cargo that can build for the target.
+/// A Rust toolchain that can build for the WebAssembly target.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Toolchain {
     /// The toolchain on the search path, which has the target's standard library.
@@ -122,7 +122,8 @@ impl Toolchain {
         modules.next_back().context(NoLibrarySnafu { dir })
     }
 
-    /// Removes artifacts left by another workspace whose names match crates in this workspace.
+    /// Removes artifacts that another workspace left behind, if their names match crates in this
+    /// workspace.
     fn forget_other(
         &self,
         dir: &Path,
@@ -184,9 +185,10 @@ fn conditions(flags: &Json) -> Vec<String> {
     after.chain(joined.map(|flag| flag.to_string())).collect()
 }
 
-/// Optimizes for speed, which also reduces fuel; size matters less because a component can be 2
-/// MiB. A panic aborts the call, so there is no unwinding. Integer overflow panics in every crate,
-/// as in `cargo test`, so that a wrapped value is never committed.
+/// The Cargo profile for functions. It optimizes for speed, which also reduces fuel usage; size
+/// matters less because a component can be as large as 2 MiB. A panic aborts the call, so there is
+/// no unwinding. Integer overflow panics in every crate, as in `cargo test`, so that a wrapped
+/// value is never committed.
 const PROFILE: [(&str, &str); 6] = [
     ("OVERFLOW_CHECKS", "true"),
     ("OPT_LEVEL", "3"),
@@ -225,7 +227,7 @@ fn clean(mut command: Command, dir: &Path) -> Command {
     command
 }
 
-/// Returns the output of a command, in one line; `None` if the command fails.
+/// Returns a command's output as a single line, or `None` if the command fails.
 fn text_of(command: &mut Command) -> Result<Option<String>, BuildError> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = command.stderr(Stdio::null()).output().context(RunSnafu { program })?;

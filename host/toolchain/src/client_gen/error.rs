@@ -20,10 +20,11 @@ pub enum ClientGenError {
     /// none was selected.
     #[snafu(display("{message}"))]
     Wit {
-        /// The problem and its location; `wit-parser` has no error kinds.
+        /// A description of the problem and its location. It is plain text because `wit-parser`
+        /// does not classify its errors.
         message: String,
     },
-    /// A world was specified for a component, which has only one.
+    /// A world was specified, but the input is a component, which always has exactly one world.
     #[snafu(display("--world applies only to WIT sources, but {} is a component", path.display()))]
     WorldOfComponent { path: PathBuf },
     /// The world exports an interface.

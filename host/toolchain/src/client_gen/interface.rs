@@ -22,7 +22,8 @@ impl Interface {
         if let Some(module) = named.or_else(|| uploaded::from_manifest(manifest, name).ok()) {
             return Ok(Interface(module));
         }
-        // Names can collide, and the model rejects very long tuples. Print such types inline.
+        // Fall back to printing types inline if their names collide or if the model rejects a very
+        // long tuple.
         let mut module = Module::new(name, String::new())?;
         for function in &manifest.functions {
             let params = function.params.iter();
@@ -89,7 +90,7 @@ impl Interface {
     }
 }
 
-/// Returns a definition's keyword, the noun for its members, and the members.
+/// Returns a definition's keyword, the word used for its members in messages, and the members.
 fn members(definition: &Definition) -> (&'static str, &'static str, &[Part]) {
     match definition {
         Definition::Record(parts) => ("record", "field", parts),

@@ -11,11 +11,11 @@ use crate::client_gen::error::{BadNameSnafu, ClientGenError, SameNameSnafu};
 use crate::client_gen::names::{self, camel, snake};
 
 pub(super) struct Module {
-    /// The source, for the header of the module.
+    /// A description of the input, shown in the header of the generated module.
     pub(super) origin: String,
     /// The component's doc comment.
     pub(super) docs: Option<String>,
-    /// The alias that calls use.
+    /// The alias that the generated client calls.
     pub(super) component: String,
     /// The name of the client struct.
     pub(super) client: String,
@@ -60,7 +60,7 @@ pub(super) struct Part {
     pub(super) wit: String,
     pub(super) rust: String,
     pub(super) docs: Option<String>,
-    /// Its type; `None` for flags and for cases without a payload.
+    /// The type of this part, or `None` for flags and for cases without a payload.
     pub(super) shape: Option<Shape>,
 }
 
@@ -258,8 +258,9 @@ impl Part {
     }
 }
 
-/// Returns why a tuple of this arity is unsupported, or an empty string. Standard traits such as
-/// `Debug` cover at most 12 elements.
+/// Returns the reason that a tuple of this length is unsupported, or an empty string if it is
+/// supported. Standard traits such as `Debug` are implemented only for tuples of at most 12
+/// elements.
 pub(super) fn tuple_problem(parts: usize) -> &'static str {
     match parts {
         0 => "it uses an empty tuple",

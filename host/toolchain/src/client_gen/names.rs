@@ -12,13 +12,13 @@ pub(super) const KEYWORDS: &[&str] = &[
     "unsafe", "unsized", "use", "virtual", "where", "while", "yield",
 ];
 
-/// Additional reserved parameter names: the local variable in every method.
+/// Additional reserved parameter names: the local variable that every generated method declares.
 pub(super) const PARAMS: &[&str] = &["call"];
 
 /// Additional reserved method names: the methods that every client has.
 pub(super) const METHODS: &[&str] = &["new", "named", "check"];
 
-/// Reserved type names: the types that a module uses unqualified.
+/// Reserved type names: the types that a generated module uses unqualified.
 const TYPES: &[&str] = &["Option", "Result", "Self", "String", "Vec"];
 
 /// Converts a WIT name to a field, parameter or method name, avoiding the names in `reserved`.
@@ -30,7 +30,7 @@ pub(super) fn snake(wit: &str, reserved: &[&str]) -> String {
     name
 }
 
-/// Returns the name of a type or case.
+/// Converts a WIT name to the Rust name of a type or enum variant.
 pub(super) fn camel(wit: &str) -> String {
     let capital = |word: &str| {
         let (first, rest) = word.split_at(1);

@@ -21,10 +21,10 @@ const KEYWORDS: &[&str] = &[
 /// Additional reserved names, which would shadow built-in types.
 const TYPES: &[&str] = &["bool", "bytes", "float", "int", "list", "set", "str", "tuple"];
 
-/// Additional reserved parameter names, used by every method.
+/// Additional reserved parameter names, which every generated method already uses.
 const PARAMS: &[&str] = &["cross_shard", "key", "query", "returned", "self"];
 
-/// Returns the text of a module.
+/// Returns the source code of the generated module.
 pub(super) fn module(module: &Module) -> String {
     let mut out = Writer { module, text: String::new() };
     let header = format!(
@@ -62,7 +62,8 @@ impl Writer<'_> {
     }
 
     fn docs(&mut self, indent: usize, docs: &str) {
-        // These would terminate the docstring or start an escape sequence.
+        // Escape backslashes and triple quotes, which would otherwise start an escape sequence or
+        // terminate the docstring.
         let docs = docs.trim().replace('\\', "\\\\").replace("\"\"\"", "\\\"\"\"");
         let end = if docs.contains('\n') { "\n" } else { "" };
         let docs = format!("\"\"\"{docs}{end}");
@@ -105,7 +106,8 @@ impl Writer<'_> {
         let typed: Vec<(String, String)> = fields.iter().map(typed).collect();
         let is_taken = |name: &str| KEYWORDS.contains(&name) || TYPES.contains(&name);
         if typed.iter().any(|(field, _)| is_taken(field)) {
-            // Class syntax does not allow keywords as fields, and its fields would shadow types.
+            // Use the functional `TypedDict` syntax. The class syntax does not allow keywords as
+            // field names, and its field names would shadow type names.
             self.line(0, &format!("{name} = aspen.TypedDict(\"{name}\", {{"));
             typed.iter().for_each(|(field, ty)| self.line(4, &format!("\"{field}\": {ty},")));
             self.line(0, "})");

@@ -63,7 +63,7 @@ const KEYWORDS: &[&str] = &[
     "yield",
 ];
 
-/// Returns the text of a module.
+/// Returns the source code of the generated module.
 pub(super) fn module(module: &Module) -> String {
     let Module { component, client, origin, docs, .. } = module;
     let mut out = Writer { module, text: String::new() };

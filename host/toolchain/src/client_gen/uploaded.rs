@@ -51,7 +51,7 @@ impl Reader {
         ty.map(|ty| self.shape(ty, place)).transpose()
     }
 
-    /// Converts a type that is built into Rust.
+    /// Converts a WIT type that has a built-in Rust equivalent.
     fn structural(&mut self, ty: &Type, place: &str) -> Result<Shape, ClientGenError> {
         Ok(match ty {
             Type::List(element) => Shape::List(Box::new(self.shape(element, place)?)),

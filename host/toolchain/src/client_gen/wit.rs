@@ -1,7 +1,7 @@
 //! Builds the model from WIT or a component; `wit-parser` reads both the same way.
 //!
-//! Guarantees the same types and errors as the upload check. Only types used by exported functions
-//! are included.
+//! Guarantees that it accepts the same types and reports the same errors as the validation
+//! performed on upload. Only types used by exported functions are included.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,7 +21,7 @@ use crate::client_gen::error::{
 };
 use crate::client_gen::model::{Definition, Module, Part, Shape, Size, tuple_problem};
 
-/// Reads a WIT file, or a directory with `deps`.
+/// Reads a WIT file, or a WIT directory together with its `deps` subdirectory.
 pub(super) fn from_wit(
     path: &Path,
     wanted: Option<&str>,
@@ -193,7 +193,7 @@ impl Reader<'_> {
         Ok(shape)
     }
 
-    /// Converts a type that is built into Rust.
+    /// Converts a WIT type that has a built-in Rust equivalent.
     fn structural(&mut self, kind: &TypeDefKind) -> Result<Shape, ClientGenError> {
         Ok(match kind {
             TypeDefKind::Type(ty) => self.shape(ty)?,

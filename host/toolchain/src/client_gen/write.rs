@@ -14,7 +14,7 @@ use crate::client_gen::model::{Definition, Function, Module, NamedType, Part, Sh
 /// The line width at which rustfmt wraps signatures.
 const COLUMNS: usize = 100;
 
-/// Returns the text of a module.
+/// Returns the source code of the generated module.
 pub(super) fn module(module: &Module) -> String {
     let mut out = Writer { module, text: String::new() };
     out.header();
@@ -164,7 +164,7 @@ impl Writer<'_> {
             // Use the WIT alias rather than the underlying type.
             Some(_) => (function.result.as_ref().map_or("()".into(), |s| self.owned(s)), None),
         };
-        // The default error type is uninhabited.
+        // If the function has no error type, use the default, which is uninhabited.
         err.map_or_else(|| format!("typed::Call<{ok}>"), |err| format!("typed::Call<{ok}, {err}>"))
     }
 

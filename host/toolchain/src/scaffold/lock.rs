@@ -49,7 +49,7 @@ pub(super) fn lock(name: &str, sdk: &str) -> String {
 struct Package<'a> {
     name: &'a str,
     version: &'a str,
-    /// The package's source lines; empty for a local package.
+    /// The lock file lines that describe the package's source. Empty for a local package.
     source: &'a str,
     /// Dependency names. A name includes its version if the lock file has several versions of that
     /// package.

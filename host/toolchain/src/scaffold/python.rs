@@ -2,7 +2,7 @@
 
 use super::template::{Template, WIT_WITH_IMPORTS};
 
-/// The package `aspen_guest`.
+/// The files of the `aspen_guest` package.
 const SDK: &[(&str, &str)] = &[
     ("__init__.py", include_str!("../../../../guest-sdk/python/aspen_guest/__init__.py")),
     ("_arguments.py", include_str!("../../../../guest-sdk/python/aspen_guest/_arguments.py")),
@@ -64,7 +64,7 @@ class CounterTest(unittest.TestCase):
         self.assertEqual(self.shard.get_u64("hits"), 2)
 "#;
 
-/// Returns the files of the function `name`.
+/// Returns the project files for a new function called `name`.
 pub(super) fn template(name: &str) -> Template {
     let own = [
         ("app.py".into(), CODE.into()),

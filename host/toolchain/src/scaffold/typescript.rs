@@ -2,7 +2,7 @@
 
 use super::template::{Template, WIT_WITH_IMPORTS};
 
-/// The directory `aspen-guest`.
+/// The files in the `aspen-guest` directory.
 const SDK: &[(&str, &str)] = &[
     ("build.mjs", include_str!("../../../../guest-sdk/typescript/aspen-guest/build.mjs")),
     ("call.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/call.ts")),
@@ -44,7 +44,7 @@ const PACKAGE: &str = r#"{
 }
 "#;
 
-/// The example's lock file, which has the same dependencies.
+/// The lock file of the JavaScript example, which has the same dependencies as this template.
 const LOCK: &str = include_str!("../../../../examples/bank-js/package-lock.json");
 
 const COMPILER: &str = r#"{
@@ -94,7 +94,7 @@ test('overflow changes nothing', async () => {
 });
 "#;
 
-/// Returns the files of the function `name`.
+/// Returns the project files for a new function called `name`.
 pub(super) fn template(name: &str) -> Template {
     let own = [
         ("app.ts".into(), CODE.into()),

@@ -1,7 +1,7 @@
 //! The JSON encoding of WIT values in the `aspen test` protocol.
 //!
-//! Guarantees lossless conversion: integers are encoded as decimal strings and floats as their
-//! bits. A value that does not fit its type is rejected, never truncated.
+//! Guarantees lossless conversion: integers are encoded as decimal strings and floats as their bit
+//! patterns. A value that does not fit its type is rejected, never truncated.
 
 use std::str::FromStr;
 
