@@ -112,7 +112,8 @@ impl Cluster {
         bound.serve(self.timing).await
     }
 
-    /// Waits until all running replicas have applied the same entries, and compares their digests.
+    /// Waits until all running replicas have applied the same log entries, and compares their
+    /// digests.
     pub async fn equal_digests(&self) -> Digest {
         let end = Instant::now() + PATIENCE;
         loop {
@@ -133,7 +134,7 @@ impl Cluster {
         }
     }
 
-    /// Stops everything.
+    /// Stops all nodes.
     pub async fn stop(mut self) {
         for server in self.servers.iter_mut() {
             if let Some(server) = server.take() {

@@ -47,7 +47,8 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// Returns the total bytes that `work` allocates on this thread, freed or not, and its result.
+/// Returns the total number of bytes that `work` allocates on this thread, including bytes that it
+/// frees, and the result of `work`.
 pub fn allocated<T>(work: impl FnOnce() -> T) -> (usize, T) {
     let before = ASKED_BYTES.get();
     let result = work();

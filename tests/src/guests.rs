@@ -1,6 +1,6 @@
 //! Builds the example components once per nextest run, or once per test process without nextest.
 //!
-//! Uses the same code as `aspen build`. Cargo's lock makes it safe to use from concurrent test
+//! Uses the same code as `aspen build`. Cargo's lock makes building safe in concurrent test
 //! processes. The target directory is `target/guests`.
 
 use std::collections::BTreeMap;

@@ -1,9 +1,9 @@
 //! Checks concurrent histories for strict serializability.
 //!
-//! Guarantees soundness: every [`Violation`] is real, however the unknown outcomes resolved. Out of
-//! scope: anomalies that are merely likely. [`check`] uses no clocks, randomness, threads or tasks;
-//! those belong to [`Recorder`] and [`Workload`], which produce histories. Start reading at
-//! [`History`].
+//! Guarantees soundness: every [`Violation`] is real, whether or not the transactions with unknown
+//! outcomes were applied. Out of scope: anomalies that are merely likely. [`check`] uses no clocks,
+//! randomness, threads or tasks; those belong to [`Recorder`] and [`Workload`], which produce
+//! histories. Start reading at [`History`].
 //!
 //! ```text
 //! history ─ index ─ evidence ─ timelines ─ versions, reads ─ edges ─ graph ─ cycles ─ report
@@ -27,9 +27,9 @@
 //!
 //! Assumes that keys are initially absent and are written only by the history's transactions. The
 //! checker may miss violations. A transaction with an unknown outcome counts only once one of its
-//! values is read or a version proves that it committed. A read of an absent key is ordered by
-//! time, the transaction's own write and the key's states, but not by the rest of the graph.
-//! Source: Kingsbury and Alvaro, "Elle: Inferring Isolation Anomalies from Experimental
+//! values is read or a version proves that it committed. To order a read of an absent key, the
+//! checker uses real time, the transaction's own write and the key's states, but not the rest of
+//! the graph. Source: Kingsbury and Alvaro, "Elle: Inferring Isolation Anomalies from Experimental
 //! Observations", VLDB 2020; Adya, "Weak Consistency", 1999.
 
 mod check;

@@ -224,7 +224,7 @@ impl Hostile {
         let component = if self.is_rare() { ComponentRef::Hash(self.component) } else { named };
         let key = Key::try_from(self.pick(&["{v}", "{v}", "{h}"])).expect("the key is short");
         let args = encode_vals(&args).expect("the arguments are short");
-        // The node must ignore this scope.
+        // The node must ignore this client-supplied key scope.
         let scope =
             CallScope { keys: Some(vec![aspen_core::key::Pattern::all()]), ..Default::default() };
         Call { key, component, function: function.into(), args, reads: self.reads(), scope }
@@ -396,8 +396,8 @@ pub fn check_response(request: &Request, response: &[u8]) {
         Response::Query(reply) => Some(reply.outcome),
         _ => None,
     };
-    // A repeated request id returns the outcome of an earlier request; only `touch` returns
-    // nothing.
+    // A repeated request ID returns the outcome of an earlier request, so check every outcome.
+    // `touch` is the only function that returns no value.
     let has_result = matches!(&outcome, Some(Outcome::Returned { values, .. })
         if *values != encode_vals(&[]).expect("empty arguments are valid"));
     assert!(!has_result, "scope: {request:?} returned {outcome:?}");

@@ -5,8 +5,8 @@
 //! which produces unknown outcomes for both applied and unapplied writes.
 //!
 //! Guarantees that [`Load::finish`] fails if an acknowledged increment was lost or applied twice,
-//! and that [`must_be_good`] fails if the history is not strictly serializable. Out of scope: fault
-//! injection.
+//! and that [`must_be_good`] fails if the history is not strictly serializable. Out of scope:
+//! injecting the faults.
 
 use std::path::Path;
 use std::time::Duration;
@@ -45,9 +45,9 @@ impl Temper {
 /// Totals for all clients.
 #[derive(Clone, Copy, Debug, Default)]
 struct Progress {
-    /// Completed steps, regardless of outcome.
+    /// Number of completed steps, regardless of outcome.
     steps: usize,
-    /// Acknowledged increments.
+    /// Number of acknowledged increments.
     acknowledged: usize,
 }
 
@@ -118,7 +118,7 @@ impl Load {
             (clients, acknowledged) = (clients + 1, acknowledged + count.acknowledged);
         }
         println!("{clients} clients, {acknowledged} increments acknowledged");
-        // A final scan resolves the unknown outcomes.
+        // A final scan reveals which writes with unknown outcomes were applied.
         Workload::new(client.clone(), self.recorder.clone(), clients, 1).scan().await;
         client.close().await;
         self.recorder.history()

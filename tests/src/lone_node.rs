@@ -1,7 +1,7 @@
 //! A standalone node, as opened by `aspen_node::open_sharded`, with a test-controlled clock.
 //!
 //! Time does not advance while the clock is behind the log entries' timestamps, so expected output
-//! can contain timestamps. Call `clock.set_frozen(false)` to change this. Guarantees that
+//! can contain timestamps. Call `clock.set_frozen(false)` to let time advance. Guarantees that
 //! [`Store::open`] returns only after the whole log is applied. Out of scope: creating the data
 //! directory.
 

@@ -1,23 +1,24 @@
 //! Partitions seeds and injected bugs among several test runs.
 //!
-//! Guarantees that [`SHARES`] consecutive commits cover each seed and bug exactly once, and that a
-//! commit always gets the same share, so the same command reruns a failed seed. Out of scope: the
-//! list of seeds and bugs (`tests/tests/simulation.rs`). `make test-all` runs all shares.
+//! Each run covers one subset, called a share. Guarantees that test runs on [`SHARES`] consecutive
+//! Git commits together cover each seed and bug exactly once, and that a Git commit always gets the
+//! same share, so the same command reruns a failed seed. Out of scope: the list of seeds and bugs
+//! (`tests/tests/simulation.rs`). `make test-all` runs all shares.
 
 use std::fmt;
 use std::ops::Range;
 use std::process::Command;
 use std::str::FromStr;
 
-/// The number of runs needed to cover everything. With twelve, each run spends a minute or two on
-/// seeds and runs each scenario once.
+/// The number of runs needed to cover all seeds and bugs. With twelve, each run spends a minute or
+/// two on seeds and runs each scenario once.
 pub const SHARES: u64 = 12;
 
 /// The environment variable that selects the share: `2/3` is the second of three, and `1/1` is
 /// everything.
 const VARIABLE: &str = "ASPEN_SHARE";
 
-/// One of several equal parts.
+/// One of several equal subsets of the seeds and injected bugs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
     /// The zero-based index of this part.
@@ -30,7 +31,7 @@ impl Share {
     /// The share that covers all seeds and bugs.
     pub const ALL: Share = Share { index: 0, of: 1 };
 
-    /// Returns the share selected by the environment or, by default, by the current commit.
+    /// Returns the share selected by the environment or, by default, by the current Git commit.
     ///
     /// # Panics
     /// If `ASPEN_SHARE` is set and is not of the form `k/n`.
@@ -41,7 +42,7 @@ impl Share {
         }
     }
 
-    /// Returns the share for a history of `commits` commits.
+    /// Returns the share for a Git history of `commits` commits.
     fn of_commit(commits: u64) -> Share {
         Share { index: commits % SHARES, of: SHARES }
     }
@@ -86,8 +87,8 @@ impl FromStr for Share {
     }
 }
 
-/// Returns the number of commits in the history, counting a merge as one. Returns `None` without
-/// git or in a shallow clone, where no reliable count exists.
+/// Returns the number of commits in the Git history, counting a merge as one. Returns `None`
+/// without git or in a shallow clone, where no reliable count exists.
 fn commits() -> Option<u64> {
     let git = |args: &[&str]| {
         let output =

@@ -24,15 +24,15 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(20);
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Summary {
     pub seed: u64,
-    /// Hash of its trace.
+    /// Hash of the run's trace.
     pub trace: String,
-    /// Messages sent.
+    /// Number of messages sent.
     pub messages: u64,
     /// Simulated duration in milliseconds.
     pub simulated_ms: u64,
     /// Wall-clock duration in milliseconds.
     pub real_ms: u64,
-    /// Faults by kind.
+    /// Number of injected faults of each kind.
     pub faults: BTreeMap<String, u64>,
 }
 
@@ -40,14 +40,14 @@ pub struct Summary {
 #[derive(Clone, Debug)]
 pub struct Failure {
     pub seed: u64,
-    /// Its error output, which names the violated guarantee.
+    /// The run's error output, which names the violated guarantee.
     pub what: String,
 }
 
 /// The results of a sweep.
 #[derive(Clone, Debug, Default)]
 pub struct SweepReport {
-    /// Runs that passed.
+    /// Number of runs that passed.
     pub passed: u64,
     /// Runs that failed, in the order of their seeds.
     pub failures: Vec<Failure>,
@@ -62,7 +62,7 @@ pub struct SweepReport {
 pub struct Sweep {
     /// The binary that runs one seed; the seed becomes its last argument.
     pub program: PathBuf,
-    /// Its arguments before the seed.
+    /// The arguments passed to the binary before the seed.
     pub args: Vec<String>,
     pub seeds: std::ops::Range<u64>,
     /// Number of concurrent processes.

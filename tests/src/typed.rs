@@ -14,7 +14,7 @@
 //! # Ok(()) }
 //! ```
 //!
-//! Passing a number instead of a name does not:
+//! Passing a number instead of a name does not compile:
 //!
 //! ```compile_fail,E0308
 //! # use aspen_tests::typed::bank::{Bank, Receipt};
@@ -24,7 +24,7 @@
 //! # Ok(()) }
 //! ```
 //!
-//! A missing argument does not:
+//! A call with a missing argument does not compile:
 //!
 //! ```compile_fail,E0061
 //! # use aspen_tests::typed::bank::{Bank, Receipt};
@@ -34,7 +34,7 @@
 //! # Ok(()) }
 //! ```
 //!
-//! A result of the wrong type does not:
+//! Assigning the result to the wrong type does not compile:
 //!
 //! ```compile_fail,E0308
 //! # use aspen_tests::typed::bank::{Bank, Receipt};
@@ -44,7 +44,7 @@
 //! # Ok(()) }
 //! ```
 //!
-//! Nor does a call without a key, because the key determines where it runs:
+//! A call without a key does not compile, because the key determines where the call runs:
 //!
 //! ```compile_fail,E0277
 //! # use aspen_tests::typed::bank::{Bank, Receipt};

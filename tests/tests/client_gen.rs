@@ -17,7 +17,7 @@ fn named(name: &str) -> Options {
     Options { name: Some(name.into()), ..Options::default() }
 }
 
-/// The code without comments or component-specific parts.
+/// Returns a module's code without comments or component-specific parts.
 fn code(module: &str) -> Vec<&str> {
     let lines = module.lines().map(str::trim_start);
     let lines = lines.filter(|line| !line.starts_with("//") && !line.is_empty());
@@ -162,7 +162,8 @@ fn client_gen_reports_errors() {
     world("export f: func() -> stream<u8>;", "it uses a future or a stream");
     world("export f: func(m: map<string, u32>);", "it uses a map: use list<tuple<K, V>>");
     world("export f: func(l: list<u8, 4>);", "it uses a fixed-length list");
-    // Each record contains the previous one twice, so 40 lines of WIT expand to 2^40 parts.
+    // Each record contains the previous one twice, so 40 lines of WIT expand to a type with 2^40
+    // parts.
     let twice = |level| format!("record r{} {{ a: r{level}, b: r{level} }}", level + 1);
     let doubled = |levels| (0..levels).map(twice).collect::<Vec<_>>().join(" ");
     let doubled =

@@ -159,15 +159,15 @@ fn functions_manifest_has_the_types_of_the_world() {
     );
 }
 
-/// The design assumes that a lean guest is small and uses little fuel.
+/// The design assumes that a minimal guest is small and uses little fuel.
 #[test]
 fn functions_guests_are_small() {
     let bytes = component("bank");
     assert!(bytes.len() < 64 << 10, "bank has {} bytes", bytes.len());
     let (outcomes, _) = bank(Level::Speed);
     let Outcome::Returned { fuel, .. } = outcomes[2] else { panic!("{:?}", outcomes[2]) };
-    // This limit reflects the fuel costs introduced in profile 3. With the earlier costs it was
-    // 10,000.
+    // This limit reflects the fuel costs introduced in profile 3. With the earlier costs the limit
+    // was 10,000.
     assert!(fuel.get() < 16_000, "a transfer costs {fuel} fuel");
 }
 

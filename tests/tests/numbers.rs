@@ -1,10 +1,10 @@
 //! Checks that every documented limit and price matches the code.
 //!
 //! The WIT file, SDK, documentation and CLI help repeat numbers from `limits.rs`, `prices.rs` and
-//! other files. Each phrase below has a `{}` placeholder per number, and the expected values. A
-//! file's phrases must occur in that file. Documentation phrases are checked wherever they occur,
-//! so pages can be rewritten; new wording for a limit needs a new phrase here. Out of scope:
-//! measured results, and CHANGELOG.md, which describes earlier versions.
+//! other files. Each phrase below has a `{}` placeholder per number, and the expected values.
+//! Phrases listed for a file must occur in that file. Documentation phrases are checked wherever
+//! they occur, so pages can be rewritten; new wording for a limit needs a new phrase here. Out of
+//! scope: measured results, and CHANGELOG.md, which describes earlier versions.
 
 #![cfg(not(madsim))]
 
@@ -18,7 +18,7 @@ use aspen_functions::{COMPILE_CPU_SECONDS, COMPILE_MEMORY_MIB};
 /// A phrase and its formatted numbers.
 type Phrase = (&'static str, Vec<String>);
 
-/// Minimum count of numbers found across all documents.
+/// Minimum number of numeric values that must be found across all documents.
 const FOUND_MIN: usize = 80;
 
 /// Formats a number as in the documentation: `20,000,000`.

@@ -30,7 +30,7 @@ fn difference(wanted: &str, got: &str) -> String {
     format!("line {}:\n  wanted: {}\n  got:    {}", at + 1, shown(&wanted), shown(&got))
 }
 
-/// Runs the scripts in an area. Fails if there are fewer than `least`.
+/// Runs the scripts in an area. Fails if there are fewer than `least` scripts.
 fn check(area: &str, least: usize) {
     let update = std::env::var_os("UPDATE_SCRIPTS").is_some();
     let files = files(area);

@@ -1,8 +1,8 @@
 //! Simulation tests: seed sweeps, regressions and injected bugs.
 //!
-//! Each run covers a subset of the seeds and bugs, which rotates with every commit, and prints the
-//! command to reproduce it (`aspen_tests::share`). Each seed runs in its own `aspen-sim` process.
-//! In a normal build this file is empty.
+//! Each run covers a subset of the seeds and bugs, which rotates with every Git commit, and prints
+//! the command to reproduce it (`aspen_tests::share`). Each seed runs in its own `aspen-sim`
+//! process. In a normal build this file is empty.
 //!
 //! Run with `cargo sim-test --test simulation -- --nocapture`, or use `make test-all` to cover
 //! every seed and bug. See `docs/internals/simulator.md` for how the simulation works and how to
@@ -31,8 +31,8 @@ const SCENARIO_SEEDS: Range<u64> = 1..13;
 /// Seeds for cross-shard transactions.
 const CROSS_SHARD_SEEDS: Range<u64> = 1..41;
 
-/// Seed budget for finding an injected bug. It far exceeds what the hardest one needs: a stale
-/// read, which requires a client to stay with a partitioned leader.
+/// The seeds to try when searching for an injected bug. There are far more than needed for the
+/// hardest bug, a stale read that requires a client to stay connected to a partitioned leader.
 const BUG_SEEDS: Range<u64> = 1..2_001;
 
 /// The arguments that best exercise the timestamp rules.
@@ -118,12 +118,12 @@ fn simulation_sweep_upholds_every_invariant() {
     Simulator::build().must_pass(&[], SEEDS);
 }
 
-/// Regression tests for bugs that seeds found. A seed's behavior changes with the simulator, so
-/// each bug is described by its faults, and twelve seeds try to reproduce it. The numbers are the
-/// original seeds.
+/// Regression tests for bugs that the simulator found. A seed's behavior changes whenever the
+/// simulator does, so each test specifies the faults that triggered the bug and runs twelve seeds.
+/// The comments below give the seeds that originally failed.
 ///
-/// Two leaders in one term are not a bug. openraft orders leaders by term and node, so the higher
-/// node may depose the lower one within a term (`invariants/terms.rs`).
+/// Two leaders in one term are not a bug. openraft orders leaders by term and node, so a node with
+/// a higher ID may depose one with a lower ID within a term (`invariants/terms.rs`).
 #[test]
 fn simulation_regression_scenarios_pass() {
     let scenarios: [(&str, &str); 12] = [
@@ -196,24 +196,27 @@ fn simulation_regression_scenarios_pass() {
 
 /// Seed 28: the client received a conflict, yet the transaction committed. The client had retried
 /// after a late response. The second attempt hit a conflict, which was returned immediately because
-/// nothing had been decided; the first attempt then found the conflict gone and committed. Such a
-/// response is now logged first. See `core/tests/two_phase_outcomes.rs`.
+/// nothing had been decided; the first attempt then found the conflict gone and committed. A
+/// conflict is now written to the log before it is returned. See
+/// `core/tests/two_phase_outcomes.rs`.
 ///
 /// Seed 171 (with a bug injected at the time): a cross-shard call could not find its component,
 /// because a new leader had not yet applied the upload. Reads go to the leaders and are validated
 /// at commit, but the alias was resolved locally. Now it is resolved after a linearizable read.
 ///
-/// Found by comparing full states: the result of a no-op cross-shard transaction is a separate
-/// entry. For a closed or unknown session, applying it panicked. For an acknowledged request, it
-/// left an outcome on only some replicas. Now such an entry has no effect.
+/// Another bug was found by comparing the replicas' full states. The result of a no-op cross-shard
+/// transaction is stored by a separate entry. For a closed or unknown session, applying that entry
+/// panicked. For an acknowledged request, it left an outcome on only some replicas. Now such an
+/// entry has no effect.
 #[test]
 fn simulation_cross_shard_transactions_keep_their_guarantees() {
     let args = ["--workload", "crossshard", "--workload", "branches", "--shards", "5"];
     Simulator::build().must_pass(&args, CROSS_SHARD_SEEDS);
 }
 
-/// The old leader could reach only one voter, which two others could also reach. It had no quorum,
-/// but its heartbeats kept that voter from electing a new leader. Now it stops sending them.
+/// The old leader could reach only one voter, which two other voters could also reach. The leader
+/// had no quorum, but its heartbeats kept that voter from electing a new leader. Now a leader
+/// without a quorum stops sending heartbeats.
 #[test]
 fn simulation_five_voters_serve_in_every_partition_with_a_majority() {
     Simulator::build().must_pass(&["--scenario", "shapes"], SCENARIO_SEEDS);
@@ -233,7 +236,8 @@ fn simulation_every_node_rejects_a_client_without_permissions() {
 }
 
 /// Seeds 1 and 7 of the second sweep: `backup check` reported a valid backup as corrupt. A
-/// cross-shard transaction had finished after a later commit, above the revision in the manifest.
+/// cross-shard transaction had finished after a later commit, at a higher revision than the one in
+/// the manifest.
 #[test]
 fn simulation_backups_restore_despite_moves_partitions_and_power_failures() {
     let args = "--workload restores --nodes 5 --shards 3 --fault move --fault partition --fault \
@@ -281,7 +285,7 @@ fn simulation_finds_every_injected_bug() {
 /// Returns the arguments needed to trigger a bug.
 fn conditions(bug: Bug) -> &'static str {
     match bug {
-        // The gate affects only cross-shard scans in which one shard responds much later than
+        // This bug affects only cross-shard scans in which one shard responds much later than
         // another.
         Bug::OpenGate => "--workload branches --shards 5",
         Bug::GuessedRevision | Bug::EarlyCallTime => STAMPS,
@@ -314,8 +318,8 @@ fn conditions(bug: Bug) -> &'static str {
         | Bug::ReorderedWatermark => POINTS_IN_TIME,
         // Requires a read of old history on a rebuilt replica.
         Bug::SnapshotGap => "--workload pointintime --shards 3 --fault replicalost",
-        // All replicas must lose their change log segments at once. Otherwise, they are repaired
-        // from an intact replica.
+        // All replicas must lose their change log segments at once. Otherwise, the segments are
+        // repaired from an intact replica.
         Bug::UnsyncedChanges => {
             "--workload watches --workload counters --nodes 3 --shards 1 --fault blackout"
         }

@@ -61,11 +61,11 @@ const TEXT: &str = r"Syntax:
   Sizes look like 512KiB, 1.5GiB or 10MB. The default unit is bytes.
   Put -- before an argument that starts with a dash, unless it is a number: `put key -- -text`.";
 
-/// Display order of the global options, which follow each command's own.
+/// Display order of the global options, which follow each command's own options.
 const GLOBAL: usize = 100;
 
-/// How long a finished command waits for connections to close. A responsive node closes within
-/// milliseconds; iroh would wait a second for an unreachable address.
+/// How long a finished command waits for connections to close. A responsive node closes its
+/// connection within milliseconds; iroh would wait a second for an unreachable address.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The log format.
@@ -255,7 +255,8 @@ pub fn command() -> clap::Command {
     command.help_template(help)
 }
 
-/// Parses a command line. If an unknown command exists in a group, the error suggests it.
+/// Parses a command line. If an unknown command matches a subcommand of another command, the error
+/// suggests that subcommand.
 pub fn parse(args: &[OsString]) -> Result<Cli, clap::Error> {
     let (mut command, mut args) = (command(), args.to_vec());
     // `aspen help COMMAND` means `aspen COMMAND --help`; without a command, it prints the full

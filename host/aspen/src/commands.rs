@@ -1,4 +1,4 @@
-//! The subcommands, one file per noun. Each file defines both arguments and handlers.
+//! The subcommands, with one file per topic. Each file defines both arguments and handlers.
 //!
 //! Most handlers send a request and print the response. Out of scope: dispatch (`cli.rs`).
 

@@ -11,7 +11,7 @@ use aspen_toolchain::scaffold::ScaffoldError;
 /// A command's failure.
 #[derive(Debug)]
 pub struct Failure {
-    /// Determines the exit code.
+    /// The kind of error, which determines the exit code.
     pub kind: ErrorKind,
     /// The message for the user; empty if the output already explains the failure.
     pub message: String,

@@ -1,6 +1,7 @@
 //! The `aspen` command line: argument parsing and output. Start reading at [`cli`].
 //!
-//! Out of scope: the work itself, which the client, server, backup and toolchain crates perform.
+//! Out of scope: the operations behind the commands, which are implemented in the client, server,
+//! backup and toolchain crates.
 //!
 //! Modules in dependency order; each may import only earlier ones:
 //! - `failure`: command failures and exit codes

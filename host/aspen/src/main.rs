@@ -13,8 +13,9 @@ use tracing_subscriber::EnvFilter;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Logs Aspen's errors and, if enabled, slow requests. Excludes requests rejected by a stopping
-/// replica, iroh sockets closing at exit, and membership changes that will be retried.
+/// The default log filter, which shows Aspen's errors and, if enabled, slow requests. It hides
+/// errors from requests rejected by a stopping replica, iroh sockets closing at exit, and
+/// membership changes that will be retried.
 const LOG_DEFAULT: &str = "error,aspen_node::slow=warn,openraft::raft::raft_inner=off,\
     iroh::socket=off,openraft::raft::api::management=off";
 

@@ -69,7 +69,7 @@ fn print_range(range: &KeyRange) -> String {
     format!("{}..{}", side(&range.start), range.end.as_ref().map_or(String::new(), |end| side(end)))
 }
 
-/// Returns an operation as a statement.
+/// Formats an operation as a statement.
 pub fn operation(operation: &Operation) -> String {
     match operation {
         Operation::Get(key) => format!("get {}", word(key.as_bytes())),
@@ -100,7 +100,7 @@ fn print_expiry(expiry: Expiry) -> String {
 
 /// Formats milliseconds as a single word, such as `1h30m`.
 pub fn print_ms(ms: u64) -> String {
-    // humantime would convert days to months of 30.44 days.
+    // Format days separately, because `humantime` would convert them to months of 30.44 days.
     let (days, ms) = (ms / 86_400_000, ms % 86_400_000);
     let time = humantime::format_duration(std::time::Duration::from_millis(ms));
     let time = time.to_string().replace(' ', "");
@@ -179,7 +179,7 @@ pub fn print_results<'a>(
     })
 }
 
-/// Returns an operation without its value and expiry.
+/// Formats an operation without its value and expiry.
 fn subject(done: &Operation) -> String {
     match done {
         Operation::Write(WriteOp::Set { key, .. }) => format!("set {}", word(key.as_bytes())),
@@ -188,7 +188,7 @@ fn subject(done: &Operation) -> String {
     }
 }
 
-/// Returns a key with its record.
+/// Formats a key with its record.
 pub fn print_record(key: &Key, record: &Record) -> String {
     let Record { value, version, create_revision, mod_revision, lease } = record;
     let lease = if *lease == LeaseId::NONE { String::new() } else { format!(" lease {lease}") };
@@ -210,7 +210,7 @@ pub fn print_conflict(conflict: &ConflictError) -> String {
     }
 }
 
-/// Returns a key as one word.
+/// Formats a key as one word.
 pub fn word_of(key: &Key) -> String {
     word(key.as_bytes())
 }

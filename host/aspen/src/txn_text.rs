@@ -46,7 +46,7 @@ pub struct TextError {
     pub problem: Problem,
 }
 
-/// Parses a transaction that returns the current values on conflict.
+/// Parses a transaction. On conflict, the resulting transaction returns the current values.
 pub fn parse(text: &str) -> Result<Transact, TextError> {
     let mut transact = Transact { return_values: true, ..Transact::default() };
     let mut part = Part::Expectations;

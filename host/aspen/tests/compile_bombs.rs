@@ -1,7 +1,8 @@
 //! Compile bombs are rejected while the node continues to serve requests.
 //!
-//! A component that exceeds the upload limits never reaches the compiler. One that passes but is
-//! still too expensive is stopped by the resource limits of the compiler process.
+//! A component that exceeds the upload limits never reaches the compiler. A component that is
+//! within those limits but is still too expensive to compile is stopped by the resource limits of
+//! the compiler process.
 
 #![allow(
     clippy::unwrap_used,
@@ -43,7 +44,8 @@ fn nested(depth: usize, inside: &str) -> String {
     format!("{}{inside}{}", "(loop ".repeat(depth), ")".repeat(depth))
 }
 
-/// A component within all limits: maximum-size functions with maximum locals and nested loops.
+/// Returns a component that is within all limits but expensive to compile. Its functions have the
+/// maximum size, the maximum number of locals, and nested loops.
 fn hard(functions: usize) -> Vec<u8> {
     let group = nested(240, "(local.set 1 (i32.add (local.get 2) (local.get 3)))");
     let body = format!("(func {} {})", locals(1000), group.repeat(84));
@@ -70,7 +72,7 @@ fn children(of: u32) -> Vec<u32> {
         .unwrap()
         .filter_map(|entry| entry.unwrap().file_name().to_str()?.parse::<u32>().ok());
     let is_child = |id: &u32| {
-        // The fourth field is the parent; the second may contain spaces.
+        // The fourth field is the parent's process ID. The second field may contain spaces.
         let stat = fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
         let parent =
             stat.rsplit_once(')').and_then(|(_, rest)| rest.split(' ').nth(2)?.parse().ok());
@@ -128,7 +130,7 @@ fn valid_component_passes_and_invalid_one_reports_the_cause() {
 
 #[test]
 fn abandoned_upload_leaves_no_process() {
-    // A unique limit identifies this test's process.
+    // Use a unique limit, by which this test can identify its own compiler process.
     let apart = apart().with_limits(37, COMPILE_MEMORY_MIB);
     let ours = || {
         let all = children(std::process::id()).into_iter();
@@ -161,8 +163,8 @@ impl Node {
         node
     }
 
-    /// Waits for the node's compiler process. Until it execs, it is a copy of the node, including
-    /// open files.
+    /// Waits for the node's compiler process. Until that process calls `exec`, it is a copy of the
+    /// node, including open files.
     fn compiling(&self) -> u32 {
         let until = Instant::now() + Duration::from_secs(20);
         let words = |id: u32| fs::read_to_string(format!("/proc/{id}/cmdline")).unwrap_or_default();
@@ -209,7 +211,7 @@ fn node_serves_while_it_compiles_a_bomb_and_stops_without_waiting_for_it() {
     let files = fs::read_dir(format!("/proc/{compiling}/fd")).unwrap();
     let files = files.map(|file| fs::read_link(file.unwrap().path()).unwrap());
     let files: Vec<_> = files.map(|file| file.display().to_string()).collect();
-    // Pipes may be inherited from the test itself.
+    // Ignore pipes, which may be inherited from the test itself.
     let of_node =
         |file: &&String| file.starts_with("socket") || file.starts_with(dir.to_str().unwrap());
     assert_eq!(files.iter().find(of_node), None, "it has {files:?}");
@@ -252,7 +254,7 @@ fn process_exits_when_its_node_is_killed() {
     let until = Instant::now() + Duration::from_secs(20);
     let is_running = || {
         let stat = fs::read_to_string(format!("/proc/{compiling}/stat")).unwrap_or_default();
-        // Its new parent may leave it as a zombie.
+        // The orphaned process may remain a zombie if its new parent does not reap it.
         stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with('Z'))
     };
     while is_running() {

@@ -56,7 +56,7 @@ fn process_example_scripts_produce_the_expected_output() {
 fn run(directory: &Path, cluster: &Path) {
     let mut command = Command::new("sh");
     command.arg(directory.join("run.sh")).env("ASPEN", ASPEN).env("ASPEN_CONNECT", cluster);
-    // This binary is built along with its own package's tests.
+    // The worker binary is built along with the tests of its own package.
     command.env("OUTBOX_WORKER", Path::new(ASPEN).with_file_name("outbox-worker"));
     let output = command.output().unwrap();
     let printed = [output.stdout, output.stderr].concat();
@@ -64,8 +64,9 @@ fn run(directory: &Path, cluster: &Path) {
     assert!(output.status.success(), "{}: {printed}", directory.display());
 }
 
-/// Requires `make language-toolchains`. A missing toolchain is skipped with a message, or fails the
-/// test if `CI` is set. Languages run sequentially because compilation is slow.
+/// Requires `make language-toolchains`. If a toolchain is missing, its language is skipped with a
+/// message, or the test fails if `CI` is set. Languages run sequentially because compilation is
+/// slow.
 #[test]
 fn process_functions_in_other_languages_match_rust() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples");

@@ -15,13 +15,13 @@ use crate::history::{History, Kind, Outcome, Violation};
 pub struct Report {
     /// The violations found, without duplicates.
     pub violations: Vec<Violation>,
-    /// Transactions that committed.
+    /// Number of transactions that committed.
     pub committed: usize,
-    /// Transactions that aborted.
+    /// Number of transactions that aborted.
     pub aborted: usize,
-    /// Transactions of unknown outcome that are proven to have been applied.
+    /// Number of transactions of unknown outcome that are proven to have been applied.
     pub proven: usize,
-    /// Other transactions of unknown outcome.
+    /// Number of transactions whose outcome remains unknown.
     pub unknown: usize,
 }
 

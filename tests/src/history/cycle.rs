@@ -10,10 +10,12 @@ use crate::history::{Kind, Violation};
 /// Maximum number of cycles reported per history. The first few are representative.
 const CYCLES_MAX: usize = 16;
 
-/// Longest cycle that is reported without real-time shortcuts: about one screenful.
+/// Maximum length of a cycle that is reported without being shortened by real-time edges. Such a
+/// report fills about one screen.
 const PLAIN_MAX: usize = 6;
 
-/// Longest cycle to shorten with real-time edges, which may take quadratic time.
+/// Maximum length of a cycle that is shortened with real-time edges. Shortening may take quadratic
+/// time.
 const SHORTENED_MAX: usize = 10_000;
 
 /// The edge sets to search, in order. A cycle is classified by the first set that contains it.

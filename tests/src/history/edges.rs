@@ -1,7 +1,8 @@
 //! Derives dependency edges from each transaction's reads and each key's states.
 //!
-//! Every edge is certain. If an intermediate state has no known writer, the edge points to the next
-//! known one, because the reader of a state precedes the writers of all later states.
+//! An edge is added only if the dependency is certain. If an intermediate state has no known
+//! writer, the edge points to the next known writer, because the reader of a state precedes the
+//! writers of all later states.
 
 use crate::history::History;
 use crate::history::evidence::sightings;
@@ -113,8 +114,8 @@ impl<'i, 'a> Edges<'i, 'a> {
         self.add_read(reader, timeline, (absence.first, absence.last), why);
     }
 
-    /// Adds a read with an uncertain position: after the first candidate and before the end of the
-    /// last.
+    /// Adds the edges for a read that may have observed any state from `at.0` to `at.1`. The read
+    /// follows the write of the first state and precedes the write that replaced the last.
     fn add_read(&mut self, reader: usize, timeline: &Timeline<'_>, at: (usize, usize), why: Why) {
         let writer = |state: usize| timeline.states[state].writer;
         if let Some(state) = timeline.written_before(at.0)

@@ -1,9 +1,9 @@
 //! Gathers evidence about individual writes: which transactions were applied, at which revisions,
 //! and which states each key had.
 //!
-//! A transaction with an unknown outcome was applied if one of its values was read. That record's
-//! revision then holds for all of its writes on the shard. Also finds violations that involve just
-//! one read and one write.
+//! A transaction with an unknown outcome was applied if one of its values was read. All of the
+//! transaction's writes on that shard then have the revision of the record that was read. This
+//! module also finds violations that involve just one read and one write.
 
 use std::collections::HashSet;
 
@@ -15,8 +15,8 @@ use crate::history::{Kind, Operation, Outcome, Record, Violation};
 pub struct Evidence<'a> {
     /// For each transaction, true if it was definitely applied.
     pub happened: Vec<bool>,
-    /// Per transaction: the shard, the revision, and the key that revealed it (`None` if the
-    /// response reported it).
+    /// Each transaction's known revisions, as tuples of the shard, the revision, and the key whose
+    /// record revealed the revision (`None` if the commit response reported it).
     places: Vec<Vec<(u16, u64, Option<u32>)>>,
     pub claims: Vec<Claim<'a>>,
     pub violations: Vec<Violation>,
@@ -28,7 +28,7 @@ pub struct Evidence<'a> {
 pub struct Claim<'a> {
     pub key: u32,
     pub revision: u64,
-    /// The transaction that wrote the state, if it is known and could have done so.
+    /// The transaction that wrote the state, if it is known and could have written that state.
     pub writer: Option<usize>,
     /// The transaction that read the state, and the record that it read.
     pub seen: Option<(usize, &'a Record)>,

@@ -10,7 +10,7 @@ use aspen_core::placement::ShardRouter;
 
 use crate::history::{History, Operation, Outcome, Record, Transaction};
 
-/// Ticks between consecutive serialization points.
+/// Number of ticks between consecutive serialization points.
 const TICKS: u64 = 100;
 
 /// The plan of one transaction.
@@ -23,7 +23,7 @@ pub struct Plan {
     pub happens: bool,
     /// True if a successful commit reports the written versions.
     pub is_reported: bool,
-    /// The ticks from invocation until the transaction takes effect, and from then until
+    /// The number of ticks from invocation until the transaction takes effect, and from then until
     /// completion.
     pub around: (u64, u64),
 }

@@ -7,14 +7,16 @@ use std::collections::VecDeque;
 
 use crate::history::edges::{Edge, Why};
 
-/// Maximum edges examined when searching a component for its shortest cycle: about 100 ms.
+/// Maximum number of edges examined when searching a strongly connected component for its shortest
+/// cycle. Examining this many takes about 100 ms.
 const SEARCH_EDGES_MAX: usize = 5_000_000;
 
-/// Nodes below `transactions` are transactions; the rest are time nodes.
+/// A dependency graph. Nodes numbered below `transactions` represent transactions; the rest
+/// represent points in time.
 pub struct Graph {
     nodes: usize,
     transactions: usize,
-    /// The offset of each node's first edge, followed by the total count.
+    /// The offset of each node's first edge, followed by the total number of edges.
     first_edge: Vec<u32>,
     edges: Vec<Edge>,
 }
@@ -77,7 +79,8 @@ impl Graph {
         node as usize >= self.transactions
     }
 
-    /// Returns the components with more than one node (iterative Tarjan's algorithm).
+    /// Returns the strongly connected components with more than one node (iterative Tarjan's
+    /// algorithm).
     pub fn components(&self, level: Level) -> Vec<Vec<u32>> {
         let mut marks = vec![Mark { index: UNSEEN, low: 0, is_on_stack: false }; self.nodes];
         let (mut found, mut stack, mut calls, mut count) = (vec![], vec![], vec![], 0);
@@ -125,7 +128,7 @@ impl Graph {
         found
     }
 
-    /// Returns the shortest cycle found in a component within the search budget.
+    /// Returns the shortest cycle found in a strongly connected component within the search budget.
     pub fn shortest_cycle(&self, component: &[u32], level: Level) -> Vec<Edge> {
         let none = Visit { search: UNSEEN, distance: 0, by: 0 };
         let mut visits = vec![none; self.nodes];
@@ -146,8 +149,9 @@ impl Graph {
         best
     }
 
-    /// Returns the last edge and length of the shortest cycle through a node, if shorter than
-    /// `limit`. Edges out of time nodes cost nothing, so any real-time path counts as one edge.
+    /// Returns the last edge and length of the shortest cycle through a node, if that cycle is
+    /// shorter than `limit`. Edges out of time nodes cost nothing, so any real-time path counts as
+    /// one edge.
     fn search(
         &self,
         start: u32,

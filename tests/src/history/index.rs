@@ -20,7 +20,7 @@ pub struct Index<'a> {
     numbers: HashMap<&'a str, u32>,
     writes: HashMap<(u32, &'a str), Write>,
     effects: Vec<Effect<'a>>,
-    /// The offset of each transaction's first effect, followed by the total count.
+    /// The offset of each transaction's first effect, followed by the total number of effects.
     first_effect: Vec<usize>,
 }
 

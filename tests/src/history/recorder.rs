@@ -1,9 +1,9 @@
 //! A log that concurrent clients write their transactions to, with a logical clock.
 //!
-//! Guarantees that a transaction's recorded interval contains its real one: it is invoked before
-//! anything is sent and completed after the outcome arrives. One tick per event captures real-time
-//! order within a process. If a task is dropped, its transaction is recorded with an unknown
-//! outcome and the attempted writes.
+//! Guarantees that a transaction's recorded interval contains its actual execution: the start is
+//! recorded before anything is sent, and the end after the outcome arrives. The clock advances by
+//! one tick per event, which captures real-time order within a process. If a task is dropped, its
+//! transaction is recorded with an unknown outcome and the attempted writes.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -36,7 +36,7 @@ pub struct Running {
 }
 
 impl Recorder {
-    /// An empty log, for a cluster of this many shards.
+    /// Creates an empty log for a cluster of this many shards.
     pub fn new(shards: u16) -> Self {
         let transactions = Mutex::new(vec![]);
         Self { log: Arc::new(Log { shards, clock: AtomicU64::new(1), transactions }) }

@@ -1,4 +1,4 @@
-//! A key's ordered states, and the transactions that may have written additional ones.
+//! A key's ordered states, and the transactions that may have written additional states.
 //!
 //! Position `i` is the interval from state `i` to state `i + 1`. At position 0 the key is absent.
 //! Each read observes one position. Conclusions drawn from positions remain valid even if some
@@ -18,13 +18,13 @@ pub struct Timeline<'a> {
     pub states: Vec<State<'a>>,
     /// Transactions that wrote the key, or may have, at an unknown position.
     pub maybe: Vec<usize>,
-    /// Positions at which the key was absent, or may have been for a while.
+    /// Positions at which the key was absent, or may have been absent temporarily.
     absences: Vec<usize>,
     /// The state that each writer produced.
     own: HashMap<usize, usize>,
-    /// Per state, the earliest completion time among its writer and later writers.
+    /// For each state, the earliest completion time among the writers of that state and later ones.
     first_end: Vec<u64>,
-    /// Per state, the latest start time among its writer and earlier writers.
+    /// For each state, the latest start time among the writers of that state and earlier ones.
     last_begin: Vec<u64>,
 }
 
@@ -98,7 +98,7 @@ impl<'a> Timeline<'a> {
         }
     }
 
-    /// The state that a record describes.
+    /// Returns the index of the state that a record describes.
     pub fn find(&self, record: &Record) -> Option<usize> {
         let revision = record.mod_revision;
         let at = self.states.partition_point(|state| state.revision < revision);
@@ -131,12 +131,12 @@ impl<'a> Timeline<'a> {
         at(self.absences[first.saturating_sub(1)])
     }
 
-    /// The last state up to this one whose writer is known.
+    /// Returns the last state at or before `state` whose writer is known.
     pub fn written_before(&self, state: usize) -> Option<usize> {
         (1..=state).rev().find(|at| self.states[*at].writer.is_some())
     }
 
-    /// The first state after this one whose writer is known.
+    /// Returns the first state after `state` whose writer is known.
     pub fn written_after(&self, state: usize) -> Option<usize> {
         (state + 1..self.states.len()).find(|at| self.states[*at].writer.is_some())
     }

@@ -22,20 +22,20 @@ pub struct History {
 pub struct Transaction {
     /// The client's number, shown in reports.
     pub process: u64,
-    /// Tick at which it began, before anything was sent.
+    /// The tick at which the transaction began, before any request was sent.
     pub invoked: u64,
     /// Tick at which the outcome arrived; meaningless if the outcome is unknown.
     pub completed: u64,
     /// The transaction's outcome.
     pub outcome: Outcome,
-    /// The operations, in order: a read that follows its own write of the key sees that write.
+    /// The operations, in order. A read sees the transaction's own earlier writes.
     pub operations: Vec<Operation>,
 }
 
 /// The outcome of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// All of its reads and writes took effect atomically.
+    /// All of the transaction's reads and writes took effect atomically.
     Committed {
         /// Each shard's revision after the transaction. Some shards may be omitted.
         revisions: BTreeMap<u16, u64>,
@@ -84,11 +84,11 @@ pub enum Operation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     pub value: String,
-    /// Writes since the key was created.
+    /// Number of writes since the key was created.
     pub version: u64,
-    /// The revision that created it.
+    /// The revision that created the key.
     pub create_revision: u64,
-    /// The revision that last wrote it.
+    /// The revision that last wrote the key.
     pub mod_revision: u64,
 }
 

@@ -27,10 +27,11 @@ struct Walk<'t, 'a> {
     created: Option<u64>,
     /// Writes that are unaccounted for so far.
     missing: Missing,
-    /// Writes that could account for them.
+    /// Writes that could account for the missing writes.
     possible: Missing,
     found: Vec<Violation>,
-    /// Inferred writes, as pairs of the following state and the writer.
+    /// Inferred writes. Each pair holds the state that follows the write, and the writing
+    /// transaction.
     inferred: Vec<(usize, usize)>,
 }
 
@@ -142,7 +143,7 @@ impl Walk<'_, '_> {
             let what = format!("v{before} before it, but created at r{created}");
             return self.report(at, Kind::NonMonotonicVersions, what);
         }
-        // A record that predates its writer was created by an earlier writer.
+        // If the create revision precedes this write, an earlier writer created the key.
         let kept = created.filter(|created| !fresh && *created <= past);
         if let Some(created) = kept
             && (self.version == 0

@@ -19,8 +19,8 @@ impl fmt::Display for Violation {
     }
 }
 
-/// The kinds of violation. Those detectable from individual reads and versions come first, followed
-/// by those detectable only as cycles.
+/// The kinds of violation. Kinds that can be detected from individual reads and versions come
+/// first, followed by kinds that appear only as dependency cycles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     /// A value written by an aborted transaction was read (Adya's G1a).
@@ -37,7 +37,7 @@ pub enum Kind {
     DuplicateWrite,
     /// A transaction's writes to one shard have different revisions.
     TornTransaction,
-    /// Two transactions wrote a key at one revision.
+    /// Two transactions wrote the same key at the same revision.
     TwoWriters,
     /// Two observations of the same state of a key disagree.
     RecordsDisagree,

@@ -222,7 +222,7 @@ impl Workload {
                         *version = Some(reported.get());
                     }
                 }
-                // With several shards, this is the revision of just one of them.
+                // With several shards, this is the revision of just one shard.
                 let revision = (0, committed.revision.get());
                 let revisions = Some(revision).filter(|_| !self.is_cross_shard());
                 let revisions: BTreeMap<u16, u64> = revisions.into_iter().collect();

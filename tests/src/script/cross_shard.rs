@@ -1,8 +1,8 @@
 //! Steps through cross-shard transactions, with delivered, duplicated and lost messages and driver
 //! crashes.
 //!
-//! An attempt such as `t1` is one try at a transaction. Its coordinator is the lowest shard that it
-//! touches.
+//! Each attempt to commit a transaction has a name, such as `t1`. Its coordinator is the
+//! lowest-numbered shard that it touches.
 
 use std::collections::BTreeMap;
 
@@ -83,7 +83,8 @@ impl Attempts {
     }
 
     /// `deliver tN [MESSAGE]`, `repeat tN MESSAGE`, `lose tN MESSAGE`, `run tN`, `crash tN`,
-    /// `conclude tN`. A message is named as it was sent, such as `prepare s1`.
+    /// `conclude tN`. A message is identified by the name printed when it was sent, such as
+    /// `prepare s1`.
     pub fn proceed(&mut self, world: &mut World, word: &str, rest: &str) -> Vec<String> {
         let (name, message) = first_word(rest);
         let attempt = self.by_name.get_mut(name).unwrap_or_else(|| panic!("no attempt {name}"));

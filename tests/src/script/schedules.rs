@@ -1,4 +1,5 @@
-//! Schedules on shard 0, which call `native` automatically based on entry time.
+//! Script commands for schedules on shard 0. A schedule's call runs when entry time reaches its due
+//! time.
 
 use aspen::txn_print::print_ms;
 use aspen::txn_text::parse_ms;

@@ -12,7 +12,7 @@ use crate::script::world::World;
 
 const SEND: &str = "send SESSION NUMBER [ack NUMBER], behind statements";
 
-/// Above this many outcomes, only the first and last are shown.
+/// Maximum number of outcomes listed. If there are more, only the first and last are shown.
 const NUMBERS_SHOWN_MAX: usize = 6;
 
 /// Sets the caller of subsequent entries: `local`, or a name identified by its first letter.

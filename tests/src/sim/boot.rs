@@ -80,13 +80,13 @@ impl Boot {
             return Err("its directory is a copy".into());
         }
         transport.serve(Arc::new(NodeHandler(node.clone())));
-        // A copy of another machine's node is not part of the monitored cluster.
+        // A node started from a copy of another machine's directory is not monitored.
         if address.id == node_address(self.number).id {
             self.running.started(self.number, node.clone(), log);
         }
         self.trace.event(format_args!("  n{} runs as {id}", self.number));
         if self.initial_members[0].0 == id {
-            // A disk or power failure may interrupt this; it is retried on the next boot.
+            // A disk or power failure may interrupt initialization; it is retried on the next boot.
             if let Err(error) = node.initialize(&self.initial_members).await {
                 self.trace.event(format_args!("  n{}: {error}", self.number));
             }
@@ -97,7 +97,8 @@ impl Boot {
         Ok(())
     }
 
-    /// Returns a second socket on the same machine as `own`, with an unknown key.
+    /// Returns a second socket on the same machine as `own`, with a key that the cluster does not
+    /// know.
     async fn outsider(&self, own: &PeerAddr) -> Arc<SimTransport> {
         let addr = SocketAddr::new(socket_of(own).ip(), 1).into();
         let address = PeerAddr { id: PeerId::from_bytes([0x80; 32]), addr };

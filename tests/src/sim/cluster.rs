@@ -207,7 +207,7 @@ impl SimCluster {
         running.nodes.iter().find(leads).map(|(number, _)| *number)
     }
 
-    /// Returns true once every shard has committed. Until then, some nodes may have no log.
+    /// Returns true once every shard has committed an entry. Until then, a node may have no log.
     pub fn is_founded(&self) -> bool {
         let all = self.running.status();
         let has_committed = |shard: u16| {
@@ -238,7 +238,7 @@ impl SimCluster {
         is_ended
     }
 
-    /// Cuts a machine's power after `operations` more log disk operations, and waits until then.
+    /// Cuts a machine's power after `operations` more log disk operations, and waits for the cut.
     pub async fn fail_power(&self, number: u8, operations: u32) {
         let Machine { handle, states, disk, .. } = &self.machines[&number];
         disk.fail_power(handle.id(), operations, PARTITION_WAIT).await;
@@ -301,7 +301,7 @@ impl SimCluster {
         self.network.slow_down(ip(from), ip(to), delay);
     }
 
-    /// Sets how far a machine's clock is ahead of true time, and its gain per [`DRIFT_STEP`].
+    /// Sets how far a machine's clock is ahead of true time, and its drift per [`DRIFT_STEP`].
     pub fn set_clock(&self, number: u8, ahead_ms: i64, gains_ms: i64) {
         let Machine { clock, drift, .. } = &self.machines[&number];
         clock.set_ahead(ahead_ms);
@@ -348,7 +348,7 @@ impl SimCluster {
         status.map(|(_, status)| status).collect()
     }
 
-    /// Returns the last entry seen to match the other replicas, and the first seen to differ.
+    /// Returns the divergent replica's last entry seen to match, and the first one seen to differ.
     pub fn parted(
         &self,
         shard: ShardId,

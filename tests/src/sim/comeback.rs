@@ -10,9 +10,9 @@
 //! ```
 //!
 //! The lagging member believes that it forms a quorum with the empty replica, yet neither has the
-//! recent writes. The empty replica must not grant its vote, because its node once acknowledged
-//! those entries. Guarantees that both moves are complete and the replica is open when the vote is
-//! requested.
+//! recent writes. The empty replica must not grant its vote, because its node once acknowledged the
+//! missing entries. Guarantees that both moves are complete and the replica is open when the vote
+//! is requested.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ const STEP_WAIT: Duration = Duration::from_secs(30);
 /// How long the lagging member campaigns, both before and during the leader's pause.
 const VOTE_WAIT: Duration = Duration::from_secs(4);
 
-/// The machine number for each role.
+/// The machine number for each role in the scenario.
 struct Cast {
     shard: ShardId,
     leader: u8,

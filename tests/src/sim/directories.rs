@@ -22,7 +22,7 @@ use super::invariants::liveness;
 use super::join::{join, remove, until_settled};
 use super::trace::Trace;
 
-/// How long a node runs from a bad directory: enough for several elections.
+/// How long a node runs from an invalid directory. This is long enough for several elections.
 const RUN_FOR: Duration = Duration::from_secs(5);
 
 /// Runs the scenario once.

@@ -59,7 +59,8 @@ struct Image {
     durable_names: BTreeMap<String, usize>,
     /// Atomic directory changes, each of which removes one name and may add another.
     unsynced_names: Vec<(String, Option<(String, usize)>)>,
-    /// The number of power failures. A node started before the latest one loses access to the disk.
+    /// The number of power failures. A node started before the latest failure loses access to the
+    /// disk.
     failures: u64,
     cut: Option<Cut>,
     trouble: Option<Trouble>,
@@ -93,7 +94,7 @@ enum Change {
 struct Cut {
     operations_left: u32,
     machine: NodeId,
-    /// True while the countdown is waiting for a change to the directory.
+    /// True if the countdown to the power failure starts only at the next directory change.
     is_deferred: bool,
 }
 
@@ -234,7 +235,8 @@ impl Image {
         }
     }
 
-    /// Consumes one operation from the budget. Returns the machine if its power now fails.
+    /// Counts one operation toward a pending power failure. Returns the machine if its power fails
+    /// now.
     fn take_operation(&mut self) -> Option<NodeId> {
         let cut = self.cut.as_mut().filter(|cut| !cut.is_deferred)?;
         if cut.operations_left > 0 {

@@ -1,7 +1,7 @@
 //! One replica diverges because its clock leaks into function results.
 //!
 //! The divergence must be traced to the exact entry. The replica must take itself out of service
-//! while the others continue, and rejoin with their state once repaired.
+//! while the others continue, and rejoin with a copy of their state once repaired.
 
 use std::time::Duration;
 
@@ -14,14 +14,14 @@ use super::cluster::SimCluster;
 use super::invariants::liveness;
 use super::trace::Trace;
 
-/// Long enough for several comparison rounds.
+/// Timeout for detecting the divergence, long enough for several rounds of digest comparison.
 const FOUND_WAIT: Duration = Duration::from_secs(20);
 
 /// Time allowed for all replicas to apply the last call and for the harness to observe it.
 const APPLIED_WAIT: Duration = Duration::from_secs(3);
 
-/// Time allowed after the last call to detect every divergent shard: ten comparisons. One in five
-/// comparisons loses a response and then takes three seconds.
+/// Time allowed after the last call to detect every divergent shard, enough for ten digest
+/// comparisons. One in five comparisons loses a response and then takes three seconds.
 const ALL_FOUND_WAIT: Duration = Duration::from_secs(30);
 
 /// Makes the clock of machine `number` leak into function results, and checks the effect. Calls
@@ -66,9 +66,10 @@ pub async fn diverge(
     cluster.restart(number);
 }
 
-/// Checks that the reported entry follows the last one seen to match. (An earlier mismatch is
-/// possible if a snapshot then repaired the replica.) A replica that has differed since startup has
-/// no known matching entry and reports "at or before".
+/// Checks that the entry at which the divergence is reported comes after the last entry whose
+/// digests were seen to match. (An earlier mismatch is possible if a snapshot then repaired the
+/// replica.) A replica that has differed since startup has no known matching entry and reports "at
+/// or before".
 fn check_named(reason: &str, equal: LogIndex) {
     let exact = reason.strip_prefix("diverged at entry ");
     let named = exact.or_else(|| reason.strip_prefix("diverged at or before entry "));

@@ -2,8 +2,8 @@
 //!
 //! Guarantees that every fault is healed by the end of the run. Machines halted by disk corruption
 //! rejoin with a new disk, so only a minority may lose their disks. A majority may temporarily be
-//! powered off, partitioned or out of space. Nothing commits then, but all responses must still be
-//! correct.
+//! powered off, partitioned or out of space. Nothing commits during that time, but all responses
+//! must still be correct.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -43,8 +43,8 @@ pub struct Attack<'a> {
     count: u64,
     /// Machines that may have a corrupt log or a lost replica. They are always a minority.
     corrupt: Vec<u8>,
-    /// True once every shard has committed. Until then, the bootstrap node may be the only one with
-    /// a log.
+    /// True once every shard has committed an entry. Until then, the bootstrap node may be the only
+    /// one with a log.
     is_founded: bool,
 }
 
@@ -273,8 +273,9 @@ impl<'a> Attack<'a> {
         self.later(Heal::Links(links));
     }
 
-    /// Returns true if enough other machines are intact. A machine counts as corrupt until it
-    /// rejoins, because a lost replica may still be waiting for a snapshot.
+    /// Returns true if enough other machines are intact for this one to be corrupted safely. A
+    /// machine counts as corrupt until it rejoins, because a lost replica may still be waiting for
+    /// a snapshot.
     fn may_corrupt(&mut self, number: u8) -> bool {
         self.is_founded |= self.cluster.is_founded();
         if !self.is_founded {
@@ -292,7 +293,7 @@ impl<'a> Attack<'a> {
         true
     }
 
-    /// Corrupts a log if enough others are intact. A node that cannot read its log has lost its
+    /// Corrupts a log if enough other logs are intact. A node that cannot read its log has lost its
     /// vote.
     async fn rot(&mut self, number: u8) {
         if !self.may_corrupt(number) {
@@ -309,7 +310,8 @@ impl<'a> Attack<'a> {
     /// Adds the spare machine. If it is already a member, it leaves and rejoins.
     async fn change_members(&mut self, client: &Client) {
         let waiting = self.cluster.initial_members + 1;
-        // A membership change needs a quorum throughout, and would otherwise block later changes.
+        // Heal all faults first. A membership change needs a quorum throughout, and a stalled
+        // change would block later ones.
         self.heal_all(client).await;
         self.begin(FaultKind::Members, format_args!("n{waiting}"));
         if self.cluster.up().contains(&waiting) {
@@ -331,7 +333,7 @@ impl<'a> Attack<'a> {
         let evens_out = rand::random_bool(0.3);
         let what = if evens_out { "all".to_string() } else { format!("{shard} to {to}") };
         self.begin(FaultKind::Move, what);
-        // The request may be rejected or fail. Only the rest of the run is checked.
+        // The request may be rejected or fail. Its result is not checked.
         let asked = async {
             match evens_out {
                 true => client.admin().rebalance().await,

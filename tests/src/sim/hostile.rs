@@ -35,7 +35,7 @@ const VICTIM: u8 = CLIENTS - 1;
 
 const ATTACK: Duration = Duration::from_secs(5);
 
-/// Maximum requests per attack, which bounds a seed's run time.
+/// Maximum number of requests per attack, which bounds a seed's run time.
 const REQUESTS_MAX: usize = 800;
 
 /// Timeout for a scan. It is shorter than a read view's idle timeout.
@@ -173,7 +173,7 @@ async fn remove_and_release(admin: &Client, hostile: &Client) {
     let before = runs().await;
     sleep(Duration::from_millis(2_500)).await;
     assert_eq!(runs().await, before, "revocation: a schedule runs without its author");
-    // The run's leak check detects anything that remains.
+    // The run's leak check detects any resources that are not released.
     retry_until_ok(|| admin.admin().release(owner, true)).await;
 }
 
@@ -207,7 +207,8 @@ impl Attacker {
 
 impl Victim {
     async fn settle(client: Client) -> Victim {
-        // An unanswered attempt may leave a lease behind, which must expire before the run ends.
+        // A grant whose response is lost may leave a lease behind, which must expire before the run
+        // ends.
         let grant = || retry_until_ok(|| client.leases().grant("{v}", Duration::from_secs(45)));
         let leases = [grant().await, grant().await];
         retry_until_ok(|| client.put("{v}plain", SECRET)).await;

@@ -35,7 +35,7 @@ impl Network {
         self.lock().slow.insert((from, to), delay);
     }
 
-    /// Makes every link fast again.
+    /// Removes the added latency from every link.
     pub fn speed_up(&self) {
         self.lock().slow.clear();
     }

@@ -36,7 +36,7 @@ pub struct Plan {
     pub workloads: Vec<Workload>,
     /// The faults that may happen.
     pub faults: Vec<FaultKind>,
-    /// Longest pause between two faults.
+    /// Maximum pause between two faults.
     pub calm: Duration,
     /// How long faults are injected.
     pub work: Duration,
@@ -121,7 +121,7 @@ impl Plan {
         if choices.below(6) == 0 {
             plan.workloads.push(Workload::Quotas);
         }
-        // Skip this with large values, which are slow to copy repeatedly.
+        // Skip this workload in runs with large values, which are slow to copy repeatedly.
         if choices.below(10) == 0 && !plan.has_large_values() {
             plan.workloads.push(Workload::Restores);
         }
@@ -160,7 +160,7 @@ impl Plan {
             }
             Scenario::Removal => self.work = Duration::from_secs(60),
             // Disable message loss: a node started from a copied directory probes for the original
-            // only once, and unlike QUIC, the simulated network does not retransmit.
+            // node only once, and unlike QUIC, the simulated network does not retransmit.
             Scenario::Directories => (self.loss, self.work) = (0.0, Duration::from_secs(40)),
             Scenario::Replace | Scenario::Rollback => {
                 (self.nodes, self.shards) = (3, self.shards.min(3));
@@ -194,8 +194,8 @@ impl Plan {
         self.wrong_clock.is_none() && self.skew_ms <= 50 && !jumps
     }
 
-    /// Returns the nodes' timeouts and size limits. With large values, entry limits match
-    /// production, so only the byte limit truncates the log.
+    /// Returns the nodes' timeouts and size limits. In runs with large values, the limits on entry
+    /// counts have their production values, so only the byte limit truncates the log.
     pub fn node_timing(&self) -> Timing {
         let Timing { snapshot_interval, log_keep, .. } = Timing::default();
         match self.has_large_values() {
@@ -204,8 +204,9 @@ impl Plan {
         }
     }
 
-    /// Returns the log disk's capacity. With large values it holds a few seconds of writes, unless
-    /// all changes are retained and the log may grow with the state.
+    /// Returns the log disk's capacity. In runs with large values, the disk holds only a few
+    /// seconds of writes. The exception is a run that retains all changes, where the log may grow
+    /// with the state.
     pub fn disk_bytes(&self) -> usize {
         let is_bounded = self.has_large_values() && !self.keeps_changes();
         if is_bounded { LOG_DISK_BYTES } else { usize::MAX }

@@ -47,7 +47,8 @@ pub async fn lose_quorum(cluster: &SimCluster, trace: &Trace) {
     sleep(Duration::from_secs(2)).await;
     let mut order: Vec<u8> = (1..=cluster.initial_members).collect();
     order.sort_by_cached_key(|_| rand::random::<u32>());
-    // Stop the nodes either simultaneously or so slowly that some disks end up seconds behind.
+    // Stop the nodes either simultaneously or so slowly that some disks end up seconds behind the
+    // others.
     let between_ms = [1, 50, 2_000][rand::random_range(0..3)];
     for number in &order {
         cluster.crash(*number).await;

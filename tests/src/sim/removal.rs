@@ -27,16 +27,16 @@ const GUEST: u8 = CLIENTS - 1;
 
 const KEY: &str = "guarded/key";
 
-/// The guest's staleness bound, large enough for a partitioned node to serve its reads.
+/// The `guest` client's staleness bound, large enough for a partitioned node to serve its reads.
 const AGE_MAX: Duration = Duration::from_secs(60);
 
-/// Timeout for serving an authorized guest.
+/// Timeout for serving the `guest` client while it is authorized.
 const SERVED_WAIT: Duration = Duration::from_secs(20);
 
-/// The guest's state during the scenario.
+/// The `guest` client's state during the scenario.
 #[derive(Default)]
 struct Guest {
-    /// The time by which the guest's permissions were definitely revoked.
+    /// The time by which the client's permissions were definitely revoked.
     removed: Option<Instant>,
     served: u64,
     is_over: bool,

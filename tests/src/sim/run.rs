@@ -42,7 +42,8 @@ pub async fn run(
     trace.event(format_args!("{plan:?}"));
     let cluster =
         SimCluster::start(&plan, &directory.join("states"), &directory.join("synced"), &trace);
-    // A placement map change waits 2 s for a partitioned node.
+    // Some scenarios need a longer timeout: a placement map change waits 2 s for a partitioned
+    // node.
     let attempt = if matches!(
         plan.scenario,
         Some(Scenario::Comeback | Scenario::Directories | Scenario::Replace)
@@ -95,8 +96,9 @@ pub async fn run(
     cluster.stop().await;
 }
 
-/// Maximum message loss after faults are healed; a higher rate is itself a fault. At 0.3, half of
-/// all attempts fail and cost a second or two each, so 1% of requests exceed [`PATIENCE`].
+/// Maximum message loss rate after faults are healed; a higher rate is itself a fault. At a rate of
+/// 0.3, half of all attempts fail and cost a second or two each, so 1% of requests exceed
+/// [`PATIENCE`].
 const LOSS_HEALED_MAX: f64 = 0.05;
 
 /// Returns a client with a long timeout, for the harness's own requests.

@@ -4,7 +4,7 @@
 //! run the production code with an explicit cost model ([`COSTS`]): serial apply on each replica's
 //! core, one log writer and disk per node, and network latency. This exposes bottlenecks that
 //! shards share: the log writer, connections and client routing. Consensus, encoding and networking
-//! use no CPU time here; `aspen-bench shards` measures them. The results do not predict the
+//! use no CPU time here; `aspen-bench shards` measures those costs. The results do not predict the
 //! throughput of any real machine.
 
 use std::sync::Arc;
@@ -50,7 +50,7 @@ fn timing() -> Timing {
     Timing { heartbeat: heartbeat * 100, election: election * 100, ..Timing::default() }
 }
 
-/// Requests in flight per shard, enough to keep the shard's core saturated.
+/// Number of requests in flight per shard, enough to keep the shard's core saturated.
 pub const CLIENTS: usize = 512;
 
 /// The durations of leader balancing, client warmup and measurement.

@@ -22,9 +22,9 @@ const STACK_BYTES: usize = aspen_functions::STACK_BYTES + (48 << 20);
 pub struct Report {
     /// The trace's text.
     pub trace: String,
-    /// Messages sent.
+    /// Number of messages sent.
     pub messages: u64,
-    /// Faults, by kind.
+    /// Number of injected faults of each kind.
     pub faults: BTreeMap<FaultKind, u64>,
     /// Elapsed simulated time.
     pub simulated: Duration,
@@ -42,7 +42,7 @@ where
 {
     let started = Instant::now();
     let simulation = move || {
-        // This must run first, because it determines the thread's hash seeds.
+        // The runtime must be created first, because it determines the thread's hash seeds.
         let runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
         let trace = Trace::new(is_shown);
         let simulated = runtime.block_on(async {

@@ -7,9 +7,9 @@
 //! ```
 //!
 //! Runs each topology once, with machines assigned at random. Of the 34 topologies of five
-//! machines, 20 contain a triangle, which is such a quorum. Clients can reach all machines. Out of
-//! scope: one-way links (`faults.rs`) and topologies without a triangle, where Raft does not
-//! guarantee progress.
+//! machines, 20 contain a triangle: three fully connected machines, which form a quorum. Clients
+//! can reach all machines. Out of scope: one-way links (`faults.rs`) and topologies without a
+//! triangle, where Raft does not guarantee progress.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -43,7 +43,7 @@ pub async fn partition_in_every_shape(cluster: &SimCluster, client: &Client, tra
         liveness::check(client, cluster.shards).await;
         let led = timeout(ELECTION_WAIT, system_leads(cluster)).await;
         assert!(led.is_ok(), "liveness: the system group has no leader with {cut:?} cut");
-        // The leader must be stable, not transient.
+        // Wait before checking, to verify that the leader is stable.
         sleep(Duration::from_millis(rand::random_range(0..3_000))).await;
         liveness::check(client, cluster.shards).await;
         set(cluster, &cut, false);

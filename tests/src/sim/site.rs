@@ -101,8 +101,8 @@ impl<'a> Site<'a> {
         let is_steady = is_calm && *loss <= 0.01 && scenario.is_none();
         let drift =
             self.plan.work.as_millis() as i64 / DRIFT_STEP.as_millis() as i64 * DRIFT_MS_MAX;
-        // Allow for a healthy clock's error, the tolerance for entries, and half a clock probe's
-        // round trip.
+        // Allow for a healthy clock's error, the tolerance for entry timestamps, and half of the
+        // round-trip time of a clock probe.
         let ahead_ms_max = self.plan.clock_off_ms(0) + drift + 1_000 + 500;
         let options = Options::default().timeout(limit).attempt_timeout(attempt);
         self.cluster.run_client(number, options, move |client| async move {

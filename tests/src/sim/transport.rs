@@ -1,10 +1,10 @@
 //! The network of the simulation: [`Transport`] over madsim's messages.
 //!
 //! Upholds the trait's authentication and deadline guarantees. Unlike the real transport, it may
-//! deliver a request twice, which must be harmless. A lost request or response is detected only by
-//! its deadline, so such errors are always ambiguous. Bodies are sent unchanged. Admission is
-//! checked per request, which is stricter than per connection. Out of scope: connections and
-//! connection resets.
+//! deliver a request twice, which must be harmless. A lost request or response is detected only
+//! when the deadline passes, so the sender cannot know whether the request arrived. Bodies are sent
+//! unchanged. Admission is checked per request, which is stricter than per connection. Out of
+//! scope: connections and connection resets.
 
 use std::io;
 use std::net::SocketAddr;
@@ -194,7 +194,7 @@ impl Transport for SimTransport {
     }
 }
 
-/// Returns true if `request` holds writes and `reply` rejects any for a temporary reason.
+/// Returns true if `request` holds writes and `reply` rejects any of them for a temporary reason.
 fn rejects_write(request: &[u8], reply: &[u8]) -> bool {
     let is_temporary = |response| match response {
         Response::Error(error) => Error::from(error).kind() == ErrorKind::Unavailable,

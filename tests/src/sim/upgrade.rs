@@ -16,7 +16,7 @@ use super::invariants::liveness;
 use super::site::retry_until_ok;
 use super::trace::Trace;
 
-/// Long enough for a node to start, catch up and reach the first entry that it cannot apply.
+/// Time allowed for a node to start, catch up and reach the first entry that it cannot apply.
 const WAIT: Duration = Duration::from_secs(30);
 
 /// Upgrades machines 1 to `machines`, then tries to downgrade one of them.

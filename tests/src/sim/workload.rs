@@ -1,7 +1,7 @@
 //! The kinds of client workloads.
 //!
 //! Reordering the kinds changes what a seed does, because the plan picks from [`Workload::ALL`] in
-//! order. The last nine are added to some plans separately. Out of scope: the implementations
+//! order. The last nine kinds are added to some plans separately. Out of scope: the implementations
 //! (`workloads.rs`).
 
 /// A kind of workload.

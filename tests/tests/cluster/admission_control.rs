@@ -44,7 +44,7 @@ async fn ask(client: &Client, how: How, name: &str, function: &str) -> Result<()
     }
 }
 
-/// The count of finished loops, and whether to start more.
+/// The number of loops that have finished, and whether to start more loops.
 #[derive(Default)]
 struct Loops {
     ended: AtomicU64,
@@ -86,14 +86,15 @@ async fn check(how: How) {
         spinning.spawn(spin(bad.clone(), how, loops.clone()));
     }
     loops.more(LOOPS).await;
-    // Until now the loops had no competition, so several were admitted at once. Make one call to
-    // wait them out before measuring.
+    // Until now the loops had no competition, so several were admitted at once. Make one call
+    // before measuring, so that those loops finish first.
     ask(&client, how, "polite", "nod").await.unwrap();
     let before = loops.ended();
     for _ in 0..CHEAP {
         ask(&client, how, "polite", "nod").await.unwrap();
     }
-    // A cheap call waits for at most one running loop, after which the gate pauses.
+    // A cheap call waits for at most one running loop, after which admission control delays the
+    // next loop.
     let between = loops.ended() - before;
     assert!(between <= 2 * CHEAP, "{between} loops while {CHEAP} cheap ones");
 

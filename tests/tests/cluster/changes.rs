@@ -38,7 +38,7 @@ async fn versions(client: &Client) -> Vec<ChangeSet> {
     all
 }
 
-/// The new value of the only change.
+/// Returns the new value from a change set that has exactly one change.
 fn value(set: &ChangeSet) -> String {
     let [change] = &set.changes[..] else { panic!("{set:?}") };
     let value = change.after.as_ref().unwrap().value.as_ref().unwrap();
@@ -107,7 +107,7 @@ async fn cluster_watch_of_all_shards_identifies_related_changes() {
     cluster.stop().await;
 }
 
-/// Compares historical reads with the reads made at the time.
+/// Compares historical reads with the results that were originally read at those times.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_history_is_readable_until_compacted() {
     let cluster = Cluster::start(3).await;
@@ -137,7 +137,7 @@ async fn cluster_history_is_readable_until_compacted() {
     let early = ReadAt::Time(aspen_client::Timestamp::new(kept[0].time.get() - 1));
     assert_eq!(client.get_at("k", early).await.unwrap(), None);
 
-    // Requests before the horizon are rejected rather than given wrong results.
+    // Requests for discarded history are rejected rather than given wrong results.
     let token = watch(&client, WatchFrom::Start).await.token();
     let shard = ShardId::new(0);
     client.admin().set_retention(Retention { ms: 0, ..Retention::default() }).await.unwrap();
@@ -253,7 +253,8 @@ async fn cluster_historical_read_at_an_invalid_point_is_refused() {
     cluster.stop().await;
 }
 
-/// Many watchers wait on one shard: apply wakes the first, and each wakes the next.
+/// Many watchers wait on one shard: applying an entry wakes the first watcher, and each watcher
+/// wakes the next.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_watchers_of_one_shard_are_all_notified() {
     const WATCHERS: usize = 300;

@@ -39,7 +39,7 @@ const SHARD: ShardId = ShardId::new(0);
 /// Response timeout, generous even for a slow machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Maximum attempts to send a request to a node that is not ready.
+/// Maximum number of attempts to send a request to a node that is not ready.
 const TRIES_MAX: usize = 200;
 
 fn name(text: &str) -> Name {
@@ -50,8 +50,8 @@ fn permissions() -> [Permission; 2] {
     ["read:app/*", "write:app/*"].map(|text| text.parse().unwrap())
 }
 
-/// Key and call requests. The session, view and component do not exist, so a retry sees the same
-/// state.
+/// Returns requests that access keys or call functions. The session, view and component that they
+/// refer to do not exist, so a retry sees the same state.
 fn about_keys() -> Vec<Request> {
     let (shard, consistency) = (SHARD, Consistency::Linearizable);
     let request = RequestId { session: SessionId::new(1 << 20), sequence: 2, acknowledged: 1 };
@@ -181,7 +181,7 @@ async fn connect(server: &Server, secret: &Secret) -> Client {
     Client::connect_with(&ticket, Options::default()).await.unwrap()
 }
 
-/// Returns a new key with restricted permissions.
+/// Returns a new client key with restricted permissions.
 async fn let_in(admin: &Client) -> Secret {
     let role = AccessChange::SetRole { role: name("app"), permissions: permissions().into() };
     admin.admin().change_access(role).await.unwrap();

@@ -31,7 +31,7 @@ async fn work(client: Client) -> Result<(), Error> {
             let sum = seen.as_ref().map_or(0, |seen| parse(seen.value.as_bytes()));
             effects = effects.expect("sum", &seen).put("sum", (sum + number).to_string());
         }
-        // Only another worker could cause a conflict, which is reported as an error.
+        // Only another worker could cause a conflict, and that case is reported as an error.
         let done = consumer.commit(effects).await;
         done.inspect_err(|error| assert_ne!(error.kind(), ErrorKind::Conflict))?;
     }

@@ -46,7 +46,7 @@ async fn fill(client: &Client, writes: u64) {
     }
 }
 
-/// A file of a stopped node's shard.
+/// Returns the path of a file in a stopped node's shard directory.
 fn file(cluster: &Cluster, node: usize, name: impl Fn(&str) -> bool) -> Option<PathBuf> {
     let directory = cluster.directory(node).join("shard-0");
     let mut paths = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
@@ -111,7 +111,7 @@ async fn ask(cluster: &Cluster, node: usize, consistency: Consistency) -> Respon
     from_node(&asked.unwrap())
 }
 
-/// Node 0 diverges as leader or follower, with or without a local snapshot usable for repair.
+/// Makes node 0 diverge as leader or follower, with or without a local snapshot usable for repair.
 async fn diverges_and_is_repaired(leads: bool, has_snapshot: bool) {
     let mut cluster = Cluster::with_timing(3, TIMING()).await;
     let client = cluster.client().await;
@@ -139,7 +139,7 @@ async fn diverges_and_is_repaired(leads: bool, has_snapshot: bool) {
     assert!(failed.starts_with(&found), "{failed}, not {found}");
     assert!(failed.contains("2 of 3 replicas have"), "{failed}");
 
-    // The others advance beyond what the victim could recover from its log.
+    // The other replicas advance beyond what the diverged replica could recover from its log.
     let goal = status(&cluster, 1).last.get() + 300;
     while [1, 2].iter().any(|node| status(&cluster, *node).snapshot.get() < goal) {
         fill(&client, 40).await;
@@ -188,8 +188,8 @@ async fn cluster_divergence_of_a_leader_is_repaired_from_another_replica() {
     diverges_and_is_repaired(true, false).await;
 }
 
-/// The leader's snapshots would spread the divergence to the follower, and the two would form a
-/// quorum.
+/// If a diverged leader sent its snapshot to a follower, the two would form a quorum with the wrong
+/// state.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_divergence_of_a_leader_does_not_spread_to_a_restarted_follower() {
     let mut cluster = Cluster::with_timing(3, TIMING()).await;
@@ -201,7 +201,7 @@ async fn cluster_divergence_of_a_leader_does_not_spread_to_a_restarted_follower(
     cluster.stop_node(2).await;
     client.put("odd", "2").await.unwrap();
     let before = status(&cluster, 0).last;
-    // Enough entries for several snapshots.
+    // Write enough entries for several snapshots.
     fill(&client, 400).await;
     until("both warn", || [0, 1].iter().all(|n| status(&cluster, *n).warning.is_some())).await;
     for node in [0, 1] {
@@ -250,7 +250,7 @@ async fn cluster_divergence_stops_one_shard_of_a_node_and_no_other() {
 }
 
 /// No comparison ran when the replica diverged, and a restart discards the digests. The divergence
-/// is still detected, but its entry is unknown.
+/// is still detected, but the entry that caused it is unknown.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_divergence_in_an_old_entry_is_detected_and_repaired_from_the_log() {
     let never = Duration::from_secs(3600);
@@ -320,7 +320,7 @@ async fn cluster_divergence_is_not_reported_for_lagging_or_restarting_replicas()
     for round in 0..6 {
         let node = if round % 2 == 0 { cluster.leader().await } else { round / 2 };
         cluster.stop_node(node).await;
-        // Every other outage is long enough to require a snapshot.
+        // Every second outage is long enough to require a snapshot.
         let last = cluster.servers.iter().flatten().next().unwrap().node();
         let last = || last.shard_status(ShardId::new(0)).unwrap().last.get();
         let goal = last() + if round % 2 == 0 { 20 } else { 250 };

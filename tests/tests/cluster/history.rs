@@ -8,9 +8,10 @@ use aspen_tests::cluster::Cluster;
 use aspen_tests::load::{Load, must_be_good};
 
 const CLIENTS: u64 = 6;
-/// Total client steps between two events.
+/// Total number of client steps between node stops and restarts.
 const STEPS: usize = 180;
-/// Steps to wait for without a quorum, when only clients with short timeouts complete any.
+/// Number of steps to wait for while there is no quorum. Only clients with short timeouts complete
+/// steps during that time.
 const STEPS_WITHOUT_MAJORITY: usize = 8;
 
 #[tokio::test(flavor = "multi_thread")]

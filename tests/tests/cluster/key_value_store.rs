@@ -37,7 +37,7 @@ async fn use_it(store: &impl KeyValueStore, name: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn key_value_store_works_remotely_and_in_process() {
-    // Five nodes, three replicas: no node has all shards.
+    // With five nodes and three replicas per shard, no node hosts every shard.
     let cluster = Cluster::with_shards(5, 4, Timing::default()).await;
     let client = cluster.client().await;
     client.functions().upload("bank", guests::component("bank")).await.unwrap();

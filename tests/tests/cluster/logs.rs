@@ -30,7 +30,7 @@ fn talker() -> Bytes {
     wat::parse_str(text).unwrap().into()
 }
 
-/// A key on each shard.
+/// Returns one key for each shard.
 fn keys() -> Vec<String> {
     let router = ShardRouter::new(SHARDS).unwrap();
     let on = |shard: ShardId| {
@@ -82,7 +82,8 @@ async fn cluster_logs_record_each_call_once_despite_failover() {
     let first = (notes[0].component, notes[0].caller);
     assert_eq!(client.functions().logs(None, &mut position).await.unwrap(), []);
 
-    // Every replica has the same records, so the next leader continues without duplicates.
+    // Every replica has the same records, so the next leader continues the call log without
+    // duplicates.
     for key in &keys {
         call(&client, "say", key).await.unwrap();
     }

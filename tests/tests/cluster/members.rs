@@ -339,7 +339,7 @@ async fn cluster_garbage_on_the_socket_is_harmless() {
 async fn cluster_is_reachable_despite_many_dead_nodes_in_the_ticket() {
     let cluster = Cluster::start(1).await;
     let ticket: Ticket = cluster.ticket().parse().unwrap();
-    // A dead node times out after 1.5 s, so trying them sequentially would take 20 s.
+    // Connecting to a dead node times out after 1.5 s, so trying each in turn would take 20 s.
     let dead = || PeerAddr { id: Secret::generate().public(), ..ticket.nodes()[0] };
     let mut nodes: Vec<PeerAddr> = (0..15).map(|_| dead()).collect();
     nodes.extend(ticket.nodes());
@@ -372,7 +372,7 @@ async fn cluster_node_joins_votes_and_leaves() {
     }
     let placement = client.admin().cluster().await.unwrap().placement;
     assert_eq!(placement.shards[0].now.len(), 3);
-    // The remaining two nodes continue without the first.
+    // The remaining two nodes continue without the first node.
     first.stop().await;
     client.put("without the first", "1").await.unwrap();
     let refused = client.admin().remove_node(NodeId::new(2)).await.unwrap_err();

@@ -24,7 +24,7 @@ enum Fate {
     Reject(ErrorReply),
 }
 
-/// A transport that handles each request according to the next `Fate` in a script. The last one
+/// A transport that handles each request according to the next `Fate` in a script. The last `Fate`
 /// repeats indefinitely.
 struct Scripted {
     socket: Arc<IrohTransport>,

@@ -1,4 +1,5 @@
-//! Each host import gives the same result on every execution path, or an explanatory fault.
+//! Each host import gives the same result on every execution path, or fails with a fault that
+//! explains why.
 
 use std::time::{Duration, Instant};
 
@@ -114,7 +115,8 @@ async fn run_scheduled(client: &Client, args: &[Val]) -> Result<String, String> 
     Ok(notes.pop().unwrap().lines.remove(0))
 }
 
-/// Checks that a case returns `text` across shards, and faults with `words` on all other paths.
+/// Checks that a case returns `text` in a cross-shard call, and faults with `words` on all other
+/// paths.
 async fn only_cross_shard(client: &Client, (case, text): (&str, &str), prefix: &str, words: &str) {
     for path in PATHS {
         let seen = run(client, path, case, prefix).await;

@@ -51,7 +51,7 @@ async fn cluster_dequeue_conflicts_only_with_earlier_keys() {
         };
         check(&[], &behind, "job/01", 1).await;
         check(&[], &["job/00"], "job/00", 2).await;
-        // After the transaction's own delete, the read range ends at the next job.
+        // Because the transaction deletes the first job, its read range extends to the next job.
         check(&["job/02"], &["job/04", "job/98"], "job/03", 1).await;
         check(&["job/04"], &["job/04a"], "job/04a", 2).await;
         store.close().await;
@@ -76,7 +76,7 @@ async fn cluster_range_that_is_read_again_counts_once() {
         done.await
     };
     write(1001).await.unwrap();
-    // The range counts as one read per shard toward the limit.
+    // The range counts as one read per shard toward the transaction's operation limit.
     let Some(refusal) = write(1017).await.unwrap_err().refusal().cloned() else {
         panic!("the limit is 1024")
     };
@@ -140,7 +140,7 @@ async fn cluster_keys_on_several_shards_are_read_at_one_point_in_time() {
     }
     let none = "none".to_string();
     for read in 0..200 {
-        // Every other read includes the constantly changing key.
+        // Every second read includes the constantly changing key.
         let busy = if read % 2 == 0 { "busy" } else { "none" };
         let keys = accounts.iter().map(String::as_str).chain([busy, none.as_str()]);
         let found = client.get_many(keys, ReadAt::Latest).await.unwrap().records;

@@ -121,7 +121,7 @@ async fn check(client: &Client, model: &Model, case: &ScanCase) {
     assert_eq!(found, want, "{case:?}");
 }
 
-/// Scans per shard count, summed over all test partitions.
+/// Number of scans to run for each shard count, summed over all test partitions.
 const CASES: u64 = 120;
 
 #[test]
@@ -324,7 +324,7 @@ async fn cluster_scan_consistent_keeps_its_snapshot_until_dropped() {
     assert!(found.iter().all(|item| item.record.value.as_bytes() == b"1"));
     let items = one.next_page().await.unwrap().unwrap();
     assert_eq!(keys(&items), [b"{k}/1".to_vec()]);
-    // An exhausted scan is already closed; the others close on drop.
+    // An exhausted scan is already closed; unfinished scans close on drop.
     let half = client.scan(.., options).await.unwrap();
     drop((half, one));
     nothing_held(&cluster, 3).await;
@@ -355,7 +355,8 @@ async fn cluster_scan_consistent_fails_if_the_node_holding_its_view_is_lost() {
     };
     assert!(lost.reply() == Some(&aspen_client::ErrorReply::ViewLost), "{lost}");
     assert!(lost.to_string().contains("start the scan again"), "{lost}");
-    // The view remains lost after the node returns. Its token resumes at a different point in time.
+    // The view remains lost after the node returns. The scan's token resumes the scan at a
+    // different point in time.
     cluster.start_node(leader).await;
     assert!(
         scan.next_page()

@@ -15,7 +15,7 @@ use aspen_tests::guests::component;
 const SHARDS: u16 = 2;
 const SECOND: Option<Duration> = Some(Duration::from_secs(1));
 
-/// A tag on each shard.
+/// Returns one tag for each shard.
 fn tags() -> Vec<String> {
     let router = ShardRouter::new(SHARDS).unwrap();
     let on = |shard: ShardId| {
@@ -25,7 +25,7 @@ fn tags() -> Vec<String> {
     router.all().map(on).collect()
 }
 
-/// A transfer of one cent to `to` in the bank with this tag.
+/// Returns a scheduled transfer of one cent to `to` in the bank with this tag.
 fn transfer(tag: &str, to: &str) -> ScheduledCall {
     let account = |name: &str| Val::String(format!("{tag}{name}"));
     let args = [account("from"), account(to), Val::U64(1)];
@@ -90,8 +90,8 @@ async fn cluster_schedules_run_exactly_once_despite_failover() {
     until("a run under the next leader", async || ran(&client, 3).await).await;
     for (number, tag) in tags.iter().enumerate() {
         assert_eq!(balance(&client, tag, "once").await, 1);
-        // The balance counts every run, so it must lie between the run counts read before and after
-        // it.
+        // Each run adds one cent, so the balance must lie between the run counts that are read
+        // before and after it.
         let again = format!("again-{number}");
         let before = find(&client, &again).await.unwrap();
         let cents = balance(&client, tag, "again").await;

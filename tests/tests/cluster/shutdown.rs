@@ -15,8 +15,8 @@ const SHARDS: u16 = 8;
 /// The minimum election timeout, much longer than a leadership transfer on a busy machine.
 const ELECTION: Duration = Duration::from_secs(10);
 
-/// Maximum write latency while a node shuts down. It is less than an election and less than the
-/// client's 3 s dial timeout. A leadership transfer takes a few milliseconds.
+/// Maximum write latency while a node shuts down. It is less than the election timeout and less
+/// than the client's 3 s dial timeout. A leadership transfer takes a few milliseconds.
 const STALL_MAX: Duration = Duration::from_millis(2_500);
 
 /// Returns one key per shard.
@@ -131,8 +131,8 @@ async fn cluster_stale_reads_continue_without_a_majority() {
     cluster.stop().await;
 }
 
-/// With three nodes, the last one becomes leader and knows its own staleness. With five, it remains
-/// a follower.
+/// With three nodes, the last running node becomes leader and knows its own staleness. With five,
+/// it remains a follower.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_follower_tracks_its_staleness_without_reads() {
     let mut cluster = Cluster::with_replicas(5, 1, 5, Timing::default()).await;

@@ -14,7 +14,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The log size limit, far below the amount of data that the test writes.
 const LOG_BYTES: u64 = 8 * MIB;
 
-/// Allowance for writes between two log size checks and during a snapshot.
+/// Number of extra bytes allowed for writes that occur between two log size checks and during a
+/// snapshot.
 const LATE_BYTES: u64 = 48 * MIB;
 
 async fn look(client: &Client, written: u64) -> DiskUse {

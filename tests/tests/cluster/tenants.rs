@@ -1,4 +1,4 @@
-//! Tenant isolation on real clusters: each test is an attack that once worked.
+//! Tenant isolation on real clusters: each test reproduces an attack that used to succeed.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -363,7 +363,8 @@ async fn cluster_tenant_function_cannot_escape_its_key_scope_on_any_path() {
 /// The change log drops the old values of a revision that replaces more than 1.5 MiB.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_tenant_that_deletes_large_values_does_not_fail_a_backup() {
-    // A backup copies 16 shards at a time, so the last one starts after the first progress report.
+    // A backup copies 16 shards at a time, so the last shard starts after the first progress
+    // report.
     let cluster = Cluster::with_shards(1, 17, Timing::default()).await;
     let admin = cluster.client().await;
     let eve = tenant(&cluster, &admin, "eve", &["write"]).await.client;

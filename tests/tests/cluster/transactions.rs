@@ -44,7 +44,7 @@ async fn cluster_transaction_builder_commits_or_reports_conflicts() {
     );
     let present = keys[1].record.as_ref().unwrap();
     assert_eq!(present.value.as_bytes(), b"1");
-    // The records that came with the conflict are enough for the next attempt.
+    // The records returned with the conflict allow a retry without another read.
     let again = client.transaction().expect("b", present).put("b", "2").commit().await.unwrap();
     assert!(again.succeeded);
     // A command created by the builder can also be submitted through `write`.
@@ -219,7 +219,7 @@ async fn cluster_leases_expire_through_log_entries() {
     let gone = client.leases().keep_alive(lease).await.unwrap_err();
     assert_eq!(gone.refusal(), Some(&Refusal::LeaseUnknown { lease: lease.id }));
     assert!(client.leases().get(lease).await.unwrap().is_none());
-    // With no writes, the leader proposes the expiry itself.
+    // Even with no client writes, the leader proposes an entry that expires the key.
     client.put_expiring("b", "x", ttl(Duration::from_millis(1))).await.unwrap();
     while client.get("b").await.unwrap().is_some() {
         pause().await;
@@ -243,7 +243,8 @@ async fn cluster_stale_read_is_bounded_and_needs_no_leader() {
     let limit = Duration::from_secs(5);
     let options = Options::default().timeout(limit).attempt_timeout(limit);
     let near = Client::connect_with(&one, options).await.unwrap();
-    // A maximum age of 0 always consults the leader, so it sees all acknowledged writes.
+    // A read with a maximum age of 0 always consults the leader, so it sees all acknowledged
+    // writes.
     for n in 0..20 {
         client.put("a", n.to_string()).await.unwrap();
         let read = near.get_many(["a", "b"], ReadAt::Stale(Duration::ZERO)).await.unwrap();
@@ -303,7 +304,8 @@ async fn cluster_scan_resumes_from_a_token() {
     let error = client.resume_scan_page(&foreign, ScanOptions::default()).await.unwrap_err();
     assert!(error.to_string().contains("belongs to cluster"), "{error}");
     assert_eq!("scan1-00".parse::<ScanToken>(), Err(TokenError::Corrupt));
-    // Values that do not fit in one response are rejected, but can be read individually.
+    // A read of more values than fit in one response is rejected, but they can be read
+    // individually.
     let large: Vec<String> = (0..5).map(|n| format!("large/{n}")).collect();
     for key in &large {
         client.put(key, vec![7; 1 << 20]).await.unwrap();

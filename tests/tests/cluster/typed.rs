@@ -36,7 +36,7 @@ async fn cluster_typed_client_calls_the_bank() {
     assert_eq!((balance.value, balance.writes), (40, 0));
     bank.touch().key("{t}").await.unwrap();
 
-    // A call conditional on a read: first with the current account, then with a stale one.
+    // Make a call conditional on the account's version: first the current one, then a stale one.
     let account = Key::try_from("account/{t}ada").unwrap();
     let version = client.get(account.as_bytes()).await.unwrap().unwrap().version;
     let unchanged = || {

@@ -46,8 +46,9 @@ use serde::de::DeserializeOwned;
 
 use crate::access;
 
-/// Memory that decoding may allocate beyond the value's own size. serde preallocates at most 1 MiB
-/// per list, lists nest four deep, and a growing list is copied a few times.
+/// Maximum number of bytes that decoding may allocate beyond the value's own size. serde
+/// preallocates at most 1 MiB per list, lists nest four deep, and a growing list is copied a few
+/// times.
 pub const ALLOC_BYTES_MAX: usize = 8 << 20;
 
 const SHARD: ShardId = ShardId::new(1);

@@ -1,8 +1,8 @@
 //! Fuzzes uploads by mutating both the real example components and small synthetic ones.
 //!
 //! The upload check terminates quickly and never panics. An accepted component either compiles or
-//! is rejected based only on its bytes. A host fault would stop replicas instead of rejecting the
-//! upload.
+//! is rejected for a reason that depends only on its bytes. A host fault would stop replicas
+//! instead of rejecting the upload.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -15,12 +15,14 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 
-/// Far longer than validating such a component takes in a debug build on a busy machine.
+/// Time limit for validating a component. It is far longer than validation takes in a debug build
+/// on a busy machine.
 const CHECK_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of valid components to compile, since compiling is the slowest step.
 const COMPILED_MAX: usize = 100;
 
-/// A component with one function and most kinds of sections, small enough that mutations hit them.
+/// A component with one function and most kinds of sections, small enough that mutations hit every
+/// section.
 fn small() -> Vec<u8> {
     let text = r#"(component
         (import "aspen:function/context@0.1.0" (instance $context
@@ -79,8 +81,9 @@ fn fuzz(valid: Vec<u8>, cases: u32) {
     println!("{} of {cases} passed and were compiled, {} unfit", passed.get(), unfit.get());
 }
 
-/// Found by a mutation that duplicated an alias, giving the export an import's index. The component
-/// was valid and passed the check, but wasmtime failed to compile it and no reason was reported.
+/// This bug was found by a mutation that duplicated an alias, giving the export an import's index.
+/// The component was valid and passed the check, but wasmtime failed to compile it and no reason
+/// was reported.
 #[test]
 fn fuzz_components_reexported_import_is_rejected() {
     let text = r#"(component

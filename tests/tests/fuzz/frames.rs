@@ -1,7 +1,7 @@
 //! Wire frames from malicious streams: random, mutated, truncated, or with huge declared lengths.
 //!
-//! Each stream yields frames or a typed error however it is split, without panicking or allocating
-//! for declared data that never arrives.
+//! Each stream yields frames or a typed error regardless of how it is split into chunks, without
+//! panicking or allocating for declared data that never arrives.
 
 use aspen_net::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX, READ_BYTES};
 use aspen_net::{Frame, FrameDecoder, FrameError, FrameKind, encode_frames};
@@ -17,7 +17,7 @@ const KINDS: [FrameKind; 5] = [
     FrameKind::Failure,
 ];
 
-/// Some streams as a peer would send them.
+/// Returns valid streams, like those that a peer sends.
 fn valid() -> Vec<Vec<u8>> {
     let frame = |(at, kind): (usize, FrameKind)| {
         let body = Bytes::from(vec![at as u8; [1, 0, 40, 300, 1][at]]);

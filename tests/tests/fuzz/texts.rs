@@ -14,7 +14,7 @@ use aspen_protocol::{ScanToken, TokenError, WatchToken};
 use aspen_tests::fuzz::{allocated, mutated};
 use proptest::prelude::*;
 
-/// Memory that parsing may allocate for copies of the input and error messages.
+/// Maximum number of bytes that parsing may allocate for copies of the input and error messages.
 const ALLOC_BYTES_MAX: usize = 64 << 10;
 
 fn ticket() -> Ticket {

@@ -176,7 +176,8 @@ impl<'a> Origins<'a> {
             let mut own = BTreeSet::new();
             for operation in &transaction.operations {
                 match operation {
-                    // A transaction that did not commit never stored the writes that it read back.
+                    // Skip reads of the transaction's own writes, which are never stored if it does
+                    // not commit.
                     Operation::Get { key, found: Some(record) } if !own.contains(key) => {
                         let records = origins.records.entry(key).or_default();
                         records.insert(record.mod_revision, record);

@@ -92,7 +92,7 @@ fn report(shards: u16, transactions: &[T]) -> Report {
 }
 
 /// Checks that the bad history has violations of this kind only, and that replacing its last
-/// transactions with the good ones makes it valid.
+/// transactions with those in `good` makes it valid.
 fn finds_on(shards: u16, kind: Kind, common: &[T], bad: &[T], good: &[T]) -> Report {
     let found = report(shards, &[common, bad].concat());
     let kinds: Vec<Kind> = found.violations.iter().map(|violation| violation.kind).collect();
@@ -145,7 +145,8 @@ fn history_stale_read_is_found() {
     let found = finds(Kind::StaleRead, &common, &[stale(5)], &[stale(4)]);
     let text = found.violations[0].to_string();
     assert_eq!(text, STALE_READ);
-    // A read of an absent key can also be stale, as can a read older than a previous read.
+    // A read of an absent key can also be stale, as can a read that returns an older state than a
+    // previous read did.
     let absent = |from| t(from, 9).absent("x");
     finds(Kind::StaleRead, &common, &[absent(3)], &[absent(2)]);
     let scan = |from| t(from, 9).scan("a", "z", &[]);
@@ -274,7 +275,8 @@ fn history_non_monotonic_versions_are_found() {
     finds(Kind::NonMonotonicVersions, &common, &[twice(3)], &[twice(4)]);
     let removed = |version| t(5, 6).delete("x", version).at(3);
     finds(Kind::NonMonotonicVersions, &common, &[removed(1)], &[removed(2)]);
-    // The create revision is later than the write, or is not that of the first write.
+    // The create revision is later than the write, or differs from the revision of the key's first
+    // write.
     let read = |created| t(2, 6).get("x", ("b", 2, created, 2));
     finds(Kind::NonMonotonicVersions, &common, &[read(3)], &[read(1)]);
     finds(Kind::NonMonotonicVersions, &common, &[read(2)], &[read(1)]);
@@ -311,7 +313,8 @@ fn history_read_skew_is_found() {
     let read = |y| t(4, 8).get("x", ("a", 2, 1, 2)).get("y", y);
     let (bad, good) = (read(("0", 1, 1, 1)), read(("a", 2, 1, 2)));
     finds(Kind::ReadSkew, &common, &[write.clone(), bad.clone()], &[write.clone(), good.clone()]);
-    // The write's outcome is unknown, but part of it was read, so all of it must have committed.
+    // The transaction's outcome is unknown, but one of its writes was read, so all of them must
+    // have committed.
     let write = write.unknown();
     finds(Kind::ReadSkew, &common, &[write.clone(), bad.clone()], &[write, good]);
     // One transaction reads a key twice.
@@ -378,13 +381,13 @@ fn history_cycle_over_two_shards_is_found() {
     let before = t(1, 9).set(y, "d", 1).at_shard(1, 1);
     finds_on(2, Kind::WriteCycle, &common, &bad, &[between, before, good[0].clone()]);
 
-    // A read between the two halves of a commit.
+    // A read occurs after a commit is applied on one shard but before it is applied on the other.
     let common = [write("a", (1, 1)), t(3, 4).get(x, ("a", 1, 1, 1))];
     let bad = t(2, 4).get(x, ("a", 1, 1, 1)).absent(y);
     let good = t(2, 4).get(x, ("a", 1, 1, 1)).get(y, ("a", 1, 1, 1));
     finds_on(2, Kind::ReadSkew, &common, &[bad], &[good]);
 
-    // Write skew, with equal revisions on both sides.
+    // Write skew, with equal revisions on both shards.
     let common =
         [write("a", (1, 1)), t(10, 19).get(x, ("a", 1, 1, 1)).set(y, "b", 2).at_shard(1, 2)];
     let second = |seen| t(11, 18).get(y, seen).set(x, "b", 2).at_shard(0, 2);

@@ -62,7 +62,7 @@ impl Imports {
         }
     }
 
-    /// Adds the leaf of a tree. `use a::b::{self}` binds `b`.
+    /// Adds the leaf of a `use` tree. `use a::b::{self}` binds `b`.
     fn bind(&mut self, before: &[String], leaf: &syn::Ident, rename: Option<&syn::Ident>) {
         let is_self = leaf == "self" && !before.is_empty();
         let segments = match is_self {

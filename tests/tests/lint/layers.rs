@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use crate::modules::{Import, ModuleTree};
 use crate::sources::{CrateSources, assert_none, crates};
 
-/// The line before the list.
+/// The header line that precedes the list of layers.
 const TITLE: &str = "//! Modules in dependency order; each may import only earlier ones:";
 
 /// Returns the layers listed in a `lib.rs` header, lowest first, or `None` if there is no list.

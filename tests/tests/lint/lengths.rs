@@ -10,10 +10,10 @@ use syn::{Block, Signature};
 use crate::sources::{Source, assert_none, root, sources};
 use crate::syntax::parsed;
 
-/// Maximum lines per file, including tests.
+/// Maximum number of lines per file, including tests.
 const FILE_LINES_MAX: usize = 500;
 
-/// Maximum lines per function. Also applies to tests.
+/// Maximum number of lines per function, including test functions.
 const FUNCTION_LINES_MAX: usize = 70;
 
 /// The pages that a newcomer reads first, each with its line limit.

@@ -16,7 +16,7 @@ pub type ModulePath = Vec<String>;
 /// A module: a file, or a part of one.
 #[derive(Debug)]
 pub struct Module {
-    /// Relative to `src`.
+    /// The file's path, relative to `src`.
     pub file: String,
     /// `mod` declarations in order, with line numbers. Excludes tests.
     pub children: Vec<(String, usize)>,
@@ -33,7 +33,7 @@ pub struct ModuleTree {
     exported_macros: BTreeMap<String, ModulePath>,
 }
 
-/// An import of one file from another.
+/// An import in one file of a name declared in another file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Import {
     pub from: String,

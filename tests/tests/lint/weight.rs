@@ -31,7 +31,7 @@ fn client_dependency_count_is_within_the_documented_limit() {
     let crates = crates_of_the_client();
     let simulator = crates.iter().find(|name| name.starts_with("madsim"));
     assert_eq!(simulator, None, "the simulator requires `--cfg madsim`");
-    // A limit far above the actual count would hide new crates.
+    // Also enforce a lower bound, because a limit far above the actual count would hide new crates.
     let allowed = CRATES_MAX - 3..=CRATES_MAX;
     assert!(allowed.contains(&crates.len()), "{} crates, {allowed:?} are allowed", crates.len());
     let page = fs::read_to_string(root().join("docs/guides/rust-client.md")).unwrap();

@@ -2,7 +2,7 @@
 
 use crate::sources::{Source, assert_none, sources};
 
-/// The words, assembled from pieces so that this file does not match itself.
+/// Returns the banned words, assembled from pieces so that this file does not match itself.
 fn words() -> [String; 5] {
     [["to", "do!("], ["unimple", "mented!("], ["#[ig", "nore"], ["FIX", "ME"], ["dbg", "!("]]
         .map(|parts| parts.concat())

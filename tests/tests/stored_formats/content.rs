@@ -41,8 +41,8 @@ pub const DAY: u64 = 24 * 60 * MINUTE;
 /// The delay from [`BASE`] until the schedule first runs.
 pub const SCHEDULE_AFTER: u64 = 10 * MINUTE;
 
-/// The number of requests in the stored session whose outcomes are retained. The next request sends
-/// the first part of the upload.
+/// The number of requests in the stored session whose outcomes are retained. The session's next
+/// request sends the first part of the upload.
 pub const DELIVERED: u64 = 3;
 
 /// The size of the upload's first part.
@@ -130,7 +130,7 @@ async fn records(store: &Store, tag: &str) {
         let written = client.put(format!("{tag}small/0"), format!("version {version}")).await;
         assert_eq!(written.unwrap().version.get(), version);
     }
-    // Sizes near the limit for storing a record inline, and far above it.
+    // Use sizes near the limit for storing a record inline, and far above it.
     for bytes in [850, 900, 950, 9_000] {
         client.put(format!("{tag}large/{bytes}"), "x".repeat(bytes)).await.unwrap();
     }

@@ -39,7 +39,7 @@ const QUIET: Duration = Duration::from_secs(4);
 /// How long cross-shard transactions run before the node is stopped.
 const UNDISTURBED: Duration = Duration::from_millis(20);
 
-/// Maximum attempts to stop in the middle of a transaction.
+/// Maximum number of attempts to stop the node in the middle of a transaction.
 const TRIES_MAX: usize = 50;
 
 impl Kind {

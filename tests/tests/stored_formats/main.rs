@@ -1,9 +1,9 @@
 //! Stored formats: this build opens data directories written by earlier builds.
 //!
-//! `tests/golden/directory-N` holds three small archived data directories per format set, each with
-//! a text description. Checks that each one opens and matches its description, and that its leases,
-//! sessions, uploads, schedules and calls still work. An unsupported format is rejected with its
-//! version and a remedy (`refusals`).
+//! `tests/golden/directory-N` holds three small archived data directories for each set of format
+//! versions, each with a text description. Checks that each one opens and matches its description,
+//! and that its leases, sessions, uploads, schedules and calls still work. An unsupported format is
+//! rejected with its version and a remedy (`refusals`).
 //!
 //! A release that changes a stored format keeps the existing directories, increments [`FORMATS`]
 //! and generates a new set:
@@ -29,7 +29,8 @@ use std::path::{Path, PathBuf};
 use aspen_tests::lone_node::{NO_SNAPSHOTS, Store};
 use generate::Kind;
 
-/// The format set that this build writes, which `UPDATE_DIRECTORIES` regenerates.
+/// The number of the set of format versions that this build writes. `UPDATE_DIRECTORIES`
+/// regenerates the golden directories for this set.
 const FORMATS: u32 = 1;
 
 fn golden() -> PathBuf {

@@ -1,7 +1,7 @@
 //! Pins the field and variant order of every stored or transmitted `aspen-core` type.
 //!
-//! `tests/golden/names-N.txt` holds the names for each format set. Append new variants to the end
-//! of an enum. Any other change is a new format: see [`crate::FORMATS`].
+//! `tests/golden/names-N.txt` holds the names for each set of format versions. Append new variants
+//! to the end of an enum. Any other change is a new format: see [`crate::FORMATS`].
 
 use aspen_core::access::{
     AccessChange, AccessEvent, AccessList, AuditEvent, AuditKind, Policy, PreviousKey, Principal,

@@ -49,7 +49,7 @@ fn collect(directory: &Path, prefix: &str, files: &mut Files) {
     }
 }
 
-/// Packs files.
+/// Packs files into an archive.
 pub fn pack(files: &Files) -> Vec<u8> {
     let mut packed = MAGIC.to_vec();
     for (name, bytes) in files {

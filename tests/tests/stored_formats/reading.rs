@@ -32,7 +32,7 @@ pub async fn text(store: &Store, kind: Kind) -> String {
     text
 }
 
-/// The progress of each shard. Changes with every proposed command.
+/// Describes the progress of each shard. The result changes with every proposed command.
 pub fn digests(store: &Store) -> String {
     let mut text = String::new();
     for shard in store.shards() {
@@ -44,7 +44,7 @@ pub fn digests(store: &Store) -> String {
     text
 }
 
-/// Everything that a client can see.
+/// Describes all data that a client can see.
 pub async fn content(store: &Store, with_revisions: bool) -> String {
     let cluster = store.client.admin().cluster().await.unwrap();
     let (shards, nodes, epoch) = (cluster.shards, cluster.placement.nodes.len(), cluster.epoch);
@@ -110,7 +110,7 @@ async fn removed(store: &Store, shard: ShardId, tag: &str) -> String {
     format!("{shard} changed: {}\n", keys.join(" "))
 }
 
-/// The aliases with their components, and the schedules.
+/// Lists the aliases with their components, and the schedules.
 async fn names(store: &Store) -> String {
     let (client, mut text) = (&store.client, String::new());
     for component in client.functions().list().await.unwrap() {

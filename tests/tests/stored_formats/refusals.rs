@@ -43,7 +43,7 @@ async fn stored_formats_identity_of_another_format_is_refused() {
     unpack_newest(dir.path());
     let path = dir.path().join("node.json");
     let text = std::fs::read_to_string(&path).unwrap();
-    // A later build may replace the address with another field.
+    // Also rename the address field, because a later format may not have it.
     let text =
         text.replacen("\"format\": ", "\"format\": 7", 1).replacen("\"address\"", "\"at\"", 1);
     std::fs::write(&path, text).unwrap();
@@ -85,7 +85,7 @@ async fn stored_formats_state_of_another_format_is_refused() {
         unpack_newest(dir.path());
         let path = state_file(dir.path(), shard);
         let db = Connection::open(&path).unwrap();
-        // The format version, with its complement in the upper half.
+        // The format version is stored with its bitwise complement in the upper half of the value.
         let format = 77;
         db.pragma_update(None, "user_version", format | (!format & 0xffff) << 16).unwrap();
         db.close().unwrap();

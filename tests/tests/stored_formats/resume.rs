@@ -141,7 +141,7 @@ async fn runs_schedule(store: &Store) {
     }
 }
 
-/// After three days, the lease and the session have expired, but a longer TTL has not.
+/// After three days, the lease and the session have expired, but the key with a longer TTL has not.
 async fn expires(store: &Store) {
     store.set_clock(BASE + 3 * DAY);
     for tag in tags() {

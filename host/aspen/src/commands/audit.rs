@@ -1,4 +1,5 @@
-//! `aspen auth audit`: lists cluster changes and denied requests, with the principal behind each.
+//! `aspen auth audit`: lists cluster changes and denied requests, with the principal that made each
+//! request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -372,7 +372,7 @@ async fn budget(
     }
 }
 
-/// Returns a new principal that authorizes one node to join, along with its secret key.
+/// Returns a new principal and its secret key, which authorize one node to join the cluster.
 async fn invitation(
     client: &Client,
     principal: &Name,
@@ -427,7 +427,7 @@ fn set_principal(
     }
 }
 
-/// Makes a change and reports the nodes that have not applied it.
+/// Changes the access list and reports the nodes that have not applied it.
 async fn change(client: &Client, change: AccessChange) -> Result<Vec<NodeId>, Failure> {
     let silent: Vec<NodeId> = client.admin().change_access(change).await?;
     for node in &silent {
@@ -459,7 +459,8 @@ async fn add(
         );
         return Err(Failure::other(message));
     }
-    // Do this first: a failure after the change would lose the only copy of the secret.
+    // Fetch the cluster information first. A failure after the principal is created would lose the
+    // only copy of its secret key.
     let info = client.admin().cluster().await?;
     change(client, principal).await?;
     let nodes = info.placement.nodes.values().filter_map(|node| node.address.parse().ok());
@@ -468,7 +469,7 @@ async fn add(
     let print = || emit(as_json, &ticket, &json!({ "ticket": ticket }));
     let Some(file) = file else { return print() };
     if let Err(error) = replace_file(file, format!("{ticket}\n").as_bytes()) {
-        // This is the only copy of the secret.
+        // Print the ticket, because it holds the only copy of the secret key.
         eprintln!("aspen: warning: {error}; printing the ticket instead");
         return print();
     }

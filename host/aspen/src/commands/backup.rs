@@ -166,7 +166,7 @@ pub async fn run(client: &Client, options: &Backup) -> Result<(), Failure> {
     }
 }
 
-/// Streams a backup as a tar archive. Only incomplete files use local disk space.
+/// Streams a backup as a tar archive. Only files that are still being written use local disk space.
 async fn stream(client: &Client, options: &Backup) -> Result<(), Failure> {
     if options.json || std::io::stdout().is_terminal() {
         let message =
@@ -280,7 +280,7 @@ pub fn check(options: &Check) -> Result<(), Failure> {
     bar.end("valid", options.json, totals, Some(hash), &[(at, at)], &differences)
 }
 
-/// Generates a key.
+/// Generates a backup encryption key.
 pub fn new_key(options: &NewKey) -> Result<(), Failure> {
     let (path, key) = (&options.file, Identity::generate());
     let text = format!("# public key: {}\n{}\n", key.to_public(), key.to_string().expose_secret());

@@ -40,12 +40,12 @@ impl Bar {
         self.bar.set_message(format!("{keys} keys, {}, {rate}/s", size(done.bytes)));
     }
 
-    /// Returns the size so far.
+    /// Returns the amount of data processed so far.
     pub fn done(&self) -> Totals {
         *self.done.lock().expect("the lock is never poisoned")
     }
 
-    /// Prints the summary: size, records hash and restorable time ranges.
+    /// Prints the summary: size, hash of all records, and restorable time ranges.
     pub fn end(
         &self,
         what: &str,

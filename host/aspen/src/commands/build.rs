@@ -48,7 +48,8 @@ pub fn new(options: &New) -> Result<(), Failure> {
     print_line(&format!("Created a {language} function in {name}/. Next:\n  {next}"))
 }
 
-/// Builds a function and writes the component if it passes the same validation as on a node.
+/// Builds a function and writes the component if it passes the same validation that a node
+/// performs.
 pub fn run(options: &Build) -> Result<(), Failure> {
     component(options).map(drop)
 }

@@ -114,8 +114,8 @@ fn place(text: &str) -> Result<WatchFrom, String> {
     )
 }
 
-/// Idle time after which JSON output reports the watch position, since the last change's position
-/// may fall out of retention.
+/// Idle time after which the JSON output reports the current watch position. The position of the
+/// last change may eventually be too old to resume from.
 const IDLE: Duration = Duration::from_secs(60);
 
 /// Prints commits until Ctrl-C or `timeout`, then prints the resume token.

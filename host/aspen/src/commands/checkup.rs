@@ -27,7 +27,7 @@ use crate::print::{exact_time, print_line, time};
 use crate::txn_print::print_ms;
 use aspen_backup::{BackupError, Files, check, latest};
 
-/// Maximum paused schedules or consumers to list, about one line's worth.
+/// Maximum number of paused schedules or consumers to list, chosen to fit on about one line.
 const NAMES_MAX: usize = 5;
 
 /// A backup older than this is reported as a problem.
@@ -74,7 +74,7 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     }
 }
 
-/// Returns lines about paused schedules and consumers.
+/// Returns messages that list the paused schedules and consumers.
 async fn paused(client: &Client) -> Vec<String> {
     let schedules = client.functions().schedules().await.map(|all| {
         let paused = all.iter().filter(|(_, schedule)| schedule.is_paused());
@@ -104,7 +104,8 @@ fn paused_line(kind: &str, found: Result<Vec<String>, Error>) -> Option<String> 
 }
 
 /// Reports a problem unless the backup belongs to this cluster and is restorable and recent. For an
-/// encrypted backup without its key, only file presence and sizes are checked.
+/// encrypted backup without its key, this checks only that the files exist and have the expected
+/// sizes.
 fn bad_backup(files: &Files, cluster: u128) -> Option<String> {
     let directory = files.directory().display().to_string();
     let checked = match check(files, drop) {

@@ -148,7 +148,7 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
             }
             let is_gone = |info: &ClusterInfo| !info.placement.nodes.contains_key(&node);
             match wait(client, *no_wait, is_gone).await {
-                // The command used the removed node's own ticket.
+                // The command connected with the removed node's ticket, which is no longer valid.
                 Err(failure) if failure.message.contains(&aspen_node::removal_notice(node)) => {}
                 waited => waited?,
             }

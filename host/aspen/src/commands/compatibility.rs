@@ -36,7 +36,7 @@ impl Compatibility {
             Ok(before) => before,
             // The alias is new.
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            // The upload itself reports the required permission.
+            // Let the upload fail instead, because its error names the required permission.
             Err(error) if error.kind() == ErrorKind::PermissionDenied => return Ok(()),
             Err(error) => return Err(error.into()),
         };
@@ -55,7 +55,8 @@ impl Compatibility {
 }
 
 /// Returns a component's interface. Only the component itself has the type names, so it is
-/// downloaded unless the caller provides it. If that is not possible, names are generated.
+/// downloaded unless the caller provides it. If the download is not possible, type names are
+/// generated.
 pub async fn interface(
     client: &Client,
     manifest: &Manifest,

@@ -33,7 +33,8 @@ pub async fn connect(connect: &str, timeout: Option<Duration>) -> Result<Client,
     }
 }
 
-/// Waits for the ticket to change. A node that starts on a new address rewrites it after startup.
+/// Waits for the ticket to change. A node that starts on a new address rewrites its ticket after
+/// startup.
 async fn newer_ticket(connect: &str, ticket: &Ticket) -> Ticket {
     loop {
         tokio_real::time::sleep(POLL_INTERVAL).await;
@@ -51,7 +52,7 @@ pub fn limits(timeout: Option<Duration>) -> Options {
     Options::default().timeout(limit).attempt_timeout(limit.min(Options::default().attempt_timeout))
 }
 
-/// Timeout for one poll of a repeating command, which keeps its output fresh.
+/// Timeout for one poll of a repeating command, so that a slow poll does not leave stale output.
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs one poll of a repeating command.

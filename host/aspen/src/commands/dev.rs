@@ -63,8 +63,8 @@ async fn start(options: &Dev) -> Result<DevCluster, Failure> {
     let Dev { dir, nodes, shards, replicas } = options;
     let cluster = DevCluster::start(dir, *nodes, *shards, *replicas, Timing::default());
     let cluster = cluster.await.map_err(refused)?;
-    // A call whose keys happen to share a shard here would fail on a cluster with a different shard
-    // count.
+    // Enable tag checks, because a call whose keys happen to share a shard here could fail on a
+    // cluster with a different shard count.
     cluster.servers().iter().for_each(|server| server.node().check_tags());
     Ok(cluster)
 }

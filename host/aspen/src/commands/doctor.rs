@@ -34,19 +34,19 @@ pub struct Doctor {
     pub json: bool,
 }
 
-/// Free disk space below which a node may soon stop: enough for a small shard's snapshot and recent
-/// writes.
+/// Free disk space below which a node is at risk of stopping. This amount is enough for a small
+/// shard's snapshot and recent writes.
 const FREE_MIN: u64 = 256 * 1024 * 1024;
 
 /// How far entry timestamps may be ahead of a correct clock, in milliseconds. Clients and other
-/// nodes can advance them by a few seconds.
+/// nodes can advance these timestamps by a few seconds.
 const AHEAD_MAX_MS: u64 = 60_000;
 
-/// Open files per replica: two for each of the three state database connections, their
+/// Number of open files per replica: two for each of the three state database connections, their
 /// shared-memory file, a handle for checkpoints, the snapshot and a change log segment.
 const FILES_PER_REPLICA: u64 = 10;
 
-/// Open files per node, excluding replicas: the log, sockets, threads and uploads.
+/// Number of open files per node, excluding replicas: the log, sockets, threads and uploads.
 const FILES_PER_NODE: u64 = 100;
 
 /// Reads the entire directory and prints its contents and any problems.
@@ -113,8 +113,8 @@ fn open_file_warning(shards: u16) -> Option<String> {
     })
 }
 
-/// Reports a clock that is behind the last entry. A fast clock is indistinguishable from a long
-/// downtime.
+/// Reports a clock that is behind the last entry's timestamp. A clock that is ahead cannot be
+/// detected, because it looks the same as a long downtime.
 fn late_clock(last_entry: Timestamp, now: Timestamp) -> Option<String> {
     let line = format!(
         "the system time is {}, but the last log entry was written at {}: synchronize the clock \

@@ -31,7 +31,7 @@ Examples:
   # Create the first node of the new cluster
   aspen backup restore rescued --data new";
 
-/// Maximum in-doubt transactions listed individually.
+/// Maximum number of in-doubt transactions listed individually.
 const IN_DOUBT_LISTED_MAX: usize = 100;
 
 /// `aspen backup from-node`
@@ -76,7 +76,8 @@ pub async fn run(options: &FromNode) -> Result<(), Failure> {
         made = result => made.unwrap_or_else(|_| Err(interrupted())),
         () = stop_signal() => Err(interrupted()),
     };
-    // A file system root cannot be removed. Rerunning the command discards its contents.
+    // Remove a failed backup unless its directory is a file system root, which cannot be removed.
+    // In that case, rerunning the command discards the contents.
     let failed =
         files.as_ref().filter(|it| made.is_err() && !it.directory().join("lost+found").exists());
     remove_spool(failed.map_or(&scratch, Files::directory));
@@ -238,7 +239,7 @@ fn unreadable(data: &Path, error: &(dyn std::error::Error + 'static)) -> Failure
 }
 
 /// Strips the suggested fix from a storage error. The suggestion is to remove the replica, but
-/// during recovery that may be the last copy.
+/// during recovery the replica may be the last copy.
 fn without_remedy(error: &str) -> &str {
     error.split_once(" remove th").map_or(error, |(cause, _)| cause.trim_end_matches([':', ';']))
 }

@@ -57,7 +57,7 @@ pub async fn restart_with_retry<T>(
     }
 }
 
-/// Returns true if a temporary file of [`FREE_BYTES`] can be written here.
+/// Returns true if a temporary file of [`FREE_BYTES`] can be written at `probe`.
 fn has_capacity(probe: &Path) -> bool {
     let write = || {
         let mut file = File::create(probe)?;

@@ -69,11 +69,11 @@ pub struct Import {
 /// A key and value, `None` for a skipped line, or a parse error.
 type ParsedLine = Result<Option<(Key, Value)>, String>;
 
-/// Lines per batch. With `--if-absent`, each line takes two operations.
+/// Maximum number of lines per batch. With `--if-absent`, each line takes two operations.
 const BATCH_LINES: u64 = TXN_OPS_MAX as u64 / 2;
 
-/// Batch size threshold, in bytes. It allows for a final line with a maximum-size value, and for
-/// keys being counted twice.
+/// Size in bytes at which a batch is full. The margin below the transaction size limit allows for
+/// one more maximum-size value, and for keys being counted twice.
 const BATCH_BYTES: usize = (TXN_BYTES_MAX - VALUE_BYTES_MAX) / 4;
 
 /// Writes every line. A malformed line stops the import and is reported.
@@ -206,7 +206,7 @@ fn open(file: &Path) -> Result<BufReader<Box<dyn Read + Send>>, Failure> {
     Ok(BufReader::new(Box::new(opened)))
 }
 
-/// Reads a table with the columns `key` and `value`.
+/// Reads a CSV table with the columns `key` and `value`.
 fn table(read: impl Read) -> Result<impl Iterator<Item = ParsedLine>, Failure> {
     let mut table = csv::Reader::from_reader(read);
     let refused = Failure::other;

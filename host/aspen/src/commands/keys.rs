@@ -344,7 +344,8 @@ pub async fn export(client: &Client, options: &Export) -> Result<(), Failure> {
         }
     };
     if exported.is_err() {
-        // This is neither JSON nor a row of two columns, so `aspen data import` fails on it.
+        // This marker is neither JSON nor a two-column row, so `aspen data import` fails on an
+        // incomplete export.
         let _ = crate::print::print_line(INCOMPLETE_EXPORT);
     }
     exported

@@ -41,7 +41,8 @@ pub struct Stats {
     pub json: bool,
 }
 
-/// Polling interval for `--follow`: responsive for users, with negligible load on the nodes.
+/// Polling interval for `--follow`. It is short enough to feel responsive, but puts negligible load
+/// on the nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Prints log lines.

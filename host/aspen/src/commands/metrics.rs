@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::print::print_bytes;
 use aspen_server::metrics::{Format, replace_file, text_of};
 
-/// How often a node rewrites its file. Monitoring systems scrape at most every 15 seconds.
+/// How often a node rewrites its metrics file. Monitoring systems scrape at most every 15 seconds.
 const WRITE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// `aspen cluster metrics`
@@ -70,7 +70,7 @@ pub async fn maintain_file(node: &ShardedRaftNode, path: &Path) {
     }
 }
 
-/// Otherwise the collector would report a stopped node's metrics forever.
+/// Removes the file on drop, so that the collector stops reporting a stopped node's metrics.
 struct RemoveOnDrop<'a>(&'a Path);
 
 impl Drop for RemoveOnDrop<'_> {

@@ -15,8 +15,8 @@ use crate::failure::Failure;
 /// Maximum number of names listed in an error.
 const LISTED_MAX: usize = 8;
 
-/// Minimum similarity for a suggestion, where 1 is identical. Option suggestions use the same
-/// measure.
+/// Minimum similarity for a suggestion, where 1 means identical. Suggestions for mistyped options
+/// use the same measure.
 const SIMILARITY_MIN: f64 = 0.7;
 
 /// Minimum hash prefix length, so that an empty script variable matches no component.
@@ -89,7 +89,7 @@ pub async fn describe(client: &Client, text: &str) -> Result<Manifest, Failure> 
     }
 }
 
-/// Like [`describe`], but a denial names only the permission needed to call the function.
+/// Like [`describe`], but a permission error names only the permission needed to call the function.
 pub async fn describe_to_call(
     client: &Client,
     mode: RunMode,

@@ -57,7 +57,7 @@ async fn remove(node: NodeId, ticket: &Ticket) -> Result<bool, Box<dyn std::erro
     let is_member = client.admin().cluster().await?.placement.nodes.contains_key(&node);
     if is_member {
         match client.admin().remove_node(node).await {
-            // An earlier run has already removed it.
+            // An earlier run has already removed the node.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             removed => removed?,
         }

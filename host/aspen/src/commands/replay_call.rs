@@ -56,7 +56,7 @@ const CONCURRENCY: usize = 8;
 /// A call and its results from both components.
 type CallComparison = (ChangeSet, DryRunReply, DryRunReply);
 
-/// The differences between two components.
+/// The differences between the results of the two components.
 #[derive(Default)]
 struct Differences {
     calls: u64,

@@ -97,7 +97,8 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
             restore_point.components()
         );
     }
-    // The old cluster may have revoked a schedule's author, and the new cluster has no way to know.
+    // The old cluster may have revoked the permissions of a schedule's creator, which the new
+    // cluster cannot detect.
     let paused = *paused || !policy.roles.is_empty();
     let fill = async |node: &ShardedRaftNode| {
         tokio_real::select! {

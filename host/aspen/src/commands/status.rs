@@ -72,11 +72,11 @@ pub async fn run(client: &Client, options: &Status) -> Result<(), Failure> {
     let Some(every) = options.watch else { return sample(client, options).await };
     loop {
         if std::io::stdout().is_terminal() {
-            // Clears the screen: ECMA-48, CUP and ED.
+            // Clear the screen with the ECMA-48 sequences CUP (move cursor) and ED (erase display).
             print!("\x1b[H\x1b[2J");
         }
         match poll_once(sample(client, options)).await {
-            // The cluster may come back.
+            // Keep polling, because the cluster may recover.
             Err(Failure { kind: ErrorKind::Unavailable, message }) => {
                 print_line(&format!("aspen: {message}"))?
             }
@@ -88,7 +88,8 @@ pub async fn run(client: &Client, options: &Status) -> Result<(), Failure> {
     }
 }
 
-/// Queries every node and prints the responses. Prints any problems and then fails.
+/// Queries every node and prints the responses. If there are problems, prints them and returns an
+/// error.
 async fn sample(client: &Client, options: &Status) -> Result<(), Failure> {
     if options.disk {
         return disk_use::print_json(client).await;
@@ -121,7 +122,7 @@ async fn sample(client: &Client, options: &Status) -> Result<(), Failure> {
     }
 }
 
-/// Observes the cluster. Fails if no node answers.
+/// Collects the status of every node. Fails if no node answers.
 pub async fn observe(client: &Client) -> Result<Observation, Failure> {
     let mut observation = Observation::of(client).await?;
     observation.answers = answers(observation.answers)?;
@@ -210,7 +211,7 @@ fn print_horizon(logs: &[(ShardId, ChangeLogStatus)]) -> Result<(), Failure> {
 }
 
 /// Returns a notice if any shard uses an outdated function profile. Normally all shards use the
-/// latest.
+/// latest profile.
 pub fn old_profiles(profiles: &Profiles) -> Option<String> {
     let Profiles { present, newest, .. } = profiles;
     let newest = newest.filter(|newest| present.iter().any(|profile| profile < newest));

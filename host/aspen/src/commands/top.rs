@@ -113,7 +113,7 @@ async fn show(
         let mut log = CallLog::default();
         loop {
             let (sampled, ()) = tokio::join!(poll_once(sample(client)), log.fetch_more(client));
-            // The receiver outlives this loop.
+            // Sending cannot fail, because the receiver outlives this loop.
             let _ = reported
                 .send(sampled.map(|sample| Sample { notes: log.notes.clone(), ..sample }))
                 .await;

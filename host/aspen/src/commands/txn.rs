@@ -55,7 +55,8 @@ Example:
   # Buy the last item if it is still in stock and its price has not changed
   aspen txn 'if stock/42 value = 1' 'read price/42 mod 7' 'set stock/42 0' 'set order/9 42'";
 
-/// Maximum input size: the largest transaction with every byte as `\xNN`, plus keywords.
+/// Maximum input size in bytes. It allows for the largest transaction with every byte escaped as
+/// `\xNN`, plus keywords.
 const TEXT_BYTES_MAX: usize = 4 * TXN_BYTES_MAX + 256 * TXN_OPS_MAX;
 
 /// Commits the transaction, or prints its conflicts.

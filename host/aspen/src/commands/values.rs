@@ -20,7 +20,7 @@ pub fn key(text: &str) -> Result<Key, String> {
     Key::new(bytes).map_err(|error| error.to_string())
 }
 
-/// Parses a key prefix in the same format. An empty prefix matches all keys.
+/// Parses a key prefix in the same format as a key. An empty prefix matches all keys.
 pub fn prefix(text: &str) -> Result<KeyRange, String> {
     unescape(text).map(KeyRange::prefix).map_err(|error| error.to_string())
 }

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Prints one line per distinct hash among a shard's replicas. Problems and remedies follow on
-//! standard error. A mismatch or corruption takes precedence over an unreachable replica.
+//! standard error. A mismatch or corruption is reported in preference to an unreachable replica.
 
 use aspen_client::{Client, KeyRange, ReplicaVerification, ShardVerification, VerificationError};
 use aspen_core::ids::{NodeId, ShardId, Timestamp};
@@ -44,7 +44,7 @@ pub struct Verify {
 /// Number of hash digits shown in text output. JSON output has the full hash.
 const DIGITS: usize = 16;
 
-/// Verifies one shard, or all.
+/// Verifies one shard or all shards.
 pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
     if options.records {
         return records(client, options).await;
@@ -87,7 +87,7 @@ pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
     check_results(&all)
 }
 
-/// Prints the records hash.
+/// Prints the hash of all records.
 async fn records(client: &Client, options: &Verify) -> Result<(), Failure> {
     let bar = Bar::new("read");
     let time = match options.at {

@@ -17,7 +17,8 @@ use tokio_real as tokio;
 use crate::nodes::{NODES, Nodes, PATIENCE, own_address};
 
 const DISK_MEGABYTES: u32 = 64;
-/// Size of the values that fill preallocated file space; small enough to keep other logs small.
+/// Size of the values written to use up preallocated file space. It is small so that the other
+/// nodes' logs do not grow large.
 const VALUE_BYTES: usize = 50_000;
 /// Size of the component, uploaded in 1 MiB parts. The first part fits on the disk.
 const COMPONENT_BYTES: usize = 4 << 20;

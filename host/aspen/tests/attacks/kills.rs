@@ -1,8 +1,8 @@
 //! Sends SIGKILL hundreds of times under load, to one, two or all nodes simultaneously, and also
 //! during a multipart upload.
 //!
-//! The pauses are too short for full recovery, so nodes are killed while serving, electing,
-//! catching up and starting. The test periodically waits for clients to make progress.
+//! The pauses between kills are too short for full recovery, so nodes are killed while serving,
+//! electing, catching up and starting. The test periodically waits for clients to make progress.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::nodes::{NODES, Nodes, PATIENCE};
 const KILLS: usize = 200;
 /// Number of attacks between availability checks.
 const ATTACKS_PER_ROUND: u64 = 8;
-/// Increments that must be acknowledged before the attack continues.
+/// Number of increments that must be acknowledged before the attack continues.
 const ACKNOWLEDGED: usize = 25;
 const CLIENTS: u64 = 6;
 
@@ -52,7 +52,7 @@ async fn process_cluster_killed_200_times_loses_and_duplicates_nothing() {
     assert!(report.committed > rounds * ACKNOWLEDGED, "{report}");
 }
 
-/// Bytes uploaded between kills: three parts.
+/// Number of bytes uploaded between kills, which equals three upload parts.
 const KILL_EVERY_BYTES: u64 = 3 << 20;
 
 #[tokio::test(flavor = "multi_thread")]

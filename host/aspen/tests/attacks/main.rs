@@ -5,7 +5,7 @@
 //! acknowledged write is lost or duplicated. Seeds are fixed but timing is not, so the tests assert
 //! only what must hold under any timing.
 //!
-//! `nodes` manages the processes and `relay` the network; every other file is one attack.
+//! `nodes` manages the processes and `relay` the network; every other file tests one kind of fault.
 
 #![allow(
     clippy::unwrap_used,

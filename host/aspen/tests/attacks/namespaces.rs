@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Namespaces are needed because iroh advertises its socket address and connects directly when it
-//! can. On loopback that always works, so a relay would see only the first packets. Guarantees
-//! cleanup on drop. Requires root and iproute2, and returns an error without them.
+//! can. On loopback a direct connection always works, so a relay would see only the first packets.
+//! Guarantees cleanup on drop. Requires root and iproute2, and returns an error without them.
 
 use std::net::Ipv4Addr;
 use std::process::Command;
@@ -77,7 +77,7 @@ impl Namespaces {
 impl Drop for Namespaces {
     fn drop(&mut self) {
         for name in &self.names {
-            // This also deletes the link. A leftover namespace is harmless.
+            // This also deletes the veth link. A leftover namespace is harmless.
             let _ = ip(&format!("netns delete {name}"));
         }
     }

@@ -14,7 +14,7 @@ use crate::nodes::{NODES, Nodes};
 use crate::relay::{Relay, Weather};
 
 const CLIENTS: u64 = 6;
-/// Increments that must be acknowledged between events.
+/// Number of increments that must be acknowledged between changes to the network.
 const ACKNOWLEDGED: usize = 40;
 /// How long a deposed leader stays isolated. It must not serve reads during that time.
 const ALONE: Duration = Duration::from_secs(3);
@@ -74,8 +74,8 @@ async fn process_cluster_survives_packet_loss_and_isolated_leaders() {
     drop(namespaces);
 }
 
-/// The leader can reach only one voter, the bridge. Its heartbeats must not stop the bridge from
-/// electing a new leader.
+/// The leader can reach only one voter, the bridge. The leader's heartbeats must not stop the
+/// bridge from electing a new leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn process_cluster_of_five_elects_a_leader_in_a_bridge_partition() {
     let namespaces = match Namespaces::make(5) {

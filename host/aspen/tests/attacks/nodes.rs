@@ -60,7 +60,7 @@ impl Nodes {
     }
 
     /// Like [`Nodes::start`], on another address. `prepare` receives the last node's directory
-    /// before it joins.
+    /// before that node joins.
     pub async fn start_of(address: Ipv4Addr, prepare: impl FnOnce(&Path)) -> Nodes {
         Self::start_voters(NODES, address, prepare).await
     }

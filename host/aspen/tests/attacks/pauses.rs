@@ -13,7 +13,7 @@ use tokio_real as tokio;
 use crate::nodes::{NODES, Nodes};
 
 const ROUNDS: u64 = 18;
-/// Increments that must be acknowledged before the next pause.
+/// Number of increments that must be acknowledged before the next pause.
 const ACKNOWLEDGED: usize = 25;
 const CLIENTS: u64 = 6;
 

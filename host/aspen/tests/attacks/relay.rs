@@ -20,7 +20,7 @@ use tokio_real as tokio;
 use tokio_real::net::UdpSocket;
 use tokio_real::task::JoinSet;
 
-/// Larger than any QUIC datagram.
+/// The receive buffer size, which is larger than any QUIC datagram.
 const DATAGRAM_BYTES_MAX: usize = 2_048;
 
 /// Network fault rates, as percentages of datagrams.
@@ -32,7 +32,7 @@ pub struct Weather {
     pub doubled: u64,
     /// Percentage of datagrams that are delayed by up to `delay_ms`, and therefore reordered.
     pub delayed: u64,
-    /// The longest delay.
+    /// The maximum delay, in milliseconds.
     pub delay_ms: u64,
 }
 
@@ -42,7 +42,7 @@ pub struct Relay {
     _fronts: JoinSet<()>,
 }
 
-/// The state that all fronts and flows share.
+/// The state shared by all of the relay's sockets.
 struct Net {
     /// The address of each node's own socket, once the node is started.
     nodes: Vec<Option<SocketAddr>>,
@@ -129,7 +129,7 @@ impl Front {
         }
     }
 
-    /// Forwards the node's replies on one flow.
+    /// Forwards the node's replies back to one sender.
     fn answers(
         &self,
         flow: Arc<UdpSocket>,

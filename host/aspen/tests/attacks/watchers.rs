@@ -64,7 +64,7 @@ impl Drop for Watcher {
 fn heat(client: &Client) -> JoinSet<()> {
     let write = |client: Client| async move {
         loop {
-            // The key's version shows whether the write was applied.
+            // Ignore errors, because the key's version shows whether the write was applied.
             let _ = client.put("hot", [b'x'; 500]).await;
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

@@ -99,7 +99,7 @@ fn process_address_may_change_on_one_node_and_on_all() {
     assert_eq!(run(&dirs[1], &["put", "k", "2"]).0, 0);
     drop(servers);
 
-    // The only known address is the one in the first node's ticket.
+    // Every node gets a new address. The others know only the one in the first node's ticket.
     let first = ["node", "--data", path(&dirs[0]), "--listen", "127.0.0.3:0"];
     let mut servers = vec![Server::start(&first)];
     for (dir, listen) in dirs[1..].iter().zip(["127.0.0.4:0", "127.0.0.5:0"]) {

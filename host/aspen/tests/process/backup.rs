@@ -48,11 +48,12 @@ fn upload_names(node: &Node) -> String {
         client.functions().upload("bank", now.clone()).await.unwrap();
         let first = client.functions().upload("other", before).await.unwrap();
         client.functions().upload("other", now.clone()).await.unwrap();
-        // This canary is not in any history.
+        // This canary's component is not in the history of any alias.
         let canary = client.functions().upload("gone", canary).await.unwrap();
         client.functions().canary("other", Some((canary, 5))).await.unwrap();
         client.functions().remove_alias("gone").await.unwrap();
-        // Restore uses this alias internally. Its canary is in another alias's history.
+        // Restore uses this alias internally. The alias's canary component is in another alias's
+        // history.
         client.functions().upload("restore", now).await.unwrap();
         client.functions().canary("restore", Some((first, 70))).await.unwrap();
         first.to_string()
@@ -341,7 +342,7 @@ async fn fill(ticket: &str) {
     client.close().await;
 }
 
-/// Returns a random time below `limit_ms`, and prints it.
+/// Returns a random duration below `limit_ms`, and prints it.
 pub fn random_time(what: &str, limit_ms: u64) -> Duration {
     let ms = RandomState::new().hash_one(what) % limit_ms;
     println!("{what} is killed after {ms} ms");
@@ -407,7 +408,7 @@ fn process_backup_resumes_at_the_same_timestamp_after_a_kill() {
     let (_, errors) = interrupt(aspen(&node.dir).args(make), || backup.join("begun.json").exists());
     assert!(errors.contains("interrupted: run the same command to resume"), "{errors}");
     node.fails(&format!("backup check {}", path(&backup)), 1, "is not a complete backup");
-    // The timestamp is now fixed, so later writes are not in the backup.
+    // The backup's timestamp is now fixed, so later writes are not in the backup.
     node.ok(&["put", "late", "x"]);
     kill_until_complete(&node.dir, &make, || backup.join("manifest.json").exists());
     let checked = ok(directory.path(), &["backup", "check", path(&backup)]);

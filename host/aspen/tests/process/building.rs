@@ -154,7 +154,8 @@ fn process_function_may_have_any_name_and_is_seeded_from_the_entry() {
     server.interrupt();
 }
 
-/// The crate omits the SDK, because wasm-bindgen enables features that would rebuild its macros.
+/// The crate omits the SDK, because wasm-bindgen enables features that would force the SDK's macros
+/// to be rebuilt.
 #[test]
 fn process_build_names_the_crate_that_calls_javascript() {
     let directory = tempfile::tempdir().unwrap();

@@ -126,7 +126,7 @@ fn process_key_history_is_readable_until_compacted() {
     drops_history(&node);
 }
 
-/// Turns a shard's change log off and on at r4. Reads of discarded history are rejected.
+/// Turns a shard's change log off and on at revision 4. Reads of discarded history are rejected.
 fn drops_history(node: &Node) {
     let horizon = || {
         let status = node.does("status --json").parse::<Json>().unwrap();

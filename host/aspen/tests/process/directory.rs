@@ -35,7 +35,8 @@ fn process_directory_of_a_removed_node_is_refused() {
         let again = ["--data", path(dir), "--join", path(&first)];
         assert_eq!(refused(&again), (1, expect.into()));
     }
-    // The node runs until a member responds or the leader notifies it of its removal.
+    // The node runs until a member responds or the leader notifies it of its removal from the
+    // cluster.
     member.interrupt();
     let server = Server::start(&["node", "--data", path(&old)]);
     let _member = Server::start(&["node", "--data", path(&first)]);

@@ -1,7 +1,8 @@
 //! Runs the shell blocks in the README and `docs/`, each page as one script in an empty directory.
 //!
-//! A comment after `aspen get`, `call` or `query` gives the expected output, up to a colon and a
-//! space. Lines that build the binary are skipped. The Rust blocks are run by `tests/documents`.
+//! A comment after `aspen get`, `call` or `query` gives the expected output. Any text in that
+//! comment after a colon and a space is ignored. Lines that build the binary are skipped. The Rust
+//! blocks are run by `tests/documents`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -69,7 +70,7 @@ pub fn read(file: &str) -> String {
     std::fs::read_to_string(root().join(file)).unwrap()
 }
 
-/// Starts `$nodes` nodes with one key. `stop N` kills a node, and `follow` starts a backup.
+/// Starts `$nodes` nodes and writes one key. `stop N` kills a node, and `follow` starts a backup.
 const DRILL: &str = r#"export ASPEN_CONNECT=n1
 stop() { kill -9 "${pid[$1]}"; wait "${pid[$1]}" || true; }
 start() { n=$1; shift
@@ -126,7 +127,8 @@ fn process_runbook_for_a_corrupt_backup_runs_as_printed() {
     run("docs/operations/runbooks/corrupt-backup.md", &nodes(1, disaster));
 }
 
-/// Pages with shell blocks are listed in this file; `tests/documents` runs the guides' Rust blocks.
+/// Every page with shell blocks must be listed in this file; `tests/documents` runs the guides'
+/// Rust blocks.
 #[test]
 fn process_documents_with_code_blocks_are_all_run() {
     let mut paths = vec!["docs".to_string()];
@@ -179,7 +181,7 @@ fn run(page: &str, before: &str) {
     assert!(output.status.success(), "{page}: {}\n{script}", String::from_utf8_lossy(&printed));
 }
 
-/// Matches `rustup`, `cargo build`, and adding the result to the search path.
+/// Returns true if the line runs `rustup` or `cargo build`, or adds the binary to the search path.
 fn installs_aspen(line: &str) -> bool {
     ["rustup ", "cargo build ", "export PATH="].iter().any(|start| line.starts_with(start))
 }

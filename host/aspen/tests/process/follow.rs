@@ -65,8 +65,8 @@ impl Follower {
         })
     }
 
-    /// Kills the first run at random, before or after its full backup. Returns the second run once
-    /// the current state is restorable.
+    /// Starts a continuous backup and kills it at a random time, before or after its full backup.
+    /// Then starts a second one and returns it once the current state is restorable.
     fn start_after_kill(node: &Node, directory: &Path) -> Follower {
         // The full backup starts after one second.
         Follower::start(node, directory, &[]).kill_within(1_500).join().unwrap();
@@ -190,7 +190,8 @@ fn process_continuous_backup_restores_any_point_in_time() {
     }
 }
 
-/// A TTL may start and expire between two lease listings. A restore to that interval preserves it.
+/// A TTL may start and expire between two of the backup's lease listings. Restoring to a time in
+/// that interval must preserve the TTL.
 #[test]
 fn process_backup_follow_captures_short_lived_objects() {
     let node = Node::start(1);
@@ -320,7 +321,7 @@ fn process_continuous_backup_rejects_restore_points_it_does_not_cover() {
     refused(directory.path(), &["backup", "check", path(&corrupt)], path(&file));
 }
 
-/// Mixes copies of a continuous backup with another cluster's, and renumbers a segment.
+/// Mixes the files of two clusters' continuous backups, and renumbers a segment.
 fn refuses_foreign_files(backup: &Path, other: &Node) {
     let begun = backup.with_file_name("begun");
     copy(&backup.join("base-1"), &begun);

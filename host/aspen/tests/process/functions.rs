@@ -1,4 +1,5 @@
-//! Functions on the command line: alias compatibility, keys with another tag, and fault messages.
+//! Functions on the command line: alias compatibility, access to keys outside the call's tag, and
+//! fault messages.
 
 use std::path::{Path, PathBuf};
 
@@ -135,7 +136,8 @@ fn process_dev_refuses_calls_with_keys_of_several_tags() {
     assert!(refused.contains("was created with 3 replicas, not 5"), "{refused}");
 }
 
-/// Calls replay against historical state. On current state, reopening an account would fail.
+/// Calls are replayed against historical state. Against the current state, a call that opens an
+/// account would fail because the account already exists.
 #[test]
 fn process_dry_run_replays_past_calls() {
     let node = Node::start(1);
@@ -204,7 +206,8 @@ fn process_dry_run_replays_past_calls() {
     refuses_dry_runs(&node, ComponentHash::of(&bank));
 }
 
-/// Requests impossible replays: unknown component, no call, future calls and expired calls.
+/// Checks that a replay is rejected for an unknown component, when there is no call, and for calls
+/// that are in the future or no longer retained.
 fn refuses_dry_runs(node: &Node, component: ComponentHash) {
     let (code, _, errors) = node.run(&["function", "replay", "bank", "--component", "nobody"]);
     assert!(code != 0 && errors.contains("nobody"), "{errors}");

@@ -91,6 +91,7 @@ fn process_javascript_package_type_checks() {
         let kept = Path::new(PACKAGE).join("types");
         assert!(read(types.path()) == read(&kept), "{name:?} is old: run tsc in {PACKAGE}");
     }
-    // Check the types as applications use them: the tests, and calls that must not compile.
+    // Type-check the package as applications use it, with the tests and with calls that must not
+    // compile.
     check(&["-p", "tests"]);
 }

@@ -1,5 +1,5 @@
 //! Membership changes and health while nodes fail: a replacement that dies, a restored data
-//! directory, and clients of a cluster with dead shards.
+//! directory, and clients of a cluster with unavailable shards.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -39,7 +39,7 @@ fn process_cluster_survives_a_replacement_that_dies_immediately() {
 fn process_cluster_survives_a_joining_node_dying_while_another_is_down() {
     lose_the_replacement(&[], |dirs| {
         // These commands wait for the new node's replica of the system group, and then give the
-        // group's leader several rounds in which to promote it to voter.
+        // group's leader several rounds in which to promote that replica to voter.
         for role in ["a", "b"] {
             ok(&dirs[3], &["auth", "role", role, "read"]);
         }
@@ -63,7 +63,7 @@ fn process_cluster_repairs_a_follower_that_is_restored_from_an_older_copy() {
     let follower = start(&dirs[restored], &[]);
     ok(&dirs[leader], &["put", "k1", "later"]);
     // Wait for the follower to apply the write. The next write then proves that the leader has
-    // received its acknowledgment.
+    // received the follower's acknowledgment.
     until_healthy(&dirs[leader]);
     servers[other].take().unwrap().interrupt();
     ok(&dirs[leader], &["put", "k2", "later"]);

@@ -30,7 +30,7 @@ fn process_placement_is_changed_by_command() {
     }
     assert_eq!(run(first, &["put", "greeting", "hello"]).0, 0);
 
-    // Four shards with three replicas each gives three replicas on each of the four nodes.
+    // Four shards with three replicas each result in three replicas on each of the four nodes.
     let (code, output, errors) = run(first, &["cluster", "rebalance"]);
     assert_eq!(code, 0, "{errors}");
     let rows: Vec<Vec<&str>> =

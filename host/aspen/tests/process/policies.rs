@@ -304,7 +304,7 @@ fn process_prefix_budget_throttles_all_clients_on_that_prefix_only() {
     node.does("auth budget slow/* 1");
     let node = node.crash();
     assert!(with(&eve, "get slow/a").2.contains("access denied"));
-    // This write costs 256 units, which leaves the token bucket empty for minutes.
+    // This write costs 256 budget units, which leaves the token bucket empty for minutes.
     node.with_client(async |client| client.put("slow/a", vec![7; 1 << 20]).await.unwrap());
     for line in ["get slow/b", "put slow/b 1", "scan slow/x", "watch slow/"] {
         let (code, _, errors) = with(&ada, line);
@@ -334,7 +334,7 @@ fn process_prefix_budget_throttles_all_clients_on_that_prefix_only() {
     assert!(node.does("auth usage").contains("slow/*  budget 1: 1 requests, 257 units"));
     assert!(node.does("auth audit").contains("budget slow/*: 1 units per second"));
 
-    // Each page costs over a second of this budget, so a snapshot scan waits between pages.
+    // Each page uses more than one second's budget, so a snapshot scan waits between pages.
     node.does("auth budget slow/* any");
     node.with_client(async |client| {
         for key in ["slow/b", "slow/c"] {

@@ -56,7 +56,7 @@ fn process_cluster_recovers_from_quorum_loss_with_one_node() {
     let (directory, dirs) = directories(3);
     let servers = cluster(&dirs, "2", "3");
     let (first, third) = (&dirs[0], &dirs[2]);
-    // An access list does not prevent this: disk access exposes all data.
+    // An access list does not prevent recovery, because anyone with disk access can read all data.
     ok(first, &["auth", "role", "reader", "read"]);
     let before = records(first);
     ok(third, &["scan", "--json", "--limit", "0"]);
@@ -81,7 +81,7 @@ fn process_cluster_recovers_from_quorum_loss_with_one_node() {
     let (code, reported, errors) = run(third, &["backup", "from-node", path(third), path(&backup)]);
     assert!(code == 0 && reported.starts_with("saved: 21 keys, "), "{reported}{errors}");
     assert!(files() == untouched, "it may be the last copy");
-    // A backup of another node must not resume this one.
+    // A second run must not resume this backup, because it could be reading a different node.
     let again = run(third, &["backup", "from-node", path(third), path(&backup)]);
     assert!(again.0 == 1 && again.2.contains("is not empty"), "{again:?}");
     assert!(errors.contains("s1 was recovered from n3: writes since"), "{errors}");
@@ -112,7 +112,8 @@ fn process_backup_from_a_node_with_missing_shards_is_opt_in() {
         run(one, &["backup", "from-node", path(one), path(&part), "--allow-missing-shards"]);
     assert!(saved.0 == 0 && saved.2.contains("all keys and schedules on s"), "{saved:?}");
     refused(&directory.path().join("none"), "does not contain an Aspen node");
-    // An empty log file counts as lost: with a new log, the node could vote twice.
+    // An empty log file is treated as a lost log. If the node started a new log, it could vote
+    // twice.
     std::fs::write(dirs[0].join("log/00000001.redb"), "").unwrap();
     refused(&dirs[0], "keep the directory, and continue without it");
     let started = Server::try_start(&["node", "--data", path(&dirs[0])]);

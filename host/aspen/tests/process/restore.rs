@@ -1,5 +1,5 @@
-//! Restored clusters: the records hash, paused schedules and consumers, and incomplete imports,
-//! which must not serve.
+//! Tests restored clusters (the hash of their records, and paused schedules and consumers), and
+//! checks that an incompletely imported cluster does not serve requests.
 
 use std::io::Write;
 use std::path::Path;
@@ -217,7 +217,8 @@ fn process_import_into_a_new_cluster_serves_only_when_it_is_complete() {
     assert!(Server::try_start(&node).err().unwrap().contains("contains an incomplete restore"));
 
     std::fs::remove_dir_all(data).unwrap();
-    // A pipe holds far less than this, so the import is still running when it is killed.
+    // A pipe holds far less data than is written here, so the import is still running when it is
+    // killed.
     let mut command = crate::server::aspen(data);
     let mut killed = command
         .args(["data", "import", "-"])

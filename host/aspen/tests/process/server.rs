@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// A running server process, killed when it goes out of scope.
 pub struct Server {
     child: Child,
-    /// Its error output, line by line.
+    /// The process's error output, line by line.
     errors: mpsc::Receiver<String>,
 }
 

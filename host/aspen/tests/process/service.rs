@@ -9,8 +9,8 @@ use crate::server::{ASPEN, guests, path, reported};
 
 const UNIT: &str = include_str!("../../../../docs/systemd/aspen.service");
 
-/// Installs the package on a throwaway copy of the file system and runs a session against the
-/// unit's command.
+/// Installs the package on a throwaway copy of the file system and runs CLI commands against a node
+/// started with the systemd unit's command.
 const INSTALL: &str = r#"
 mount -t tmpfs tmpfs "$1"
 mkdir "$1/upper" "$1/work" "$1/root"
@@ -74,7 +74,7 @@ fn process_debian_package_installs_a_working_node() {
     let root = directory.path().join("root");
     std::fs::create_dir(&root).unwrap();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/package/debian.sh");
-    // Compression would take most of the time.
+    // Skip compression, which would take most of the test's time.
     let made = Command::new(script).args([ASPEN, path(directory.path()), "-Znone"]).output();
     let (code, package, errors) = reported(made.unwrap());
     assert_eq!((code, &errors[..]), (0, ""));
@@ -106,7 +106,7 @@ fn process_systemd_unit_is_valid_and_hardened() {
     }
     let directory = tempfile::tempdir().unwrap();
     let unit = directory.path().join("aspen.service");
-    // The unit's binary must exist.
+    // `systemd-analyze` requires the binary named in the unit to exist.
     std::fs::write(&unit, UNIT.replace("/usr/local/bin/aspen", ASPEN)).unwrap();
     let analyze = |args: &[&str]| {
         reported(Command::new("systemd-analyze").args(args).arg(path(&unit)).output().unwrap())

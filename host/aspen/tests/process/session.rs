@@ -1,5 +1,5 @@
-//! Tests the README session, invalid input, creating a new function, killed processes and a full
-//! disk.
+//! Tests the commands shown in the README, invalid input, creating a new function, killed processes
+//! and a full disk.
 
 use std::path::Path;
 use std::process::Command;
@@ -62,7 +62,7 @@ fn process_route_prints_tag_hash_shard_and_leader() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
     let server = Server::start(&["node", "--data", path(&dir), "--init"]);
-    // The put waits for a leader to be elected, so the status that follows shows one.
+    // The put waits for a leader to be elected, so the status that follows shows a leader.
     assert_eq!(run(&dir, &["put", "{07592}/total", "1"]).0, 0);
     let (code, text) = run(&dir, &["debug", "route", "{07592}/total"]);
     let lines: Vec<&str> = text.lines().collect();
@@ -111,7 +111,7 @@ fn process_killed_under_load_loses_nothing_acknowledged() {
         let (writer_dir, start) = (dir.clone(), acknowledged);
         let writer = std::thread::spawn(move || {
             let mut done = start;
-            // Stops once the node is down and an attempt times out after one second.
+            // The loop stops once the node is down and an attempt times out after one second.
             for n in start + 1.. {
                 let args = ["--timeout", "1", "put", "counter", &n.to_string()];
                 if aspen(&writer_dir).args(args).output().unwrap().status.code() != Some(0) {

@@ -208,7 +208,7 @@ fn process_key_with_a_ttl_expires() {
     let node = Node::start(1);
     node.ok(&["put", "short", "x", "--ttl", "1ms"]);
     node.ok(&["put", "long", "x", "--ttl", "1h"]);
-    // The leader expires it automatically; poll until it is gone.
+    // The leader expires the key automatically; poll until it is gone.
     let began = std::time::Instant::now();
     while node.run(&["get", "short"]).0 == 0 {
         assert!(began.elapsed().as_secs() < 30, "the key stays");

@@ -1,4 +1,4 @@
-//! No resources are leaked, and all replicas hold the same live resources.
+//! No resources are leaked, and all replicas hold the same resources.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

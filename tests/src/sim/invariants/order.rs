@@ -18,7 +18,7 @@ impl Order {
     /// Compares a replica with those seen before.
     pub fn look(&mut self, node: NodeId, status: &ReplicaStatus) {
         let ReplicaStatus { shard, term, last, applied, snapshot, revision, failed, .. } = status;
-        // In term 0 a replica has not yet read its log.
+        // A replica that reports term 0 has not yet read its log.
         if failed.is_some() || *term == 0 {
             return;
         }

@@ -50,8 +50,9 @@ impl Replicas {
     }
 }
 
-/// Maximum attempts per shard. Messages are still being lost, a replica is skipped after two missed
-/// responses, and a lagging replica may skip the entry by installing a snapshot.
+/// Maximum number of verification attempts per shard. Retries are needed because messages are still
+/// being lost, a replica is skipped after two missed responses, and a lagging replica may skip the
+/// verification entry by installing a snapshot.
 const ASKED_MAX: usize = 10;
 
 /// Asks every replica to read and hash its entire state.

@@ -1,5 +1,5 @@
-//! Leaders are totally ordered, and a former leader never follows an earlier one, even after a
-//! crash.
+//! Leaders are totally ordered, and a former leader never follows a leader that precedes it in that
+//! order, even after a crash.
 //!
 //! openraft orders leader ids by term, then by node. A term may therefore have several leaders,
 //! each deposing the previous one, and safety relies on this order instead of Raft's one leader per

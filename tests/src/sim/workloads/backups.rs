@@ -11,7 +11,8 @@ use aspen_core::change::ChangeSet;
 
 use crate::sim::site::Worker;
 
-/// The number of watermarks after which the watch restarts from its token, as a new process would.
+/// The number of watermarks after which the watch restarts from its token, as it would in a new
+/// process.
 const WATERMARKS: usize = 5;
 
 struct Backup {
@@ -91,7 +92,7 @@ impl Backup {
                 records.remove(&change.key);
                 continue;
             };
-            // A lease-only change does not include the value.
+            // A change that affects only the key's lease does not include the value.
             after.value = after.value.or_else(|| Some(records[&change.key].value.clone()));
             records.extend(after.record().map(|record| (change.key.clone(), record)));
         }

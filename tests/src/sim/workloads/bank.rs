@@ -68,7 +68,7 @@ async fn call(worker: &Worker, from: u64, to: u64, cents: u64) {
     let args = [Val::String(name(from)), Val::String(name(to)), Val::U64(cents)];
     match worker.client.call("bank", "transfer", TAG, &args).await {
         Ok(reply) => worker.log(format_args!("call {from} to {to} {cents} at {}", reply.revision)),
-        // Insufficient funds, a self-transfer, or an unknown outcome.
+        // Expected errors: insufficient funds, a self-transfer, or an unknown outcome.
         Err(error) if error.kind() == ErrorKind::FunctionError || is_outage(&error) => {
             worker.log(format_args!("call {from} to {to} {cents}: {error}"));
         }

@@ -1,5 +1,5 @@
-//! One client sends writes, a conflict and a panicking call concurrently, so that they share a
-//! batch.
+//! One client sends writes, a conflicting transaction and a panicking call concurrently, so that
+//! they share a batch.
 //!
 //! Each request must get its own outcome, and each write must be applied once. Duplicates arise
 //! naturally from the network and from client retries.

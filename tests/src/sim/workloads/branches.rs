@@ -45,8 +45,8 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
         Box::pin(async move {
             let cents = retry_until_ok(|| audit(&client)).await;
             assert_eq!(cents, ACCOUNTS * CENTS, "money: at the end");
-            // Do this in one run out of eight, because an idle minute costs as much as the rest of
-            // the run.
+            // Do this in one run out of eight, because simulating an idle minute costs as much as
+            // the rest of the run.
             if rand::random_range(0..8) == 0 {
                 expire(&client).await;
             }
@@ -140,7 +140,7 @@ async fn work(worker: Worker) {
     }
 }
 
-/// Audits with a consistent scan, either current or as of a few seconds ago.
+/// Checks the total with a consistent scan of the current state or the state a few seconds ago.
 async fn scan(worker: &Worker) {
     let options = match rand::random_bool(0.5) {
         true => ScanOptions::default().at(ReadAt::Snapshot),
@@ -202,8 +202,8 @@ async fn follow(worker: Worker) {
     worker.log(format_args!("followed {} accounts", cents.len()));
 }
 
-/// Writes pairs of keys in sequence during consistent and transactional scans. No scan may see a
-/// second key without the first, or miss a write acknowledged before it began.
+/// Writes pairs of keys in sequence during consistent and transactional scans. No scan may see the
+/// second key of a pair without the first, or miss a write acknowledged before the scan began.
 async fn notes(worker: &Worker, acknowledged: &Mutex<Vec<String>>) {
     let is_over = AtomicBool::new(false);
     let write = async {
@@ -211,7 +211,7 @@ async fn notes(worker: &Worker, acknowledged: &Mutex<Vec<String>>) {
             let pair: u64 = rand::random();
             for half in 1..=2 {
                 let key = format!("note/{pair:016x}/{half}");
-                // The key may or may not exist, so nothing can be inferred from it.
+                // Stop after a failed write, because the key may or may not exist.
                 if worker.client.put(&key, "").await.is_err() {
                     return;
                 }
@@ -232,8 +232,8 @@ async fn notes(worker: &Worker, acknowledged: &Mutex<Vec<String>>) {
 async fn check_notes(worker: &Worker, mut acknowledged: Vec<String>) {
     let at = if rand::random_range(0..3) == 0 { past(worker).await } else { None };
     if at.is_some() {
-        // The acknowledged writes may have committed after that timestamp, so the scan need not see
-        // them.
+        // The acknowledged writes may have committed after the scan's timestamp, so the scan need
+        // not see them.
         acknowledged.clear();
     }
     let found = match at.is_some() || rand::random_bool(0.5) {
@@ -293,7 +293,7 @@ async fn call(worker: &Worker, from: u64, to: u64, cents: u64) {
     let args = [Val::String(name(from)), Val::String(name(to)), Val::U64(cents)];
     match worker.client.call_cross_shard("bank", "transfer", key(from), &args).await {
         Ok(_) => worker.log(format_args!("called {from} to {to} {cents}")),
-        // Insufficient funds, a self-transfer, or an unknown outcome.
+        // Expected errors: insufficient funds, a self-transfer, or an unknown outcome.
         Err(error) if error.kind() == ErrorKind::FunctionError || is_outage(&error) => {
             worker.log(format_args!("called {from} to {to} {cents}: {error}"));
         }

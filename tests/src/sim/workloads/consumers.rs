@@ -17,7 +17,7 @@ const COUNTED: &str = "counted";
 /// consumer.
 const SILENCE: Duration = Duration::from_secs(10);
 
-/// Longer than the lifetime of any locks left by a stopped node.
+/// A timeout longer than the lifetime of any locks left by a stopped node.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub fn start(site: &Site<'_>) -> RunningWorkload {
@@ -56,7 +56,7 @@ fn consumer(client: &Client) -> Consumer {
 async fn write(worker: Worker) {
     while worker.continues().await {
         let key = format!("consume/{}", rand::random_range(0..12));
-        // The key's version reveals whether the write was applied.
+        // Ignore errors: the key's version reveals whether the write was applied.
         let _ = worker.client.put(key, "x").await;
     }
 }
@@ -100,7 +100,8 @@ fn number(text: &[u8]) -> u64 {
     std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).expect("valid count")
 }
 
-/// Returns the counted and actual numbers of changes. Requires that there are no concurrent writes.
+/// Returns the number of changes that the consumer counted and the number that actually occurred.
+/// There must be no concurrent writes.
 async fn look(client: &Client) -> Result<(u64, u64), aspen_client::Error> {
     let mut scan = client.scan(KeyRange::prefix("co"), ScanOptions::default()).await?;
     let (mut counted, mut written) = (0, 0);

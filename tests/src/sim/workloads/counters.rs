@@ -1,4 +1,5 @@
-//! Single-writer counters, incremented by puts (counted by the version) and by a function.
+//! Counters that each have a single writer. Some are incremented by puts, which the key's version
+//! counts, and others by a function.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use crate::sim::invariants::acknowledged::Tally;
 use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
 const CLIENTS: u8 = 3;
-/// The initial balance: more than a run can transfer.
+/// The initial balance, which is more than a run can transfer.
 const CENTS: u64 = 1 << 40;
 
 pub async fn prepare(client: &Client, site: &Site<'_>) {
@@ -70,7 +71,7 @@ async fn check_counters(
     puts.check(&put_key(slot), found.map_or(0, |record| record.version.get()));
     let sum = client.get(sum_key(slot)).await?.expect("the account is open");
     let cents = u64::from_le_bytes(sum.value.as_bytes().try_into().expect("8 bytes"));
-    // The function wrote the account once when it was opened.
+    // Opening the account counts as one additional write.
     assert_eq!(sum.version.get(), cents + 1, "acknowledged: versions count writes");
     calls.check(&sum_key(slot), cents);
     Ok(())

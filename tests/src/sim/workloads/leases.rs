@@ -12,22 +12,22 @@ use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 
 pub fn start(site: &Site<'_>) -> RunningWorkload {
     let mut clients: Vec<_> = (0..2).map(|_| site.client(work)).collect();
-    // A jump in entry time would expire the lease.
+    // Hold a lease only if the clocks are accurate, because a jump in entry time would expire it.
     if site.plan.has_right_clocks() {
         clients.push(site.client(hold));
     }
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            // Entry time advances automatically, and all leases expire once it has advanced by a
-            // few seconds.
+            // Entry time advances automatically, and all leases expire once entry time has advanced
+            // by a few seconds.
             retry_until_ok(|| client.get("{lease}/any")).await;
         })
     };
     RunningWorkload { clients, check: Box::new(check) }
 }
 
-/// The TTL of a lease that must survive every outage: longer than a client takes to find a new
-/// leader.
+/// The TTL of a lease that must survive every outage. It exceeds the time that a client needs to
+/// find a new leader.
 const HELD_TTL: Duration = Duration::from_secs(8);
 
 /// Keeps one lease alive for the entire run.
@@ -65,7 +65,7 @@ async fn work(worker: Worker) {
     }
 }
 
-/// Exercises one lease with one key until an outcome is unknown.
+/// Exercises one lease with one key and stops if a request has an unknown outcome.
 async fn keep(worker: &Worker, key: &str) {
     let ttl = millis([300, 1_000, 3_000][rand::random_range(0..3)]);
     let Ok(lease) = worker.client.leases().grant(key, ttl).await else { return };
@@ -86,7 +86,8 @@ async fn keep(worker: &Worker, key: &str) {
     }
 }
 
-/// Attaches the key to the lease. Returns the expiry time if both outcomes are known.
+/// Renews the lease and attaches the key to it. Returns the expiry time if the renewal and write
+/// are known to have committed.
 async fn attach(client: &Client, key: &str, lease: Lease) -> Option<Timestamp> {
     let key = Key::try_from(key).expect("the key is short");
     let value = Value::try_from("here").expect("the value is short");

@@ -1,4 +1,4 @@
-//! Transactions allocate decreasing numbers by reading only the lowest one so far.
+//! Transactions allocate decreasing numbers by reading only the lowest number allocated so far.
 
 use std::collections::BTreeSet;
 

@@ -94,7 +94,7 @@ async fn write(worker: Worker, notes: SharedObservations) {
                     error.conflicts().iter().filter_map(|it| Some(it.record.clone()?.value)),
                 );
             }
-            // The change log reveals whether the write was applied.
+            // Ignore errors: the change log reveals whether the write was applied.
             Err(_) => {}
         }
     }

@@ -22,7 +22,8 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
                 let scan = || client.scan_all(KeyRange::prefix("quota/"), ScanOptions::default());
                 retry_until_ok(scan).await
             };
-            // A write with an unknown outcome may still be applied.
+            // Repeat until the keys are stable, because a write with an unknown outcome may still
+            // be applied.
             loop {
                 let (items, quotas) =
                     (stored().await, retry_until_ok(|| client.admin().quotas()).await);

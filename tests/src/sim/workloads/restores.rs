@@ -1,9 +1,10 @@
 //! Runs `backup follow` through every fault and kills it repeatedly. At the end, several points in
 //! time are restored, with the same and with different shard counts.
 //!
-//! The directory must pass `backup check` after every kill. Each point in time must have the record
-//! hash that the cluster reports for it, and restored leases must remain valid. Restoring from a
-//! directory with a missing segment must yield either the correct records or none at all.
+//! The directory must pass `backup check` after every kill. At each point in time, the hash of the
+//! backed-up records must match the hash that the cluster reports, and restored leases must remain
+//! valid. Restoring from a directory with a missing segment must yield either the correct records
+//! or none at all.
 
 use std::path::Path;
 use std::time::Duration;
@@ -33,8 +34,8 @@ const POINTS_IN_TIME: usize = 6;
 pub fn start(site: &Site<'_>) -> RunningWorkload {
     let files = Files::new(&site.cluster.states(1).with_file_name("backup"), Keys::default());
     let mut clients: Vec<_> = (0..3).map(|_| site.client(write)).collect();
-    // Change the catalog only when running alone, because other workloads count the cluster's
-    // aliases, schedules and quotas.
+    // Change the catalog only if this is the only workload, because other workloads count the
+    // cluster's aliases, schedules and quotas.
     if site.plan.workloads == [Workload::Restores] {
         let bank = site.components["bank"].clone();
         clients.push(site.client(move |worker| change_catalog(worker, bank)));

@@ -9,7 +9,7 @@ use crate::sim::invariants::acknowledged::Tally;
 use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
 const TAG: &str = "{schedule}";
-/// The initial balance: more than a run can transfer.
+/// The initial balance, which is more than a run can transfer.
 const CENTS: u64 = 1 << 40;
 /// Timeout for the last scheduled call, allowing for clock jumps.
 const RUN_WAIT: Duration = Duration::from_secs(60);
@@ -19,7 +19,7 @@ pub async fn prepare(client: &Client, site: &Site<'_>) {
     retry_until_ok(|| client.functions().upload("scheduled", component.clone())).await;
     for (name, cents) in [("source", CENTS), ("again", 0), ("once", 0)] {
         let args = [Val::String(account(name)), Val::U64(cents)];
-        // An earlier attempt whose response was lost may have opened it already.
+        // An earlier attempt whose response was lost may have opened the account already.
         retry_until_ok(async || match client.call("scheduled", "open", TAG, &args).await {
             Err(error) if error.kind() == ErrorKind::FunctionError => Ok(()),
             other => other.map(|_| ()),
@@ -110,7 +110,7 @@ async fn work(worker: Worker, once: Tally) {
             return;
         }
         if rand::random_range(0..4) == 0 {
-            // A failed read proves nothing.
+            // Ignore failed reads, which do not indicate a violation.
             let _ = look(&worker.client).await;
             continue;
         }

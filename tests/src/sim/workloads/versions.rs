@@ -1,5 +1,5 @@
-//! An alias is repointed and a marker on another shard is then updated, while cross-shard calls use
-//! both.
+//! An alias is repointed and a marker key on another shard is then updated, while cross-shard calls
+//! use both.
 //!
 //! ```text
 //! name    bank ............... | purchases ................ | bank ...
@@ -25,7 +25,7 @@ const NONE: u64 = 0;
 const BANK: u64 = 1;
 const PURCHASES: u64 = 2;
 
-/// Concurrent calls per client.
+/// Number of concurrent calls per client.
 const CALLS: usize = 8;
 
 fn account_key(account: &str) -> String {
@@ -57,7 +57,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let hash = |name: &str| ComponentHash::of(&site.components[name]);
     let (bank, purchases) = (hash("bank"), hash("purchases"));
     let changes = site.client(move |worker| async move {
-        // A change with an unknown outcome may still be applied, so later calls prove nothing.
+        // A change with an unknown outcome may still be applied, so later calls cannot be checked.
         if let Err(error) = change(&worker, bank, purchases).await {
             worker.log(format_args!("change: {error}"));
         }
@@ -99,7 +99,7 @@ async fn work(worker: Worker, key: String) {
     }
 }
 
-/// Reads the marker, either directly or after another account, which takes longer.
+/// Reads the marker, either directly or after reading another account, which takes longer.
 async fn call(worker: &Worker, key: &str) {
     let client = &worker.client;
     let called = match rand::random_bool(0.5) {

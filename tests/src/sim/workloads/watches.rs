@@ -1,5 +1,5 @@
-//! Keys on all shards are written while watchers build copies from the changes. Watchers
-//! occasionally resume from a token or a scan, as a new process would.
+//! Keys on all shards are written while watchers build local copies of the data from the changes.
+//! Watchers occasionally resume from a token or a scan, as a new process would.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -19,10 +19,10 @@ use crate::sim::site::{RunningWorkload, Site, Worker, retry_until_ok};
 /// The watchers' copies, each with its resume position.
 type Copies = Arc<Mutex<Vec<(WatchCopy, WatchFrom)>>>;
 
-/// Longer than the workload's TTLs and than a leader election.
+/// An idle timeout that is longer than the workload's TTLs and than a leader election.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// Longer than the lifetime of any locks left by a stopped node.
+/// A timeout longer than the lifetime of any locks left by a stopped node.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub fn start(site: &Site<'_>) -> RunningWorkload {

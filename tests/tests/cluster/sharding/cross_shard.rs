@@ -222,8 +222,9 @@ async fn cluster_cross_shard_call_behaves_like_a_single_shard_call() {
     let none = call("nothing", &a, &[]).await.unwrap_err();
     let Some(Refusal::FunctionUnknown) = none.refusal().cloned() else { panic!("{none}") };
 
-    // Concurrent calls from a retrying client are each applied once. On any machine, three
-    // conflicting calls take longer than one, and responding to a duplicate takes less time.
+    // Concurrent calls from a retrying client are each applied once. On any machine, the duration
+    // of one call works as a timeout: three conflicting calls exceed it, but the response to a
+    // duplicate does not.
     let options = Options::default().attempt_timeout(lone_call.max(Duration::from_millis(20)));
     let hasty = cluster.client_with(options.timeout(Duration::from_secs(60))).await;
     let mut workers = JoinSet::new();
@@ -302,7 +303,7 @@ async fn cluster_cross_shard_range_read_covers_absent_keys() {
 }
 
 /// Two customers on different shards take turns buying, each waiting for the other's
-/// acknowledgment. A function that sums all customers must observe that order.
+/// acknowledgment. A function that sums all customers' purchases must observe that order.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_cross_shard_function_scans_all_shards_at_one_point_in_time() {
     let (cluster, client) = cluster().await;
@@ -350,7 +351,7 @@ async fn cluster_cross_shard_function_scans_all_shards_at_one_point_in_time() {
     }
     buying.await.unwrap();
     assert_eq!(last, 40_040);
-    // A call on one shard would return that shard's part of the sum.
+    // A single-shard call would return only that shard's part of the sum.
     let own = client.call("purchases", "totals-of-all", "{x}", &args).await.unwrap_err();
     let spans = |fault: &GuestFault| matches!(fault, GuestFault::RangeSpansShards { .. });
     assert!(own.fault().is_some_and(spans), "{own}");

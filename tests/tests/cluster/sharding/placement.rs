@@ -29,7 +29,7 @@ fn key(n: u64) -> String {
     format!("key-{n}")
 }
 
-/// Five nodes, so that none has a replica of every shard.
+/// Starts five nodes, so that none has a replica of every shard.
 async fn five_nodes(shards: u16) -> (Cluster, Client) {
     let cluster = Cluster::with_shards(5, shards, Timing::default()).await;
     let client = cluster.client().await;
@@ -131,7 +131,7 @@ async fn placement_replicas_move_under_load_and_nothing_fails() {
             let info = operator.admin().cluster().await.unwrap();
             let placed = info.placement.replicas(shard).unwrap();
             let absent = (1..=5).map(id).find(|node| !placed.target.contains(node)).unwrap();
-            // Sometimes move the leader.
+            // Sometimes move the leader's replica.
             let from = operator.admin().leader(shard).await.unwrap().filter(|_| round % 2 == 0);
             let from = from.filter(|leader| placed.target.contains(leader));
             operator.admin().move_replica(shard, from, absent).await.unwrap();
@@ -162,7 +162,7 @@ async fn placement_move_continues_after_its_leader_and_its_target_were_stopped()
     let placed = info.placement.replicas(shard).unwrap().clone();
     let to = (1..=5).map(id).find(|node| !placed.now.contains(node)).unwrap();
     let leader = cluster.leader().await;
-    // The receiver is down; then the sender stops too.
+    // The destination node of the move is down, and then the source node stops too.
     cluster.stop_node(to.get() as usize - 1).await;
     let leads = id(leader as u64 + 1);
     client.admin().move_replica(shard, Some(leads), to).await.unwrap();

@@ -31,7 +31,7 @@ pub fn new_key(file: &Path) -> Result<String, Failure> {
     Ok(secret.public().to_string())
 }
 
-/// Completes a ticket with the secret from a file.
+/// Adds the secret key from `key_file` to a ticket.
 pub fn complete(text: &str, key_file: &Path) -> Result<String, Failure> {
     let secret = read_secret(key_file)?;
     let without = read_ticket(text)?;

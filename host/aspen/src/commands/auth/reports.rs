@@ -136,7 +136,7 @@ pub async fn usage(client: &Client, as_json: bool) -> Result<(), Failure> {
     quotas.iter().try_for_each(|used| quota::show(used, false))
 }
 
-/// Returns the usage of each budgeted prefix across all reachable nodes.
+/// Returns the usage of each prefix that has a budget, across all reachable nodes.
 async fn budgets(client: &Client) -> Vec<BudgetUsage> {
     let mut all: BTreeMap<_, BudgetUsage> = BTreeMap::new();
     for used in
@@ -152,7 +152,7 @@ async fn budgets(client: &Client) -> Vec<BudgetUsage> {
     all.into_values().collect()
 }
 
-/// Prints the access list's retained changes.
+/// Prints the recent changes to the access list.
 pub async fn log(client: &Client, as_json: bool) -> Result<(), Failure> {
     for event in &full_list(client).await?.events {
         let AccessEvent { time: at, by, what } = event;

@@ -77,7 +77,7 @@ impl Screen {
         }
     }
 
-    /// Draws everything.
+    /// Draws the whole screen.
     pub fn draw(&self, frame: &mut Frame<'_>, summary: Option<&Summary>) {
         let lines = [1, 1, 3, 1, 1].map(Constraint::Length);
         let parts = lines.into_iter().chain([Constraint::Fill(1), Constraint::Length(1)]);

@@ -31,7 +31,7 @@ pub struct Summary {
     pub headline: String,
     /// The name, requests per second and p99 latency in microseconds for each request kind.
     pub requests: Vec<(&'static str, f64, u64)>,
-    /// Nodes, shards, replicas, functions, clients, conflicts, log.
+    /// The tables for nodes, shards, replicas, functions, clients, conflicts and the call log.
     pub tables: Vec<Table>,
 }
 
@@ -228,7 +228,8 @@ impl Change<'_> {
     fn nodes(&self) -> Table {
         let row = |node: &NodeMetrics| {
             let leads = |shard: &&ReplicaStatus| shard.leader == Some(node.node);
-            // A watch's duration is waiting time, not latency.
+            // Exclude watches, because their duration is time spent waiting for changes, not
+            // latency.
             let served = |node: &NodeMetrics| {
                 let mut all = Histogram::default();
                 let responses = node.requests.iter().filter(|it| it.kind != RequestKind::Watch);
