@@ -160,7 +160,10 @@ fn client_gen_reports_errors() {
         "\"f\" cannot be called: it uses a resource",
     );
     world("export f: func() -> stream<u8>;", "it uses a future or a stream");
-    world("export f: func(m: map<string, u32>);", "it uses a map: use list<tuple<K, V>>");
+    world(
+        "export f: func(m: map<string, u32>);",
+        "it uses a map, which is not supported: use list",
+    );
     world("export f: func(l: list<u8, 4>);", "it uses a fixed-length list");
     // Each record contains the previous one twice, so 40 lines of WIT expand to a type with 2^40
     // parts.
@@ -173,7 +176,7 @@ fn client_gen_reports_errors() {
     world(&format!("export f: func(t: tuple<{long}>);"), "a tuple with more than 12 elements");
     world(
         "record w { x: u8 } export f: func(w: w);",
-        "the client of w and type w would both be W in Rust; choose a different client name",
+        "the client of w and type w would both be named W in Rust; choose a different client name",
     );
     let two = "package a:b; world x { export f: func(); } world y { export f: func(); }";
     check("two.wit", two, Options::default(), "select a world with --world");

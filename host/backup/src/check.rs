@@ -91,7 +91,10 @@ fn check_base(
                 let is_good = home == Some(*shard)
                     && last.as_ref() < Some(&key)
                     && record.mod_revision.get() <= content.revision;
-                let reason = format!("key {key} is out of order, on the wrong shard or too recent");
+                let reason = format!(
+                    "key {key} is out of order, on the wrong shard or newer than the backup's \
+                     revision"
+                );
                 ensure!(is_good, CorruptSnafu { path: files.directory().join(&part.file), reason });
                 hash.add(&key, &record);
                 last = Some(key);

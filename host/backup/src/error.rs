@@ -96,8 +96,8 @@ pub enum BackupError {
     Write { what: String, source: Error },
     /// The schedules would exceed the per-shard limit in the new cluster.
     #[snafu(display(
-        "a shard would have {count} schedules; the limit is {}: restore with the original {shards} \
-         shards",
+        "a restored shard would have {count} schedules; the limit is {}: restore with the original \
+         {shards} shards",
         aspen_core::limits::SCHEDULES_MAX
     ))]
     TooManySchedules { count: usize, shards: u16 },

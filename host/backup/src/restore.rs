@@ -71,8 +71,10 @@ impl Restorable {
             };
             if before.policy != functions.policy && restore_point.time.get() < last.until {
                 let [from, to] = [last.after, last.until].map(|it| exact_time(Timestamp::new(it)));
-                let line =
-                    format!("the access policy is restored as of {to}; it changed after {from}");
+                let line = format!(
+                    "the access policy is restored as of {to}; it changed after {from}, so it \
+                     may differ from the policy at the restore point"
+                );
                 functions.differences.push(line);
             }
         }

@@ -232,7 +232,9 @@ impl Consumer {
     pub async fn commit(&mut self, effects: ClientTransaction) -> Result<Commit, Error> {
         // Move the ownership out of `self`, because the cursor's state is unknown after an error.
         let mut ownership = self.ownership.take().ok_or_else(|| {
-            Error::precondition("receive a change before the first commit and after a failed one")
+            Error::precondition(
+                "cannot commit: receive a change set first, and again after a failed commit",
+            )
         })?;
         let position = ownership.watch.token();
         let is_checked = !is_injected(Bug::UncheckedCursor);
@@ -391,5 +393,7 @@ impl fmt::Debug for Consumer {
 }
 
 fn taken_over() -> Error {
-    Error::precondition("another worker has taken over; uncommitted changes will be redelivered")
+    Error::precondition(
+        "another worker has taken over this consumer; uncommitted changes will be redelivered",
+    )
 }

@@ -71,14 +71,14 @@ pub fn decode_requests(bytes: &[u8]) -> Result<Timed<Vec<(Request, usize)>>, Err
     let (mut first, mut weight, mut size) = (None, 0, 0);
     for (request, bytes) in &batch.message {
         let same = queue_of(request).filter(|(queue, _)| first.get_or_insert(*queue) == queue);
-        let mixed = || malformed("these requests cannot share a batch".into());
+        let mixed = || malformed("these requests cannot be sent in the same batch".into());
         weight += same.ok_or_else(mixed)?.1;
         size += bytes;
     }
     if weight > BATCH_OPERATIONS_MAX || size > BATCH_BYTES_MAX {
         return Err(malformed(format!(
-            "batch has weight {weight} and {size} bytes; the limits are {BATCH_OPERATIONS_MAX} and \
-             {BATCH_BYTES_MAX}"
+            "batch counts as {weight} operations and is {size} bytes; the limits are \
+             {BATCH_OPERATIONS_MAX} operations and {BATCH_BYTES_MAX} bytes"
         )));
     }
     Ok(batch)

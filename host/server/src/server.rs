@@ -280,7 +280,7 @@ pub(crate) async fn ensure_no_duplicate(
     outsider.close().await;
     let reason = format!(
         "another process is running as node {id} at {}: this directory is a copy and must not be \
-         used; join with an empty one",
+         used; join with an empty directory",
         known.addr
     );
     snafu::ensure!(!answers, MismatchSnafu { reason });

@@ -166,8 +166,8 @@ async fn save(
     bar.end("saved", options.json, manifest.totals(), hash, &[(time, time)], &differences)?;
     if differences.is_empty() && !options.json {
         eprintln!(
-            "the directories form a quorum for every shard: no acknowledged write is lost, \
-             unless a directory is an outdated copy or belongs to a replaced node"
+            "the directories contain a quorum of every shard's replicas: no acknowledged write is \
+             lost, unless a directory is an outdated copy or belongs to a replaced node"
         );
     }
     Ok(())
@@ -186,7 +186,10 @@ fn differences(recovered: &Recovered) -> Vec<String> {
     }
     let earliest = incomplete().map(|shard| shard.time).min();
     if let Some(time) = earliest.filter(|_| recovered.router.shards() > 1) {
-        lines.push(format!("cross-shard transactions since {} may be partial", exact_time(time)));
+        lines.push(format!(
+            "cross-shard transactions since {} may be partially applied",
+            exact_time(time)
+        ));
     }
     lines.extend(recovered.doubts.iter().take(IN_DOUBT_LISTED_MAX).map(|doubt| {
         let (txn, shard) = (doubt.txn, doubt.shard);
@@ -198,7 +201,7 @@ fn differences(recovered: &Recovered) -> Vec<String> {
         }
     }));
     if let Some(more @ 1..) = recovered.doubts.len().checked_sub(IN_DOUBT_LISTED_MAX) {
-        lines.push(format!("{more} more transactions are partial or in doubt"));
+        lines.push(format!("{more} more transactions are partially applied or in doubt"));
     }
     if recovered.policy.is_none() {
         lines.push("the access policy is lost: no replica of the system group is readable".into());

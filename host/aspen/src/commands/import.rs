@@ -120,7 +120,7 @@ fn report(options: &Import, (written, existed): (u64, u64), leased: u64) -> Resu
         );
     }
     let text = if options.if_absent {
-        format!("{written} keys written, {existed} existed")
+        format!("{written} keys written, {existed} already existed")
     } else {
         format!("{written} keys written")
     };

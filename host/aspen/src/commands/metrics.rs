@@ -49,7 +49,7 @@ pub fn check_metrics_file(file: &Path) -> Result<(), Failure> {
     };
     match std::fs::read(file) {
         Ok(text) if text.is_empty() || text.starts_with(b"# ") => Ok(()),
-        Ok(_) => refused("it contains unrelated data"),
+        Ok(_) => refused("it contains data other than Aspen metrics"),
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => refused(&error.to_string()),
         Err(_) if directory_of(file).is_dir() => Ok(()),
         Err(_) => refused("its directory does not exist"),

@@ -101,10 +101,17 @@ impl SignatureOption {
         let (signed, signature) =
             found.ok_or_else(|| refused(path, "not a valid signature file"))?;
         if signed != name {
-            return Err(refused(path, format!("signed for alias {signed}, not for {name}")));
+            return Err(refused(
+                path,
+                format!("the signature is for alias {signed}, not for {name}"),
+            ));
         }
         if signature.component != component {
-            return Err(refused(path, "signed for another component: sign after each build"));
+            return Err(refused(
+                path,
+                "the signature is for a different component: sign the component again after each \
+                 build",
+            ));
         }
         Ok(client.admin().add_signature(name, signature).await?)
     }

@@ -241,7 +241,7 @@ fn process_import_writes_what_scan_printed() {
     std::fs::write(&file, node.ok(&["data", "export"])).unwrap();
     other.ok(&["put", "k7", "stays"]);
     let reported = other.ok(&["data", "import", path(&file), "--if-absent"]);
-    assert_eq!(reported, "300 keys written, 1 existed");
+    assert_eq!(reported, "300 keys written, 1 already existed");
     assert_eq!(other.ok(&["get", "k7"]), "stays");
     assert_eq!(other.ok(&["data", "import", path(&file)]), "301 keys written");
     let values = |node: &Node| node.ok(&["scan", "--limit", "0"]);

@@ -109,8 +109,8 @@ fn build_numbers(directory: &Path) -> PathBuf {
         aspen_in(&source, &["build"])
     };
     for (feature, refusal) in [
-        (r#", "rng-getrandom""#, "uuid has no source of randomness in a function; to use the log"),
-        (r#", features = ["custom"]"#, "getrandom 0.2 has no source of randomness in a function"),
+        (r#", "rng-getrandom""#, "uuid needs system randomness"),
+        (r#", features = ["custom"]"#, "getrandom 0.2 needs system randomness"),
     ] {
         let (code, _, errors) = build_without(feature);
         assert!(code == 1 && errors.contains(refusal), "{feature}: {errors}");
@@ -256,7 +256,11 @@ fn process_build_reports_the_function_with_an_unsupported_type() {
         assert!(code == 1 && last.contains(&refusal), "{errors}");
     };
     let fixed = "fn pick(x: [u8; 4]) -> u32 { x[0].into() }";
-    check("func(x: list<u8, 4>) -> u32", fixed, "it uses a fixed-length list: use a tuple");
+    check("func(x: list<u8, 4>) -> u32", fixed, "length list, which is not supported: use a tuple");
     let later = "async fn pick(x: u32) -> u32 { x }";
-    check("async func(x: u32) -> u32", later, "it is asynchronous: remove `async`");
+    check(
+        "async func(x: u32) -> u32",
+        later,
+        "asynchronous, which is not supported: remove `async`",
+    );
 }

@@ -214,7 +214,7 @@ fn refuses_dry_runs(node: &Node, component: ComponentHash) {
     node.with_client(async |client| {
         let put = client.put("k", "v").await.unwrap().revision;
         for (revision, want) in [
-            (put, format!("revision {put} is not a call with recorded arguments")),
+            (put, format!("revision {put} was not written by a call with recorded arguments")),
             (put.next(), format!("no revision exists after {put}")),
         ] {
             let refused = client.functions().replay(ShardId::new(0), revision, component).await;

@@ -157,7 +157,7 @@ fn process_unwritable_files_are_rejected_up_front() {
     let [dir, note, nowhere] = ["n1", "note", "none/file"].map(|name| directory.path().join(name));
     std::fs::write(&note, "precious").unwrap();
     let init = ["node", "--data", path(&dir), "--init", "--shards", "1", "--metrics-file"];
-    for (file, expect) in [(&note, "unrelated data"), (&nowhere, "directory does not exist")] {
+    for (file, expect) in [(&note, "Aspen metrics"), (&nowhere, "directory does not exist")] {
         let refused = Server::try_start(&[&init[..], &[path(file)]].concat()).err();
         assert!(refused.is_some_and(|errors| errors.contains(expect)));
     }

@@ -125,7 +125,7 @@ fn process_alias_that_requires_a_signature_rejects_other_components() {
     sign(&bank, "shop", &other);
     node.fails(&upload, 9, unsigned);
     sign(&bank, "shop-test", &good);
-    node.fails(&upload, 1, "signed for alias shop-test");
+    node.fails(&upload, 1, "signature is for alias shop-test");
     let renamed =
         std::fs::read_to_string(format!("{bank}.sig")).unwrap().replace("shop-test", "shop");
     write(&node, "bank.wasm.sig", renamed);
@@ -137,7 +137,7 @@ fn process_alias_that_requires_a_signature_rejects_other_components() {
     let alias = "function alias shop free --allow-breaking";
     node.fails(alias, 9, unsigned);
     node.fails("function canary shop --to free --percent 5 --allow-breaking", 9, unsigned);
-    node.fails(&format!("{alias} --signature {bank}.sig"), 1, "signed for another component");
+    node.fails(&format!("{alias} --signature {bank}.sig"), 1, "for a different component");
     node.fails(&format!("{alias} --signature {bank}"), 1, "not a valid signature file");
     node.fails(
         &format!("function sign {who} --name a --key-file {good} --output {good}"),

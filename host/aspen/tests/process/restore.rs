@@ -236,7 +236,10 @@ fn process_import_into_a_new_cluster_serves_only_when_it_is_complete() {
     assert!(ok(data, &["cluster", "verify", "--records"]).starts_with("read: 305 keys"));
     assert_eq!(ok(data, &["get", "k7"]), "1207", "the last line of a key counts");
     ok(data, &["delete", "k7"]);
-    assert_eq!(ok(data, &["data", "import", &file, "--if-absent"]), "1 keys written, 1504 existed");
+    assert_eq!(
+        ok(data, &["data", "import", &file, "--if-absent"]),
+        "1 keys written, 1504 already existed"
+    );
     assert_eq!(ok(data, &["get", "k7"]), "7");
 }
 

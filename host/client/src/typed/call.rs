@@ -53,7 +53,7 @@ impl Component {
 
 /// A function call with its arguments, before the routing key is set.
 #[derive(Debug)]
-#[must_use = "a call needs a key and an await to run: `.key(..).await`"]
+#[must_use = "a call does nothing until it is given a key and awaited: use `.key(..).await`"]
 pub struct Call<T, E = Infallible> {
     component: Component,
     function: &'static str,
@@ -76,7 +76,7 @@ impl<T, E> Call<T, E> {
 /// A call that is ready to run. When awaited, the call is executed exactly once, even if replies
 /// are lost.
 #[derive(Debug)]
-#[must_use = "a call needs an await to run"]
+#[must_use = "a call does nothing until it is awaited"]
 pub struct KeyedCall<T, E = Infallible> {
     call: Call<T, E>,
     key: Vec<u8>,

@@ -130,7 +130,10 @@ pub enum AccessError {
     Rotating { principal: Name },
     /// An invitation's key cannot be rotated. Used invitations are tracked by key, so a new key
     /// would allow the invitation to be used again.
-    #[snafu(display("{principal} is an invitation: create a new one with `aspen auth invite`"))]
+    #[snafu(display(
+        "{principal} is an invitation and cannot be rotated: create a new one with `aspen auth \
+         invite`"
+    ))]
     Invitation { principal: Name },
     /// Only rotation can change a principal's key, so permissions are not reassigned by mistake.
     #[snafu(display(

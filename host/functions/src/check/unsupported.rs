@@ -10,12 +10,18 @@ pub type UnsupportedReason = &'static str;
 /// type definition can double in size at each nesting level.
 pub const TYPE_PARTS_MAX: usize = 1000;
 
-pub const ASYNCHRONOUS: UnsupportedReason = "it is asynchronous: remove `async`";
-pub const RESOURCE: UnsupportedReason = "it uses a resource: use a record";
-pub const FUTURE: UnsupportedReason = "it uses a future or a stream: use a list";
-pub const MAP: UnsupportedReason = "it uses a map: use list<tuple<K, V>>";
-pub const FIXED_LIST: UnsupportedReason = "it uses a fixed-length list: use a tuple or list<T>";
-pub const ERROR_CONTEXT: UnsupportedReason = "it uses an error context: use a string";
+pub const ASYNCHRONOUS: UnsupportedReason =
+    "it is asynchronous, which is not supported: remove `async`";
+pub const RESOURCE: UnsupportedReason =
+    "it uses a resource, which is not supported: use a record instead";
+pub const FUTURE: UnsupportedReason =
+    "it uses a future or a stream, which is not supported: use a list instead";
+pub const MAP: UnsupportedReason =
+    "it uses a map, which is not supported: use list<tuple<K, V>> instead";
+pub const FIXED_LIST: UnsupportedReason =
+    "it uses a fixed-length list, which is not supported: use a tuple or list<T> instead";
+pub const ERROR_CONTEXT: UnsupportedReason =
+    "it uses the error-context type, which is not supported: use a string instead";
 pub const PARTS: UnsupportedReason =
     "its types have more than 1000 elements: use fewer fields, or pass bytes";
 pub const DEPTH: UnsupportedReason = "its types are nested too deeply";

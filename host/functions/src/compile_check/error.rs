@@ -29,7 +29,7 @@ pub enum CompileError {
         reason: String,
     },
     /// The compiler crashed on the component.
-    #[snafu(display("the compiler failed on the component ({status})"))]
+    #[snafu(display("the compiler failed while compiling the component ({status})"))]
     Crashed {
         /// The status of the process.
         status: ExitStatus,

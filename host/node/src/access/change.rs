@@ -89,8 +89,8 @@ async fn begin_list(access: &AccessControl, from: PeerId) -> Result<(), ErrorRep
             return Ok(());
         };
         let reason = format!(
-            "the first access list change requires all nodes, but {silent} is not responding; \
-             start, upgrade or remove that node"
+            "the first access list change requires all nodes to be reachable, but {silent} is not \
+             responding; start, upgrade or remove that node"
         );
         Err(ErrorReply::Unavailable { reason })
     };

@@ -37,7 +37,8 @@ pub async fn replay_call(
     let view = historical(node, &replica, KeyRange::all(), At::Revision(before)).await?;
     let ChangeSet { time, cause, .. } = change_set(&replica, before).await?;
     let Cause::CallWithArguments { caller, component: old, function, key, args } = cause else {
-        let reason = format!("revision {revision} is not a call with recorded arguments");
+        let reason =
+            format!("revision {revision} was not written by a call with recorded arguments");
         return Err(ErrorReply::Invalid { reason });
     };
     let profile = view.header().profile;

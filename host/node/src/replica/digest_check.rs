@@ -192,8 +192,8 @@ fn warning(
         format!("{id} diverged: at entry {at} it has digest {theirs}, but a majority has {own}")
     } else {
         format!(
-            "differs from {id} at entry {at}, digest {own} here and {theirs} there; no majority of \
-             {voters} voters agrees on one state"
+            "differs from {id} at entry {at}: this replica has digest {own}, but {id} has \
+             {theirs}; no majority of {voters} voters agrees on one state"
         )
     }
 }

@@ -132,8 +132,8 @@ mod tests {
             let refused = Crates::read(&LIST.replace(without, "")).randomness().unwrap_err();
             assert!(refused.to_string().starts_with(words), "{refused}");
         };
-        refuses("custom,", "rand > rand_core > getrandom 0.2 has no source of randomness");
-        refuses("rng-getrandom,", "uuid has no source of randomness");
+        refuses("custom,", "rand > rand_core > getrandom 0.2 needs system randomness");
+        refuses("rng-getrandom,", "uuid needs system randomness");
         let crates = Crates::read("0 shop v0.1.0 (/w/shop) |");
         assert_eq!((crates.randomness().unwrap().len(), crates.javascript()), (0, None));
     }

@@ -38,7 +38,8 @@ pub enum BuildError {
     NoLibrary { dir: PathBuf },
     /// A crate needs a source of randomness that functions do not provide.
     #[snafu(display(
-        "{chain} has no source of randomness in a function; to use the log entry's seed, {remedy}"
+        "{chain} needs system randomness, which is not available in a function; to use the log \
+         entry's seed, {remedy}"
     ))]
     Randomness {
         /// The path from a direct dependency to the offending crate.

@@ -40,7 +40,10 @@ pub enum ModuleError {
     ))]
     Interface { interface: String },
     /// A function in the WIT world is asynchronous.
-    #[snafu(display("function {function:?} cannot be called: it is asynchronous: remove `async`"))]
+    #[snafu(display(
+        "function {function:?} cannot be called: it is asynchronous, which is not supported: \
+         remove `async`"
+    ))]
     Asynchronous { function: String },
     /// An export would override a function in the compiler's runtime library.
     #[snafu(display(

@@ -42,7 +42,7 @@ pub enum ClientGenError {
     #[snafu(display("function {function:?} cannot be called: {why}"))]
     Unsupported { function: String, why: &'static str },
     /// Two WIT names map to the same Rust name.
-    #[snafu(display("{first} and {second} would both be {rust} in Rust{remedy}"))]
+    #[snafu(display("{first} and {second} would both be named {rust} in Rust{remedy}"))]
     SameName {
         first: String,
         second: String,

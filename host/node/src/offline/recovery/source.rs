@@ -90,14 +90,15 @@ impl RecoverySource {
 
     /// Returns the id and the router of the cluster to which all sources belong.
     pub(super) fn cluster_of(all: &[RecoverySource]) -> Result<(u128, ShardRouter), NodeError> {
-        let first = all.first().context(SourcesSnafu { reason: "none was specified" })?;
+        let first = all.first().context(SourcesSnafu { reason: "no directory was specified" })?;
         for (at, source) in all.iter().enumerate() {
             let reason = format!("{source:?} belongs to a different cluster than {first:?}");
             ensure!(source.identity.cluster == first.identity.cluster, SourcesSnafu { reason });
             if let Some(twin) = all[..at].iter().find(|it| it.identity.node == source.identity.node)
             {
-                let reason =
-                    format!("{twin:?} and {source:?} are the same node; use the newer one");
+                let reason = format!(
+                    "{twin:?} and {source:?} belong to the same node; use the newer directory"
+                );
                 return SourcesSnafu { reason }.fail();
             }
         }
