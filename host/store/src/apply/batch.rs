@@ -104,7 +104,7 @@ impl ApplyWorker {
         let (mut outcomes, mut verify) = (Vec::with_capacity(awaited), None);
         // Reserve enough space for the encoded outcomes of plain writes.
         let mut buffer = BytesMut::with_capacity(24 * awaited);
-        let each = |state: &BufferedState, entry: &mut Entry, AppliedEntry { outcome, called }| {
+        let each = |state: &BufferedState, entry: Entry, AppliedEntry { outcome, called }| {
             if let Some(id) = entry.request {
                 let entry = index.get();
                 tracing::debug!(target: "aspen::request", %id, %shard, entry, "applied");
@@ -131,7 +131,7 @@ fn record_call(
     calls: &CallRecorder,
     took: Duration,
     (index, time): (LogIndex, Timestamp),
-    entry: &mut Entry,
+    entry: Entry,
     called: Option<CallReport>,
 ) {
     let (scheduled, called) = match called {
@@ -140,7 +140,7 @@ fn record_call(
     };
     let request = entry.request;
     let at = |caller| CallOrigin { index, time, caller, request };
-    match (scheduled, std::mem::replace(&mut entry.command, Command::Noop)) {
+    match (scheduled, entry.command) {
         (Some(scheduled), _) => {
             let (call, caller) = *scheduled;
             calls.applied(took, at(caller), call, called);

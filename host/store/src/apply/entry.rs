@@ -15,14 +15,13 @@ use crate::buffer::BufferedState;
 use crate::types::{Proposal, RaftEntry, StoredMembership};
 
 /// Applies one Raft entry, calling `each` with the state and result after each Aspen entry in it.
-/// `each` may take the command out of the entry.
 pub fn apply_entry(
     state: &mut BufferedState,
     functions: &dyn Functions,
     shard: ShardId,
     router: ShardRouter,
     entry: RaftEntry,
-    mut each: impl FnMut(&BufferedState, &mut Entry, AppliedEntry),
+    mut each: impl FnMut(&BufferedState, Entry, AppliedEntry),
 ) -> Result<(), HostError> {
     let log_id = entry.log_id;
     if state.applied().is_some_and(|applied| applied.index >= log_id.index) {
@@ -35,10 +34,10 @@ pub fn apply_entry(
             membership = Some(StoredMembership::new(Some(log_id), members));
         }
         EntryPayload::Normal(Proposal(bytes)) => {
-            let mut entries = decode_batch(&bytes)
+            let entries = decode_batch(&bytes)
                 .map_err(|error| HostError::new("decoding the entry", error))?;
-            for entry in &mut entries {
-                let applied = aspen_core::apply::apply(state, functions, shard, router, entry)?;
+            for entry in entries {
+                let applied = aspen_core::apply::apply(state, functions, shard, router, &entry)?;
                 state.count_outcome(applied.outcome.len());
                 each(state, entry, applied);
             }
