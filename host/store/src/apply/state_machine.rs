@@ -83,6 +83,7 @@ impl StateMachine {
         let StateConfig { dir, shard, router, identity, purged, cache } = config;
         let what = "creating directory";
         std::fs::create_dir_all(&dir).context(FileSnafu { what, path: &dir })?;
+        crate::files::sync_directory(&dir)?;
         let owner = Owner { identity, shard };
         let snapshots = Snapshots::open(&dir)?;
         let opened = recover(&dir, &owner, purged, &snapshots)?;
