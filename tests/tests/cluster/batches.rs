@@ -1,7 +1,7 @@
 //! Requests that share a batch stay independent of each other.
 //!
-//! Most tests use a single-threaded runtime, in which requests that are polled together always share
-//! a batch.
+//! Most tests use a single-threaded runtime, in which requests that are polled together always
+//! share a batch.
 
 use std::num::NonZeroU32;
 
