@@ -181,7 +181,7 @@ pub enum Command {
 /// `aspen data`
 #[derive(Debug, Subcommand)]
 pub enum DataCommand {
-    /// Print a key's retained changes, each with its time and cause.
+    /// Print a key's retained history, including when and how each change was made.
     Versions(Versions),
     /// Print a consistent snapshot of keys, values and versions as JSON lines or CSV.
     Export(Export),
@@ -214,13 +214,13 @@ pub enum FunctionCommand {
     Replay(DryRun),
     /// Schedule a one-time or recurring function call.
     Schedule(Schedule),
-    /// List schedules with their call, next run and last result.
+    /// List schedules with their function, next run time and last result.
     Schedules(Schedules),
     /// Remove a schedule.
     Unschedule(Unschedule),
     /// Print function log output and faults.
     Logs(Logs),
-    /// Show call counts, results, fuel and time for each function.
+    /// Show call counts, results, fuel usage and execution time for each function.
     Stats(Stats),
 }
 

@@ -74,7 +74,9 @@ impl Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let hint = match (error.reply(), error.refusal()) {
-            (Some(ErrorReply::Malformed { .. }), _) => " (is the node running another version?)",
+            (Some(ErrorReply::Malformed { .. }), _) => {
+                " (is the node running a different version of Aspen?)"
+            }
             (_, Some(Refusal::WrongShard { .. })) => "; all keys must be on the same shard",
             _ => "",
         };

@@ -127,8 +127,8 @@ impl Restorable {
                 let mut candidates = (2..).map(|number| format!("{stem}-{number}"));
                 let free = candidates.find(|it| taken.insert(it.clone())).unwrap_or_default();
                 differences.push(format!(
-                    "schedule {name} at {key} was renamed to {free}: the name is already in use on \
-                     {shard}"
+                    "schedule {name} with routing key {key} was renamed to {free}: the name is \
+                     already in use on {shard}"
                 ));
                 *name = free;
             }

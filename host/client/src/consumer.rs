@@ -233,7 +233,7 @@ impl Consumer {
         // Move the ownership out of `self`, because the cursor's state is unknown after an error.
         let mut ownership = self.ownership.take().ok_or_else(|| {
             Error::precondition(
-                "cannot commit: receive a change set first, and again after a failed commit",
+                "cannot commit: no change set is pending; receive one before each commit or retry",
             )
         })?;
         let position = ownership.watch.token();

@@ -172,7 +172,9 @@ impl Error {
     }
 
     pub(crate) fn revision_spans_shards() -> Self {
-        Self::invalid("a revision cannot be used across several shards; specify a timestamp")
+        Self::invalid(
+            "a revision applies to only one shard; to read several shards, specify a timestamp",
+        )
     }
 
     /// Creates the error for a response that cannot be decoded or has the wrong type.

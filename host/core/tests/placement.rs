@@ -157,7 +157,10 @@ fn invalid_changes_are_rejected_without_effect() {
         (add("nonsense"), "\"nonsense\" is not a node address (hex@host:port)"),
         (
             add(&elsewhere),
-            &format!("key already belongs to node n2 at {}; remove it first", address(2)),
+            &format!(
+                "public key already belongs to node n2 at {}; remove that node first",
+                address(2)
+            ),
         ),
     ] {
         let before = placement.clone();

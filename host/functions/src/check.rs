@@ -197,7 +197,11 @@ mod tests {
         let named = "(func $other) (func $dot_product (drop (v128.const i64x2 0 0)))";
         built_by("clang", named, &["SIMD", "in function \"dot_product\""]);
         built_by("clang", "(memory i64 1)", &["memory64", "compile for wasm32"]);
-        built_by("zig", "(memory 257)", &["16842752 bytes of memory", "zig: --stack 65536"]);
+        built_by(
+            "zig",
+            "(memory 257)",
+            &["16842752 bytes of initial memory", "zig: --stack 65536"],
+        );
     }
 
     #[test]

@@ -367,7 +367,7 @@ fn functions_upload_check_bounds_what_is_compiled() {
     has(&run(&"nop ".repeat(70_000)), "bytes in one function");
     has(&run(&format!("(local {})", "i32 ".repeat(1001))), "1001 locals in one function");
     has(&run(&format!("{} {}", "block ".repeat(300), "end ".repeat(300))), "nested blocks");
-    has(&format!("(memory 257) {}", run("")), "bytes of memory; the limit");
+    has(&format!("(memory 257) {}", run("")), "bytes of initial memory; the limit");
     has(&format!("(table 20001 funcref) {}", run("")), "elements in one table");
     has(&format!("{} {}", run(""), "(func) ".repeat(10_001)), "functions; the limit is 10000");
     has(&format!("{} {}", run(""), "(global i32 (i32.const 0)) ".repeat(1001)), "globals");

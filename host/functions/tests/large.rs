@@ -174,5 +174,5 @@ fn large_class_limits_are_enforced() {
     assert!(check(&padded(&body(70 << 10))).is_ok());
     refused(&body(513 << 10), "bytes in one function; the limit is 524288");
     let memory = plain(r#"(memory 1025) (func (export "run"))"#);
-    refused(&memory, "bytes of memory; the limit is 67108864");
+    refused(&memory, "bytes of initial memory; the limit is 67108864");
 }

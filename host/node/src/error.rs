@@ -43,7 +43,7 @@ pub enum DirectoryError {
     ))]
     Corrupt { path: PathBuf, source: serde_json::Error },
     /// The key file is corrupt or belongs to another node.
-    #[snafu(display("{} does not contain the expected key (64 hex digits)", path.display()))]
+    #[snafu(display("{} does not contain the expected secret key (64 hex digits)", path.display()))]
     BadKey { path: PathBuf },
     /// A different version of Aspen wrote the file.
     #[snafu(display(

@@ -111,7 +111,8 @@ impl fmt::Display for ErrorReply {
             }
             Self::NoPermission => write!(
                 f,
-                "access denied: this key has expired or been revoked; contact an administrator"
+                "access denied: this client's public key has expired or been revoked; contact an \
+                 administrator"
             ),
             Self::Unsigned { name, publishers } if publishers.is_empty() => {
                 write!(f, "no principal has the permission sign:{name}; contact an administrator")

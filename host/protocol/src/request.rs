@@ -51,8 +51,8 @@ pub trait TypedRequest: Into<Request> {
     fn reply(response: Response) -> Option<Self::Reply>;
 }
 
-/// The result of a read that validates earlier reads. If validation fails, the error is the encoded
-/// [`aspen_core::entry::Outcome`] of a transaction with those reads.
+/// The result of a read that also validates the transaction's read set. If validation fails, the
+/// error is the encoded [`aspen_core::entry::Outcome`] that a commit would have returned.
 pub type Validated<T> = Result<T, Bytes>;
 
 requests! {

@@ -76,7 +76,10 @@ mod tests {
         assert_eq!(text.parse::<ScanToken>(), Ok(token.clone()));
         assert_eq!(token.open(7), Ok((rest, true)));
         let other = token.open(8).unwrap_err().to_string();
-        assert_eq!(other, "the token belongs to cluster 00000000000000000000000000000007");
+        assert_eq!(
+            other,
+            "the token belongs to a different cluster (00000000000000000000000000000007)"
+        );
         for at in 0..text.len() {
             let mut corrupt = text.clone().into_bytes();
             corrupt[at] = if corrupt[at] == b'0' { b'1' } else { b'0' };

@@ -22,7 +22,7 @@ pub enum TokenError {
     #[snafu(display("the token is corrupt"))]
     Corrupt,
     /// The token belongs to another cluster.
-    #[snafu(display("the token belongs to cluster {of:032x}"))]
+    #[snafu(display("the token belongs to a different cluster ({of:032x})"))]
     OtherCluster { of: u128 },
 }
 

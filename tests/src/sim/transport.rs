@@ -1,4 +1,4 @@
-//! The network of the simulation: [`Transport`] over madsim's messages.
+//! The simulated network, which implements [`Transport`] using madsim's message passing.
 //!
 //! Upholds the trait's authentication and deadline guarantees. Unlike the real transport, it may
 //! deliver a request twice, which must be harmless. A lost request or response is detected only

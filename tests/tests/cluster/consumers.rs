@@ -85,7 +85,7 @@ async fn cluster_stalled_consumer_commits_nothing() {
     client.put("order/1", "new").await.unwrap();
     let mut slow = orders(&client, Duration::from_secs(1));
     let early = slow.commit(client.transaction()).await.unwrap_err();
-    assert!(early.to_string().starts_with("receive a change"), "{early}");
+    assert!(early.to_string().contains("no change set is pending"), "{early}");
     let reported = slow.recv().await.unwrap();
     // A closed client stops renewing its lease, like a stalled process.
     client.close().await;

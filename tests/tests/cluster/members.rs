@@ -186,7 +186,8 @@ async fn cluster_unknown_client_is_refused_with_the_reason() {
     assert_eq!(
         reason,
         format!(
-            "key {key} is not a client of this cluster; request a ticket from an administrator"
+            "public key {key} does not belong to a client of this cluster; request a ticket from \
+             an administrator"
         )
     );
     let other = Ticket::new(7, ticket.nodes().to_vec(), ticket.secret().cloned()).unwrap();

@@ -118,7 +118,7 @@ async fn cluster_stale_reads_continue_without_a_majority() {
     let (old, unserved) =
         tokio::join!(boosted.get_many(["k"], ReadAt::Stale(Duration::ZERO)), boosted.put("k", "w"));
     let (old, unserved) = (old.unwrap_err().to_string(), unserved.unwrap_err().to_string());
-    assert!(old.contains("this replica is more than 0 ms stale"), "{old}");
+    assert!(old.contains("this replica is stale by more than 0 ms"), "{old}");
     assert!(
         unserved.contains("a majority of the shard's replicas must be reachable"),
         "{unserved}"

@@ -302,7 +302,7 @@ async fn cluster_scan_resumes_from_a_token() {
     }
     let foreign = ScanToken::new(7, KeyRange::all(), false);
     let error = client.resume_scan_page(&foreign, ScanOptions::default()).await.unwrap_err();
-    assert!(error.to_string().contains("belongs to cluster"), "{error}");
+    assert!(error.to_string().contains("belongs to a different cluster"), "{error}");
     assert_eq!("scan1-00".parse::<ScanToken>(), Err(TokenError::Corrupt));
     // A read of more values than fit in one response is rejected, but they can be read
     // individually.

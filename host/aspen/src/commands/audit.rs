@@ -17,7 +17,7 @@ Event kinds:
   change           A request to change permissions, membership, quotas or retention
   deploy           A request to change an alias or a schedule
   denial           A request that was denied because of a missing permission
-  unauthenticated  A connection attempt with an unknown key
+  unauthenticated  A connection attempt with an unknown public key
 
 Examples:
   # Show requests denied in the last hour

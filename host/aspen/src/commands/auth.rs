@@ -45,7 +45,7 @@ Permissions:
   join               Add one node to the cluster; see `invite`
   admin              All permissions except sign
 Omit the last part to match everything, as in `call:shop` or `read`.
-Functions can access only their deployer's keys, unless the alias has a key scope.
+Functions have their deployer's read and write permissions, unless the alias has a key scope.
 
 Examples:
   # Create a role, and a principal that has it
@@ -90,7 +90,7 @@ pub enum AuthCommand {
         #[arg(value_parser = name)]
         role: Name,
     },
-    /// Create a principal (a client key with roles) and print its ticket.
+    /// Create a principal (a client identity with roles) and print its ticket (credentials).
     Add {
         /// A name for the new principal, such as the name of its application.
         #[arg(value_parser = name)]
@@ -104,8 +104,8 @@ pub enum AuthCommand {
         /// it.
         #[arg(long, value_name = "FILE")]
         ticket: Option<PathBuf>,
-        /// Use this public key from `new-key`. The ticket then contains no secret; the client adds
-        /// its own with `complete`.
+        /// Use this public key from `new-key`. The ticket then contains no secret key; the client
+        /// adds its own with `aspen auth complete`.
         #[arg(long)]
         key: Option<PeerId>,
     },
@@ -137,19 +137,19 @@ pub enum AuthCommand {
         #[command(flatten)]
         limits: Limits,
     },
-    /// Remove a principal. Once the command returns, no node accepts its key.
+    /// Remove a principal. Once the command returns, no node accepts its credentials.
     Remove {
         /// The name of the principal to remove.
         #[arg(value_parser = name)]
         principal: Name,
     },
-    /// Issue a new key for a principal and print its ticket.
+    /// Issue a new authentication key for a principal and print its ticket.
     Rotate(Rotate),
     /// Show each principal's highest per-shard usage of shared resources.
     Holdings,
     /// Release a principal's sessions, read views, schedules and unfinished uploads.
     Release {
-        /// The name of a current or removed principal, or the number that `holdings` prints.
+        /// The name of a current or removed principal, or its ID from `aspen auth holdings`.
         #[arg(value_parser = owner)]
         principal: Owner,
         /// Also revoke the principal's leases and TTLs, which deletes the keys attached to them.
@@ -176,7 +176,7 @@ pub enum AuthCommand {
         /// The prefix, such as `reports/*`.
         prefix: Pattern,
         /// Work units per second, or `any` for no limit. One unit is one request, 4 KiB sent or
-        /// received, or one million fuel.
+        /// received, or one million units of fuel used by functions.
         #[arg(value_parser = |text: &str| limit(text, "any", units))]
         units: Limit<u32>,
     },
@@ -200,7 +200,7 @@ pub enum AuthCommand {
         /// The file for the secret key.
         file: PathBuf,
     },
-    /// Add this client's secret to a ticket that has none, and print the result.
+    /// Add a client's secret key to a ticket issued without one, and print the ticket.
     Complete {
         /// The ticket, as a string or a file.
         ticket: String,
@@ -246,7 +246,8 @@ pub struct Limits {
     #[arg(long, value_name = "TIME", value_parser = |text: &str| limit(text, "never", duration))]
     pub expires: Option<Limit<Duration>>,
     /// Work units per second on each node, or `any` for no limit. One unit is one request, 4 KiB
-    /// sent or received, or one million fuel. New principals are unlimited by default
+    /// sent or received, or one million units of fuel used by functions. New principals are
+    /// unlimited by default
     #[arg(long, value_name = "UNITS", value_parser = |text: &str| limit(text, "any", units))]
     pub budget: Option<Limit<u32>>,
 }

@@ -49,7 +49,7 @@ pub struct Backup {
     pub directory: Option<PathBuf>,
     #[command(flatten)]
     pub copying: Copying,
-    /// Print time, keys and bytes as JSON.
+    /// Print the backup's timestamp, key count and size as JSON.
     #[arg(long)]
     pub json: bool,
     /// The subcommand; by default, a full backup is taken.
@@ -100,7 +100,7 @@ pub enum BackupCommand {
 pub struct Follow {
     /// A new backup directory, or an existing continuous backup to resume.
     pub directory: PathBuf,
-    /// Interval between incremental saves.
+    /// Interval between incremental backups.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = interval)]
     pub every: Duration,
     /// Interval between full backups. A restore replays the changes made since the preceding full
@@ -110,12 +110,13 @@ pub struct Follow {
     /// Remove data needed only for restore points older than this [default: keep everything]
     #[arg(long, value_name = "TIME", value_parser = interval)]
     pub keep: Option<Duration>,
-    /// Write the latest saved timestamp to this file, for node_exporter's textfile collector.
+    /// Write the time of the latest restore point to this file, for node_exporter's textfile
+    /// collector.
     #[arg(long, value_name = "FILE")]
     pub metrics_file: Option<PathBuf>,
     #[command(flatten)]
     pub copying: Copying,
-    /// Print a line of JSON after each save.
+    /// Print a line of JSON after each full or incremental backup.
     #[arg(long)]
     pub json: bool,
 }

@@ -41,7 +41,7 @@ pub struct Call {
     /// and its log lines.
     #[arg(long, conflicts_with = "cross_shard")]
     pub dry_run: bool,
-    /// Print result, fuel and revision as JSON.
+    /// Print the function's result, the fuel used and the revision as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -67,13 +67,14 @@ pub struct Query {
     /// Routing key. The function runs on this key's shard and can read only that shard.
     #[arg(long, allow_negative_numbers = true, value_parser = key)]
     pub key: Key,
-    /// Allow data up to this old (such as 5s), so that any replica can respond.
+    /// Accept data that is stale by at most this duration (such as 5s), so that any replica can
+    /// respond.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub stale: Option<Duration>,
     /// Query as of a past time: 10m (ago), 2030-01-31T08:00:00Z, or r42 (shard revision 42).
     #[arg(long, value_name = "TIME", conflicts_with = "stale", value_parser = at)]
     pub at: Option<ReadAt>,
-    /// Print result, fuel and revision as JSON.
+    /// Print the function's result, the fuel used and the revision as JSON.
     #[arg(long)]
     pub json: bool,
 }

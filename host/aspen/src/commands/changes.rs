@@ -47,12 +47,12 @@ pub struct Watch {
     /// Exit after this many commits.
     #[arg(long, value_name = "NUMBER")]
     pub commits: Option<u64>,
-    /// Print commits from all shards in time order, followed by a watermark. A copy built from them
-    /// is consistent at each watermark.
+    /// Print commits from all shards in time order, with periodic watermarks. A copy of the data
+    /// built from these commits is consistent at each watermark.
     #[arg(long, conflicts_with = "commits")]
     pub cuts: bool,
-    /// Print one JSON object per commit, with its cause. `next` is a token for --from; it is also
-    /// printed on exit and after each idle minute.
+    /// Print one JSON object per commit, including what caused it. `next` is a resume token for
+    /// --from; it is also printed on exit and after each idle minute.
     #[arg(long)]
     pub json: bool,
 }

@@ -60,7 +60,7 @@ pub enum Cluster {
     Unpause(restore::Unpause),
     /// Add a node before it starts; `aspen node --join` does this automatically.
     AddNode {
-        /// The node's key and address, `hex@host:port`.
+        /// The node's public key and address, `hex@host:port`.
         address: String,
         /// Print as JSON.
         #[arg(long)]
@@ -68,7 +68,7 @@ pub enum Cluster {
     },
     /// Move a node's replicas elsewhere and remove it; fails if too few nodes would remain.
     RemoveNode {
-        /// The node's number, as `members` shows it.
+        /// The node ID, as shown by `aspen cluster members`.
         #[arg(value_parser = node_number)]
         node: u64,
         /// Remove a healthy node even if another node is down or its replicas cannot be moved
@@ -82,10 +82,11 @@ pub enum Cluster {
         #[arg(long)]
         json: bool,
     },
-    /// Enable the latest function profile and protocol once all nodes run a new version of Aspen.
-    /// Nodes cannot be downgraded afterward.
+    /// Finalize a rolling upgrade once all nodes run the new version of Aspen. This enables the
+    /// latest protocol version and function profile (runtime settings such as fuel costs). Nodes
+    /// cannot be downgraded afterward.
     Upgrade {
-        /// Enable this function profile instead of the latest.
+        /// Enable this version of the function runtime settings instead of the latest.
         #[arg(long)]
         profile: Option<u32>,
         /// Print as JSON.
@@ -193,7 +194,9 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
 async fn upgrade(client: &Client, wanted: Option<ProfileId>, as_json: bool) -> Result<(), Failure> {
     let Profiles { present, newest, .. } = client.admin().profiles().await?;
     let Some(profile) = wanted.or(newest) else {
-        let message = "no execution profile is supported by all reachable nodes".into();
+        let message =
+            "the reachable nodes have no function profile (runtime settings version) in common"
+                .into();
         return Err(Failure::other(message));
     };
     client.admin().switch_profile(profile).await?;
@@ -282,9 +285,9 @@ async fn status(client: &Client, all: bool, as_json: bool) -> Result<(), Failure
     }
     match shards.len() - shown.len() {
         0 => Ok(()),
-        hidden => {
-            print_line(&format!("{hidden} settled shards are not shown; use --shards to list them"))
-        }
+        hidden => print_line(&format!(
+            "{hidden} shards that are not moving are not shown; use --shards to list them"
+        )),
     }
 }
 

@@ -20,7 +20,7 @@ use crate::print::{Table, emit, print_line, size, time as print_time, warn};
 pub struct Upload {
     /// Path to the component.
     pub file: PathBuf,
-    /// The alias that calls use.
+    /// The alias by which clients call the component.
     #[arg(long)]
     pub name: String,
     #[command(flatten)]
@@ -82,13 +82,13 @@ pub struct Rollback {
 /// `aspen function canary`
 #[derive(Debug, Args)]
 pub struct Canary {
-    /// The alias whose calls are split with the canary.
+    /// The alias whose calls are partly routed to the canary.
     pub name: String,
     /// The canary component: an alias, or sha256: followed by a hash or hash prefix.
     #[arg(long, requires = "percent")]
     pub to: Option<String>,
-    /// Percentage of key tags routed to the canary (1 to 100); calls with the same tag use the same
-    /// component.
+    /// Percentage of routing keys sent to the canary (1 to 100); keys with the same {tag} use the
+    /// same component.
     #[arg(long, requires = "to", value_parser = clap::value_parser!(u8).range(1..=100))]
     pub percent: Option<u8>,
     /// Stop the canary and route all calls to the alias's current component.

@@ -42,7 +42,8 @@ pub struct FromNode {
     /// directory needs enough space for the backup plus a copy of each shard.
     #[arg(required = true, value_name = "DIRECTORY")]
     pub directories: Vec<PathBuf>,
-    /// Only report each node's progress on each shard. All arguments are then data directories.
+    /// Report each replica's last log entry without creating a backup. All arguments are then data
+    /// directories.
     #[arg(long)]
     pub dry_run: bool,
     /// Create the backup even if some shards have no surviving replica. The keys on those shards

@@ -61,7 +61,7 @@ pub struct Import {
     /// Number of shards in the new cluster (1 to 256).
     #[arg(long, requires = "data", default_value_t = SHARDS_DEFAULT)]
     pub shards: u16,
-    /// Print the key counts as JSON.
+    /// Print the number of keys written and skipped as JSON.
     #[arg(long)]
     pub json: bool,
 }

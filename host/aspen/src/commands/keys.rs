@@ -32,7 +32,7 @@ pub struct Put {
     /// Attach the key to a lease on the same shard, such as 7:2 (lease 2 on shard 7).
     #[arg(long, conflicts_with = "ttl")]
     pub lease: Option<LeaseId>,
-    /// Print version and revision as JSON.
+    /// Print the key's version and the commit revision as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -55,14 +55,14 @@ pub struct Get {
     /// newline is appended.
     #[arg(long, conflicts_with = "json")]
     pub raw: bool,
-    /// Allow data up to this old (such as 5s), so that any replica can respond. `any` also allows a
-    /// restarted replica that has not yet found a leader.
+    /// Accept data that is stale by at most this duration (such as 5s), so that any replica can
+    /// respond. `any` also allows a restarted replica that has not yet found a leader.
     #[arg(long, value_name = "TIME", value_parser = max_age)]
     pub stale: Option<Duration>,
     /// Read as of a past time: 10m (ago), 2030-01-31T08:00:00Z, or r42 (shard revision 42).
     #[arg(long, value_name = "TIME", conflicts_with = "stale", value_parser = at)]
     pub at: Option<ReadAt>,
-    /// Print value, version, revisions and lease as JSON.
+    /// Print the key's value, version, revisions and lease as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -81,10 +81,11 @@ pub struct Delete {
     /// Delete all keys.
     #[arg(long, conflicts_with_all = ["key", "prefix"])]
     pub all: bool,
-    /// With --prefix or --all: only count the keys and their bytes.
+    /// With --prefix or --all: report the key count and size without deleting anything.
     #[arg(long, conflicts_with = "key")]
     pub dry_run: bool,
-    /// Print version and revision as JSON; with --prefix, print the number of keys.
+    /// Print the key's version and the commit revision as JSON; with --prefix, print the number of
+    /// keys.
     #[arg(long)]
     pub json: bool,
 }
@@ -112,8 +113,8 @@ pub struct Scan {
     /// Omit the values.
     #[arg(long)]
     pub keys_only: bool,
-    /// Allow data up to this old (such as 5s), so that any replica can respond. `any` also allows a
-    /// restarted replica that has not yet found a leader.
+    /// Accept data that is stale by at most this duration (such as 5s), so that any replica can
+    /// respond. `any` also allows a restarted replica that has not yet found a leader.
     #[arg(long, value_name = "TIME", value_parser = max_age)]
     pub stale: Option<Duration>,
     /// Read a consistent snapshot across all shards, pausing writes for a few milliseconds. By

@@ -96,8 +96,12 @@ async fn show(client: &Client, named: &NamedLease) -> Result<(), Failure> {
 
 /// Returns the lease and the shard encoded in its ID.
 fn find(NamedLease { lease: id, .. }: &NamedLease) -> Result<aspen_client::Lease, Failure> {
-    let nameless =
-        || format!("lease {id} is a key's implicit TTL lease: change the key's TTL instead");
+    let nameless = || {
+        format!(
+            "lease {id} was created automatically for a key with a TTL and cannot be managed \
+             directly: change the key's TTL instead"
+        )
+    };
     let shard = id.shard().ok_or_else(|| Failure::usage(nameless()))?;
     Ok(aspen_client::Lease { shard, id: *id })
 }

@@ -28,7 +28,7 @@ pub struct Node {
     /// The node's directory. Without --init or --join, start the existing node in it.
     #[arg(long)]
     pub data: PathBuf,
-    /// Bootstrap a new cluster with this as its only node.
+    /// Bootstrap a new cluster that contains only this node.
     #[arg(long, conflicts_with = "join")]
     pub init: bool,
     /// Join a cluster using this ticket (a string, a file or a node's directory).

@@ -18,10 +18,11 @@ use crate::print::{print_line, time as print_time, vals};
 /// `aspen debug replay`
 #[derive(Debug, Args)]
 pub struct Replay {
-    /// The shard number as printed by `logs`, such as s3.
+    /// The shard ID as printed by `aspen function logs`, such as s3.
     #[arg(value_parser = shard_number)]
     pub shard: u16,
-    /// The entry's index, as printed by `logs`. Batched requests share an index, and all are shown.
+    /// The log entry's index, as printed by `aspen function logs`. Batched requests share an index,
+    /// and all are shown.
     pub index: u64,
     /// A stopped node's directory, or a copy of it. The directory is not modified.
     #[arg(long)]

@@ -17,7 +17,7 @@ use crate::failure::Failure;
 use crate::print::{print_line, vals};
 
 const DRY_RUN_HELP: &str = "\
-Calls are read from the change log, which records those that wrote data and have at most 256
+Calls are read from the change log, which records calls that wrote data and have at most 256
 bytes of arguments. Each is replayed with its original state, caller and timestamp, but with
 a new random seed and the caller's current roles. Scheduled and cross-shard calls are skipped.
 
@@ -45,7 +45,7 @@ pub struct DryRun {
     /// Replay at most this many recent calls.
     #[arg(long, default_value_t = 1_000)]
     pub limit: usize,
-    /// Print the counts and the first difference as JSON.
+    /// Print the replay summary and the first difference as JSON.
     #[arg(long)]
     pub json: bool,
 }

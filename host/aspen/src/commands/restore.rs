@@ -39,7 +39,7 @@ Examples:
 pub struct Restore {
     /// The backup directory.
     pub directory: PathBuf,
-    /// The directory of the new cluster's first node. Others join it with `aspen node --join`.
+    /// The directory of the new cluster's first node. Other nodes join with `aspen node --join`.
     #[arg(long)]
     pub data: PathBuf,
     /// Restore a continuous backup to this point in time: 5m (ago) or 2030-01-31T08:00:00Z
@@ -57,10 +57,11 @@ pub struct Restore {
     #[arg(long, default_value_t = REPLICATION_FACTOR_DEFAULT)]
     pub replicas: u8,
     /// Pause schedules until `aspen cluster unpause`; use this when testing a backup. Consumers are
-    /// always paused. Schedules are also always paused if the original cluster had an access list.
+    /// always paused. Schedules are also always paused if the original cluster had access control
+    /// enabled.
     #[arg(long)]
     pub paused: bool,
-    /// Print time, keys and bytes as JSON.
+    /// Print the backup's timestamp, key count and size as JSON.
     #[arg(long)]
     pub json: bool,
 }

@@ -45,7 +45,7 @@ pub struct Status {
     /// List every shard, even if there are more than 16.
     #[arg(long)]
     pub shards: bool,
-    /// Print every replica as JSON.
+    /// Print the status of every replica as JSON.
     #[arg(long)]
     pub json: bool,
     /// Refresh every 2 s, or at the given interval, until Ctrl-C.
@@ -55,7 +55,8 @@ pub struct Status {
     /// With --json, print each node's disk usage instead.
     #[arg(long, requires = "json")]
     pub disk: bool,
-    /// Also write the result of each check to this file, for node_exporter's textfile collector.
+    /// Also write the result of each health check to this file, for node_exporter's textfile
+    /// collector.
     #[arg(long, value_name = "FILE", conflicts_with = "disk")]
     pub metrics_file: Option<PathBuf>,
 }

@@ -27,7 +27,7 @@ pub struct Test {
     /// The function's directory.
     #[arg(default_value = ".")]
     pub dir: PathBuf,
-    /// List every call with its fuel, before the summary for each function.
+    /// List the fuel (metered work) used by each call before the per-function summary.
     #[arg(long)]
     pub calls: bool,
     /// Cargo target directory for the component and the tests, as in `aspen build`.

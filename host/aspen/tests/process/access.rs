@@ -57,7 +57,10 @@ fn process_principal_can_be_restricted_to_one_function() {
     assert_eq!(node.ok(&["auth", "who", "call:bank:balance"]), "founder\ntill-1");
     node.ok(&["auth", "remove", "till-1"]);
     let (code, _, errors) = with(&till, &balance);
-    assert!(code == 9 && errors.contains("is not a client of this cluster"), "{code} {errors}");
+    assert!(
+        code == 9 && errors.contains("does not belong to a client of this cluster"),
+        "{code} {errors}"
+    );
     let log = node.ok(&["auth", "log"]);
     assert!(log.ends_with("by founder: principal till-1 removed"), "{log}");
 }

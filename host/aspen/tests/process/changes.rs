@@ -28,7 +28,7 @@ fn process_watch_reports_changes_and_resumes_from_its_token() {
     let (_, output, _) = node.run(&["watch", "--from", token, "--commits", "1", "--before"]);
     assert_eq!(timeless(&output), ["s0 r3 delete a (was 2)"]);
     assert_eq!(node.run(&["watch", "--from", "r2", "--commits", "1", "--prev"]).1, output);
-    node.fails("watch --from r99", 2, "has not reached r99");
+    node.fails("watch --from r99", 2, "r99 is in the future");
     node.fails("watch --from 2999-01-01T00:00:00Z", 2, "the timestamp is in the future");
     node.fails(
         &format!("watch a --from {token}"),
@@ -121,7 +121,7 @@ fn process_key_history_is_readable_until_compacted() {
     assert!(code == 2 && errors.contains("s0 is at r4"), "{errors}");
     let (code, _, errors) = node.run(&["get", "a", "--at", "2999-01-01T00:00:00Z"]);
     assert!(code == 2 && errors.contains("is in the future"), "{errors}");
-    node.fails("scan --at r99", 2, "s0 is at r4 and has not reached r99");
+    node.fails("scan --at r99", 2, "r99 is in the future; s0 is at r4");
     assert_eq!(node.run(&["data", "versions", "never"]).0, 4);
     drops_history(&node);
 }

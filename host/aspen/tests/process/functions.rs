@@ -171,7 +171,7 @@ fn process_dry_run_replays_past_calls() {
     assert_eq!(node.does(&format!("{balance} --at r2")), "7", "before the transfer");
     let json = node.does(&format!("{balance} --at r2 --json"));
     assert!(json.contains(r#""revision":2"#) && json.contains(r#""value":"7""#), "{json}");
-    node.fails(&format!("{balance} --at r99"), 2, "has not reached r99");
+    node.fails(&format!("{balance} --at r99"), 2, "r99 is in the future");
 
     let try_with = |component: &str, more: &[&str]| {
         node.ok(&[&["function", "replay", "bank", "--component", component], more].concat())

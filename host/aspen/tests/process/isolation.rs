@@ -53,7 +53,7 @@ fn process_rotation_and_release_keep_the_name_of_a_principal() {
     assert_eq!(with(&old, "put code 1 --ttl 1h").0, 0);
     let new = node.does("auth rotate ada");
     assert!(node.does("auth").contains("(old key until "));
-    node.fails("auth rotate ada", 1, "already has two valid keys");
+    node.fails("auth rotate ada", 1, "already has two valid public keys");
     assert!([&old, &new].iter().all(|ticket| with(ticket, "get code").0 == 0));
     node.does("auth rotate ada --finish");
     assert_eq!((with(&old, "get code").0, with(&new, "get code").0), (9, 0));

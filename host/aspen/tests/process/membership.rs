@@ -77,7 +77,7 @@ fn process_cluster_repairs_a_follower_that_is_restored_from_an_older_copy() {
     until_healthy(&dirs[leader]);
     // A later leader would not know what the follower had acknowledged.
     if of_shard(&dirs[leader], "term") == term {
-        follower.says("s0: the log went backwards");
+        follower.says("s0: the log is missing acknowledged entries");
     }
     third.interrupt();
     ok(&dirs[leader], &["put", "k3", "by the leader and the restored follower"]);

@@ -79,7 +79,7 @@ pub enum VerificationError {
     },
 }
 
-/// The progress of all replicas of a shard together.
+/// Verification progress for a shard, summed over its replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerifyProgress {
     pub shard: ShardId,

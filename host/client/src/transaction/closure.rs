@@ -100,7 +100,7 @@ impl Attempts {
         if self.started >= ATTEMPTS_MAX {
             return Err(Error::new(
                 ErrorKind::Conflict,
-                format!("transaction conflicted in all {ATTEMPTS_MAX} attempts"),
+                format!("transaction failed with a conflict on all {ATTEMPTS_MAX} attempts"),
             ));
         }
         self.started += 1;

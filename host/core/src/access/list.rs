@@ -124,8 +124,8 @@ pub enum AccessError {
     #[snafu(display("budget must be at least 1 unit per second"))]
     ZeroBudget,
     #[snafu(display(
-        "principal {principal} already has two valid keys: complete the rotation with `aspen auth \
-         rotate {principal} --finish`"
+        "principal {principal} already has two valid public keys: complete the rotation with \
+         `aspen auth rotate {principal} --finish`"
     ))]
     Rotating { principal: Name },
     /// An invitation's key cannot be rotated. Used invitations are tracked by key, so a new key
@@ -137,11 +137,11 @@ pub enum AccessError {
     Invitation { principal: Name },
     /// Only rotation can change a principal's key, so permissions are not reassigned by mistake.
     #[snafu(display(
-        "principal {principal} already exists with a different key: use `aspen auth rotate` or \
-         choose another name"
+        "principal {principal} already exists with a different public key: use `aspen auth \
+         rotate` or choose another name"
     ))]
     OtherKey { principal: Name },
-    #[snafu(display("key already belongs to principal {principal}"))]
+    #[snafu(display("public key already belongs to principal {principal}"))]
     KnownKey { principal: Name },
     #[snafu(display("invalid client public key"))]
     BadKey,

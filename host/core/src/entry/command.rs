@@ -210,7 +210,7 @@ impl fmt::Display for Command {
             Command::Canary { .. } => "set or remove a canary",
             Command::Schedule(_) => "schedule a call",
             Command::Unschedule { .. } => "remove a schedule",
-            Command::SwitchProfile(_) => "switch the execution profile",
+            Command::SwitchProfile(_) => "switch the function profile",
             Command::Verify => "hash the state",
             Command::Resume { .. } => "resume after an outage",
             Command::Retain(_) => "set the change log retention",

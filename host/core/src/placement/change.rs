@@ -59,7 +59,9 @@ pub enum PlacementError {
     #[snafu(display("{address:?} is not a node address (hex@host:port)"))]
     BadAddress { address: String },
     /// The key already belongs to another node.
-    #[snafu(display("key already belongs to node {node} at {address}; remove it first"))]
+    #[snafu(display(
+        "public key already belongs to node {node} at {address}; remove that node first"
+    ))]
     KnownKey {
         /// The node with that key.
         node: NodeId,

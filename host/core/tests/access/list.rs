@@ -53,8 +53,8 @@ fn access_list_changes_are_atomic() {
         assert_eq!(list, before);
     };
     refused(set("new", 2, &["none"]), "role none: create it with");
-    refused(set("new", 1, &["admin"]), "key already belongs to principal founder");
-    refused(set("founder", 2, &["admin"]), "founder already exists with a different key");
+    refused(set("new", 1, &["admin"]), "public key already belongs to principal founder");
+    refused(set("founder", 2, &["admin"]), "founder already exists with a different public key");
     refused(set("new", 2, &[]), "a principal must have roles");
     refused(set("new", 0, &["admin"]), "invalid client public key");
     refused(role("new", &[]), "a role must have permissions");

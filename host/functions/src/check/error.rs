@@ -29,8 +29,8 @@ pub enum ComponentError {
     },
     /// The initial memory exceeds the per-call limit.
     #[snafu(display(
-        "component starts with {found} bytes of memory; the limit is {limit}. The usual cause is a \
-         large stack: link with -z stack-size=65536 (zig: --stack 65536)"
+        "component requires {found} bytes of initial memory; the limit is {limit}. The usual \
+         cause is a large stack: link with -z stack-size=65536 (zig: --stack 65536)"
     ))]
     Memory {
         /// The initial size in bytes.

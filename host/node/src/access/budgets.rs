@@ -54,7 +54,7 @@ pub async fn set(
             None => budgets.remove(&prefix.to_prefix()),
         };
         let reason =
-            format!("{} prefixes would have a budget; the limit is {BUDGETS_MAX}", budgets.len());
+            format!("too many prefix budgets ({}); the limit is {BUDGETS_MAX}", budgets.len());
         if budgets.len() > BUDGETS_MAX {
             Err(ErrorReply::Invalid { reason })
         } else {

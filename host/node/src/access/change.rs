@@ -89,7 +89,7 @@ async fn begin_list(access: &AccessControl, from: PeerId) -> Result<(), ErrorRep
             return Ok(());
         };
         let reason = format!(
-            "the first access list change requires all nodes to be reachable, but {silent} is not \
+            "enabling access control requires all nodes to be reachable, but {silent} is not \
              responding; start, upgrade or remove that node"
         );
         Err(ErrorReply::Unavailable { reason })

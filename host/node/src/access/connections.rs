@@ -30,7 +30,7 @@ pub fn admit_connection(
     let client = access.grants.find(from.id).filter(|_| purpose == Purpose::Client);
     client.map_or(Ok(()), |client| check_not_expired(&access.node, &client)).map_err(|_| {
         audit::queue_denial(access, AuditKind::Denial, from, "used an expired or revoked key");
-        "this key has expired or been revoked; contact an administrator".into()
+        "this client's public key has expired or been revoked; contact an administrator".into()
     })
 }
 
@@ -42,13 +42,14 @@ fn authenticate(access: &AccessControl, from: PeerId, purpose: Purpose) -> Resul
         Purpose::Client => Err(match membership.operated_by(from) {
             Some((node, _)) => removal_notice(node),
             None => format!(
-                "key {from} is not a client of this cluster; request a ticket from an administrator"
+                "public key {from} does not belong to a client of this cluster; request a ticket \
+                 from an administrator"
             ),
         }),
         Purpose::Raft | Purpose::Snapshot if membership.is_member(from) => Ok(()),
         Purpose::Raft | Purpose::Snapshot => {
             membership.refused().notify_one();
-            Err(format!("key {from} is not a node of this cluster"))
+            Err(format!("public key {from} does not belong to a node of this cluster"))
         }
     }
 }

@@ -28,8 +28,8 @@ struct Inner {
     /// Transactions that have committed on every shard, whose decisions the coordinator's shard may
     /// discard.
     done: BTreeMap<ShardId, Vec<TxnId>>,
-    /// Shards blocked from coordinating new attempts, each with the view that placed the hold and
-    /// the time at which the hold expires.
+    /// Shards that may not coordinate new transactions while a snapshot read is starting. Each maps
+    /// to the ID of that read and the time at which the restriction expires.
     held: BTreeMap<ShardId, (ViewId, Instant)>,
 }
 

@@ -156,7 +156,7 @@ pub enum SendError {
     Address,
     #[snafu(display("{source}"), context(false))]
     Net { source: NetError },
-    #[snafu(display("the response was not understood"))]
+    #[snafu(display("cannot decode the response"))]
     Decode,
     #[snafu(display("{source}"), context(false))]
     Peer { source: PeerError },

@@ -94,7 +94,9 @@ pub async fn clear(node: &LocalNode, shard: ShardId) {
         Err(error) => {
             node.set_waiting(
                 shard,
-                &format!("no longer assigned here, but deletion failed: {error}"),
+                &format!(
+                    "no longer assigned to this node, but the replica cannot be deleted: {error}"
+                ),
             );
         }
     }

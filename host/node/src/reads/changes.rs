@@ -130,7 +130,7 @@ async fn begin(replica: &Replica, request: &ChangesRequest) -> Result<Revision, 
     }
     if after > revision() {
         let (shard, now) = (request.shard, revision());
-        let reason = format!("{shard} is at {now} and has not reached {after}");
+        let reason = format!("revision {after} is in the future; {shard} is at {now}");
         return Err(ErrorReply::Invalid { reason });
     }
     Ok(after)

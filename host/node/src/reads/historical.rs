@@ -69,7 +69,7 @@ pub async fn historical(
             replica.ready(Consistency::Linearizable).await?;
             let (shard, now) = (replica.id, replica.reader.status().header.revision);
             if revision > now {
-                let reason = format!("{shard} is at {now} and has not reached {revision}");
+                let reason = format!("revision {revision} is in the future; {shard} is at {now}");
                 return Err(ErrorReply::Invalid { reason });
             }
         }

@@ -64,7 +64,7 @@ pub async fn open_view(
         Some(only) if only == shard => open_single_shard(node, &replica, range, viewer).await?,
         None if shard == ShardId::new(0) => open_all_shards(node, &replica, &range, viewer).await?,
         _ => {
-            let reason = format!("{shard} cannot open a view of this range");
+            let reason = format!("{shard} cannot start a consistent scan of this range");
             return Err(ErrorReply::Invalid { reason });
         }
     };

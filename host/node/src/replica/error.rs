@@ -60,7 +60,7 @@ impl From<ReplicaError> for ErrorReply {
             }
             ReplicaError::TooOld { max_age_ms } => {
                 let reason = format!(
-                    "this replica is more than {max_age_ms} ms stale and cannot reach a leader; \
+                    "this replica is stale by more than {max_age_ms} ms and cannot reach a leader; \
                      raise the staleness bound (`--stale any`) or retry later"
                 );
                 ErrorReply::Unavailable { reason }

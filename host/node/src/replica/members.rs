@@ -42,7 +42,7 @@ impl Replica {
     pub async fn handle_log_reversion(&self, acknowledged: LogId) -> io::Result<()> {
         if self.log.promised() < Some(acknowledged) && self.log.last() < Some(acknowledged) {
             tracing::error!(
-                "{}: the log went backwards and is missing entries up to {}, possibly because \
+                "{}: the log is missing acknowledged entries up to {}, possibly because \
                  the data directory was restored; this replica will not vote until it has caught \
                  up",
                 self.id,

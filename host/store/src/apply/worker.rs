@@ -118,8 +118,8 @@ impl ApplyWorker {
         let _: io::Result<()> = result;
     }
 
-    /// Runs an inspection, then pauses apply until the caller releases the gate. The caller must
-    /// limit the length of the pause.
+    /// Runs a read-only callback on the state, then stops applying entries until the caller drops
+    /// its `Gate` guard. The caller must limit the length of the pause.
     async fn hold(&mut self, inspection: HeldInspection) {
         if self.shared.failed().is_none()
             && let Some(opened) = inspection(&self.state)
