@@ -256,11 +256,15 @@ fn process_build_reports_the_function_with_an_unsupported_type() {
         assert!(code == 1 && last.contains(&refusal), "{errors}");
     };
     let fixed = "fn pick(x: [u8; 4]) -> u32 { x[0].into() }";
-    check("func(x: list<u8, 4>) -> u32", fixed, "length list, which is not supported: use a tuple");
+    check(
+        "func(x: list<u8, 4>) -> u32",
+        fixed,
+        "it uses a fixed-length list, which is not supported: use a tuple",
+    );
     let later = "async fn pick(x: u32) -> u32 { x }";
     check(
         "async func(x: u32) -> u32",
         later,
-        "asynchronous, which is not supported: remove `async`",
+        "it is asynchronous, which is not supported: remove `async`",
     );
 }
