@@ -29,7 +29,7 @@ async fn verify(client: &Client) -> ShardVerification {
     client.admin().verify_shard(ShardId::new(0), |_| {}).await.unwrap()
 }
 
-/// Modifies a stopped node's state file.
+/// Modifies a node's state file.
 fn change(cluster: &Cluster, node: usize, sql: &str, of: impl rusqlite::Params) {
     let directory = cluster.directory(node).join("shard-0");
     let mut paths = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
@@ -120,6 +120,24 @@ async fn cluster_verify_reports_corruption_and_a_restart_repairs_it() {
     cluster.equal_digests().await;
     let after = verify(&client).await;
     assert!(after.is_equal(), "{after:?}");
+    client.close().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_leader_that_detects_corruption_is_replaced() {
+    let mut cluster = filled(3).await;
+    // A restart flushes the records to the state file.
+    for node in 0..3 {
+        cluster.stop_node(node).await;
+        cluster.start_node(node).await;
+    }
+    let client = cluster.client().await;
+    client.put("before", "").await.unwrap();
+    change(&cluster, cluster.leader().await, "UPDATE kv SET value = x'00' WHERE key = ?1", [KEY]);
+    assert!(!verify(&client).await.is_equal());
+    client.put("after", "").await.unwrap();
+    assert_eq!(client.get(KEY).await.unwrap().unwrap().value.as_bytes(), b"87");
     client.close().await;
     cluster.stop().await;
 }

@@ -108,7 +108,11 @@ fn check_results(all: &[ShardVerification]) -> Result<(), Failure> {
         let line = format!("{} on {} could not be verified: {error}", verified.shard, replica.node);
         match error {
             VerificationError::ReplicaFailed { .. } => {
-                bad.push(format!("{line}\nrestart {} to rebuild the corrupt state", replica.node));
+                bad.push(format!(
+                    "{line}\nrestart {} to rebuild the corrupt state, unless the \
+                     replica is already waiting for a snapshot",
+                    replica.node
+                ));
             }
             _ => unreachable.push(line),
         }

@@ -8,6 +8,7 @@
 //! leader                      triggers a heartbeat; the group's timer is off
 //! follower, recent contact    does nothing; the group's timer is off
 //! follower, no contact        enables the group's timer; Raft handles the election
+//! failed replica              shuts down Raft, so that another replica can lead
 //! ```
 //!
 //! A replica does not campaign if it is missing entries that it acknowledged (`ShardLog::promised`)
@@ -21,6 +22,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use futures::future::join_all;
+use openraft::async_runtime::WatchReceiver;
 use tokio::time::timeout;
 
 use crate::replica::Replica;
@@ -43,6 +45,16 @@ pub async fn send_heartbeats(node: Weak<LocalNode>, every: Duration) {
 }
 
 async fn send_heartbeat(replica: &Replica, leads: bool, elects: bool) {
+    if replica.reader.failed().is_some() {
+        // Raft notices a failed state only when it applies an entry, but a failed leader proposes
+        // none. Its heartbeats would prevent an election forever.
+        let raft = replica.raft.clone();
+        if raft.metrics().borrow_watched().running_state.is_ok() {
+            // Use a separate task, so that the caller's timeout cannot cancel the shutdown.
+            tokio::spawn(async move { raft.shutdown().await.ok() });
+        }
+        return;
+    }
     let has_heard = replica.heard_within(replica.heartbeat() * 5 / 4);
     let config = replica.raft.runtime_config();
     config.tick(!leads && !has_heard);
