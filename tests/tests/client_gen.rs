@@ -162,7 +162,7 @@ fn client_gen_reports_errors() {
     world("export f: func() -> stream<u8>;", "it uses a future or a stream");
     world(
         "export f: func(m: map<string, u32>);",
-        "it uses a map, which is not supported: use list",
+        "it uses a map, which is not supported: use list<tuple<K, V>>",
     );
     world("export f: func(l: list<u8, 4>);", "it uses a fixed-length list");
     // Each record contains the previous one twice, so 40 lines of WIT expand to a type with 2^40

@@ -248,7 +248,8 @@ async fn cluster_historical_read_at_an_invalid_point_is_refused() {
     assert_eq!(scan(ReadAt::Time(tomorrow)).await, "the timestamp is in the future");
     let shard = aspen_core::placement::ShardRouter::new(4).unwrap().shard(b"k0");
     let never = client.get_at("k0", ReadAt::Revision(Revision::new(u64::MAX))).await.unwrap_err();
-    assert!(never.to_string().starts_with(&format!("{shard} is at r")), "{never}");
+    let expected = format!("revision r{} is in the future; {shard} is at r", u64::MAX);
+    assert!(never.to_string().starts_with(&expected), "{never}");
     client.close().await;
     cluster.stop().await;
 }

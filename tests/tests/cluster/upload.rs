@@ -120,7 +120,8 @@ async fn cluster_upload_is_compiled_on_every_replica_before_it_is_proposed() {
         let error = client.functions().upload(name, bank.clone()).await.unwrap_err();
         let Some(refused) = error.reply().cloned() else { panic!("{error}") };
         let ErrorReply::BadComponent { reason } = refused else { panic!("{error}") };
-        let expected = format!("on n{}: the compiler failed while compiling", other + 1);
+        let expected =
+            format!("on n{}: the compiler failed while compiling the component", other + 1);
         assert!(reason.starts_with(&expected), "{reason}");
         assert!(client.functions().history(name).await.is_err(), "nothing was proposed");
     }

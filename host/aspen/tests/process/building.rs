@@ -109,8 +109,14 @@ fn build_numbers(directory: &Path) -> PathBuf {
         aspen_in(&source, &["build"])
     };
     for (feature, refusal) in [
-        (r#", "rng-getrandom""#, "uuid needs system randomness"),
-        (r#", features = ["custom"]"#, "getrandom 0.2 needs system randomness"),
+        (
+            r#", "rng-getrandom""#,
+            "uuid needs system randomness, which is not available in a function; to use the log",
+        ),
+        (
+            r#", features = ["custom"]"#,
+            "getrandom 0.2 needs system randomness, which is not available in a function",
+        ),
     ] {
         let (code, _, errors) = build_without(feature);
         assert!(code == 1 && errors.contains(refusal), "{feature}: {errors}");
