@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use byteview::ByteView;
-use postcard::ser_flavors::Size;
+use postcard::ser_flavors::{Flavor, Size};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use snafu::{OptionExt, ResultExt, Snafu, ensure};
@@ -61,7 +61,35 @@ pub(crate) fn encode_inline<T: Serialize>(message: &T) -> ByteView {
 
 /// Appends the encoding of `item`, without a format version.
 pub fn append<T: Serialize>(bytes: &mut Vec<u8>, item: &T) {
-    *bytes = postcard::to_extend(item, std::mem::take(bytes)).expect("our types serialize");
+    postcard::serialize_with_flavor(item, Appender(bytes)).expect("our types serialize");
+}
+
+struct Appender<'a>(&'a mut Vec<u8>);
+
+impl Flavor for Appender<'_> {
+    type Output = ();
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        // Most slices are short varints, for which a call to `memcpy` costs more than the copy.
+        match *bytes {
+            [a] => self.0.push(a),
+            [a, b] => self.0.extend([a, b]),
+            [a, b, c] => self.0.extend([a, b, c]),
+            _ => self.0.extend_from_slice(bytes),
+        }
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
+    }
 }
 
 /// Returns the number of bytes that [`append`] writes.

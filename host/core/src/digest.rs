@@ -7,9 +7,9 @@
 //! unambiguous.
 
 use std::fmt;
-use std::hash::Hasher;
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 /// The value of the hash chain after an entry. Its initial value is zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,35 +34,35 @@ impl fmt::Display for Digest {
 }
 
 /// Collects the parts of one entry and returns the next digest of the chain.
-pub struct DigestBuilder(seahash::SeaHasher);
+pub struct DigestBuilder {
+    previous: Digest,
+    /// Hashing the parts together is several times faster than hashing them one by one.
+    parts: SmallVec<[u8; 256]>,
+}
 
 impl DigestBuilder {
     /// Starts from the previous entry's digest.
     pub fn after(previous: Digest) -> Self {
-        Self(seahash::SeaHasher::with_seeds(
-            previous.0,
-            0x9e37_79b9_7f4a_7c15,
-            0xc2b2_ae3d_27d4_eb4f,
-            0x1656_67b1_9e37_79f9,
-        ))
+        Self { previous, parts: SmallVec::new() }
     }
 
     /// Adds a byte string and its length to the digest.
     pub fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
         self.number(bytes.len() as u64);
-        self.0.write(bytes);
+        self.parts.extend_from_slice(bytes);
         self
     }
 
     /// Adds a number to the digest.
     pub fn number(&mut self, number: u64) -> &mut Self {
-        self.0.write_u64(number);
+        self.parts.extend_from_slice(&number.to_le_bytes());
         self
     }
 
     /// Returns the new digest, which covers all parts added so far.
     pub fn finish(&self) -> Digest {
-        Digest(self.0.finish())
+        let (b, c, d) = (0x9e37_79b9_7f4a_7c15, 0xc2b2_ae3d_27d4_eb4f, 0x1656_67b1_9e37_79f9);
+        Digest(seahash::hash_seeded(&self.parts, self.previous.0, b, c, d))
     }
 }
 

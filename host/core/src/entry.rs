@@ -6,6 +6,6 @@ mod command;
 mod batch;
 mod outcome;
 
-pub use batch::{EntryBatch, decode_batch, entry_count};
+pub use batch::{EntryBatch, EntryReader, decode_batch, entry_count};
 pub use command::{Command, Entry, RestoredPart, Upload, UploadPart};
 pub use outcome::{DryRun, Outcome, OutcomeKind, QueryReply};

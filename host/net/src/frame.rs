@@ -19,6 +19,9 @@ use crate::limits::{COALESCE_BYTES_MAX, FRAME_HEADER_BYTES, READ_BYTES};
 
 const LENGTH_BYTES: usize = 4;
 
+/// Buffer space that is enough for a typical small frame.
+const SPARE_BYTES: usize = 512;
+
 /// One frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
@@ -92,7 +95,7 @@ pub struct FrameDecoder {
 /// Encodes frames for one write. Small frames are coalesced; large bodies get separate chunks.
 pub fn encode_frames(frames: impl IntoIterator<Item = Frame>) -> Vec<Bytes> {
     let mut chunks = Vec::new();
-    let mut small = BytesMut::with_capacity(READ_BYTES);
+    let mut small = BytesMut::with_capacity(SPARE_BYTES);
     for frame in frames {
         let length = FRAME_HEADER_BYTES - LENGTH_BYTES + frame.body.len();
         small.put_u32(u32::try_from(length).expect("bodies are checked against REPLY_BYTES_MAX"));
@@ -129,7 +132,9 @@ impl FrameDecoder {
         let claimed = self.length().unwrap_or(0).min(self.frame_bytes_max);
         let missing = claimed.saturating_sub(self.buffer.len());
         let ceiling = self.buffer.len().max(READ_BYTES);
-        self.buffer.reserve(missing.clamp(READ_BYTES, ceiling));
+        if self.buffer.capacity() - self.buffer.len() < missing.clamp(SPARE_BYTES, ceiling) {
+            self.buffer.reserve(missing.clamp(READ_BYTES, ceiling));
+        }
         &mut self.buffer
     }
 

@@ -31,6 +31,10 @@ pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 /// rate, sending a gigabyte takes 16 seconds.
 pub const SNAPSHOT_BYTES_PER_SECOND: u64 = 64 << 20;
 
+/// Maximum time that a small proposal batch stays open while an earlier one is in flight. On a
+/// local network, the earlier batch normally commits sooner.
+pub const BATCH_WAIT: Duration = Duration::from_millis(10);
+
 /// How long a write waits for its outcome before the client is asked to retry. This is shorter than
 /// the client's attempt timeout, so that the client learns the cause.
 pub const WRITE_WAIT: Duration = Duration::from_secs(4);

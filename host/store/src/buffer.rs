@@ -14,10 +14,8 @@ mod digests;
 mod flusher;
 mod live_state;
 mod overlay;
-mod record_cache;
 
 pub use buffered_state::BufferedState;
 pub use flusher::{FileResult, Flusher};
 pub use live_state::{LiveState, Status};
 pub use overlay::OverlayView;
-pub use record_cache::RecordCache;

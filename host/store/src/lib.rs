@@ -76,13 +76,14 @@ mod replay;
 mod tests;
 
 pub use apply::{Raft, SnapshotBuilder, StateConfig, StateMachine};
-pub use buffer::{RecordCache, Status};
+pub use buffer::Status;
 pub use error::{Identity, StoreError, is_disk_full};
 #[cfg(madsim)]
 pub use files::sim_files;
 pub use files::{directory_of, remove_directory};
 pub use limits::{APPLY_STACK_BYTES, UNDO_BYTES_MAX};
 pub use log::{EntryError, Log, LogDirectory, ShardLog, decode_entry, encode_entry};
+pub use memtable::RecordCache;
 pub use read::{ChangesRead, Gate, HistoryRefusal, PinnedView, StateReader};
 pub use recovery::{Divergence, ReplicaFiles, examine, recorded_divergence};
 pub use replay::Replay;

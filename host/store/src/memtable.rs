@@ -1,4 +1,4 @@
-//! Sorted in-memory tables of unflushed writes, layered over a shard's state file.
+//! In-memory tables of unflushed writes, layered over a shard's state file.
 //!
 //! ```text
 //! newest   [ b: 7      d: -        ]    a batch; "-" is a deleted key
@@ -14,24 +14,30 @@
 
 mod change_batch;
 mod change_tail;
+mod record_cache;
 
-use std::collections::{BTreeMap, btree_map};
-use std::iter::Peekable;
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::iter::from_fn;
+use std::sync::{Arc, OnceLock};
 
 use aspen_core::ids::{ComponentHash, Name};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::view::{Alias, Record};
 use bytes::Bytes;
+use indexmap::IndexMap;
 
 pub use change_batch::ChangeBatch;
 pub use change_tail::{ChangeBatches, ChangeTail};
+pub use record_cache::RecordCache;
 
 /// The writes from a run of consecutive entries.
 #[derive(Clone, Debug, Default)]
 pub struct Memtable {
     /// A value of `None` marks a deleted key.
-    pub records: BTreeMap<Key, Option<Record>>,
+    records: IndexMap<Key, Option<Record>>,
+    /// Each key's position in `records`. The first scan or flush builds this index, so writes do
+    /// not pay for sorting unless the shard is scanned.
+    sorted: OnceLock<BTreeMap<Key, usize>>,
     /// A value of `None` marks a removed component.
     pub components: BTreeMap<ComponentHash, Option<Bytes>>,
     /// A value of `None` marks a removed alias.
@@ -39,6 +45,23 @@ pub struct Memtable {
 }
 
 impl Memtable {
+    /// Returns what was last written to `key`. An inner `None` means that the key was deleted.
+    pub fn get(&self, key: &Key) -> Option<&Option<Record>> {
+        self.records.get(key)
+    }
+
+    pub fn insert(&mut self, key: Key, record: Option<Record>) {
+        let entry = self.records.entry(key);
+        if let Some(sorted) = self.sorted.get_mut().filter(|it| it.len() == entry.index()) {
+            sorted.insert(entry.key().clone(), entry.index());
+        }
+        entry.insert_entry(record);
+    }
+
+    pub fn reserve(&mut self, records: usize) {
+        self.records.reserve(records);
+    }
+
     /// Returns true if nothing was written.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -50,15 +73,21 @@ impl Memtable {
 
     /// Merges a newer memtable into this one.
     fn absorb(&mut self, newer: Memtable) {
-        self.records.extend(newer.records);
+        newer.records.into_iter().for_each(|(key, record)| self.insert(key, record));
         self.components.extend(newer.components);
         self.aliases.extend(newer.aliases);
     }
 
-    fn range(&self, range: &KeyRange, reverse: bool) -> MemtableRange<'_> {
-        MemtableRange { records: self.records.range::<[u8], _>(range.bounds()), reverse }
+    fn range(&self, range: &KeyRange, reverse: bool) -> impl Iterator<Item = Write<'_>> + use<'_> {
+        let sorted = self.sorted.get_or_init(|| self.records.keys().cloned().zip(0..).collect());
+        let mut keys = sorted.range::<[u8], _>(range.bounds());
+        from_fn(move || if reverse { keys.next_back() } else { keys.next() })
+            .map(|(key, at)| (key, &self.records[*at]))
     }
 }
+
+/// A key and its record, which is `None` if the key was deleted.
+type Write<'a> = (&'a Key, &'a Option<Record>);
 
 /// A stack of memtables. Clones share the same memtables.
 #[derive(Clone, Debug, Default)]
@@ -70,23 +99,19 @@ impl Memtables {
     /// Pushes `batch`, merging it into the top memtable unless a reader is using that memtable. A
     /// shared memtable is copied only if it is small relative to the new writes, so each record is
     /// copied a logarithmic number of times. The oldest `immutable` memtables are not modified.
-    pub fn push(&mut self, batch: Memtable, immutable: usize) {
+    pub fn push(&mut self, mut batch: Memtable, immutable: usize) {
         if batch.is_empty() {
             return;
         }
-        let mut newest = Arc::new(batch);
         while self.oldest_first.len() > immutable
-            && let Some(mut older) = self.oldest_first.pop()
+            && let Some(older) = self
+                .oldest_first
+                .pop_if(|older| Arc::strong_count(older) == 1 || older.len() <= 2 * batch.len())
         {
-            let is_shared = Arc::strong_count(&older) > 1;
-            if is_shared && older.len() > 2 * newest.len() {
-                self.oldest_first.push(older);
-                break;
-            }
-            Arc::make_mut(&mut older).absorb(Arc::unwrap_or_clone(newest));
-            newest = older;
+            let newer = std::mem::replace(&mut batch, Arc::unwrap_or_clone(older));
+            batch.absorb(newer);
         }
-        self.oldest_first.push(newest);
+        self.oldest_first.push(Arc::new(batch));
     }
 
     /// Drops the oldest `count` memtables.
@@ -110,61 +135,21 @@ impl Memtables {
     }
 }
 
-/// A range of memtable records, in ascending or descending key order.
-struct MemtableRange<'a> {
-    records: btree_map::Range<'a, Key, Option<Record>>,
+/// Returns the newest write to each key in `range`, in ascending or descending key order.
+pub fn merge<'a>(
+    newest_first: impl Iterator<Item = &'a Memtable>,
+    range: &KeyRange,
     reverse: bool,
-}
-
-impl<'a> Iterator for MemtableRange<'a> {
-    type Item = (&'a Key, &'a Option<Record>);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.reverse { self.records.next_back() } else { self.records.next() }
-    }
-}
-
-/// Merges memtables in ascending or descending key order, yielding each key's newest record.
-pub struct MergeIterator<'a> {
-    newest_first: Vec<Peekable<MemtableRange<'a>>>,
-    reverse: bool,
-}
-
-impl<'a> MergeIterator<'a> {
-    /// Merges the records of `range`.
-    pub fn new(
-        newest_first: impl Iterator<Item = &'a Memtable>,
-        range: &KeyRange,
-        reverse: bool,
-    ) -> Self {
-        let newest_first = if range.is_empty() {
-            vec![]
-        } else {
-            newest_first.map(|memtable| memtable.range(range, reverse).peekable()).collect()
-        };
-        Self { newest_first, reverse }
-    }
-}
-
-impl<'a> Iterator for MergeIterator<'a> {
-    type Item = (&'a Key, &'a Option<Record>);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let mut next: Option<(usize, &Key)> = None;
-        for (at, records) in self.newest_first.iter_mut().enumerate() {
-            let Some((key, _)) = records.peek() else { continue };
-            let is_nearer = |found: &Key| if self.reverse { *key > found } else { *key < found };
-            if next.is_none_or(|(_, found)| is_nearer(found)) {
-                next = Some((at, key));
-            }
-        }
-        let (at, key) = next?;
-        let record = self.newest_first[at].next();
-        for older in &mut self.newest_first[at + 1..] {
-            older.next_if(|(other, _)| *other == key);
-        }
-        record
-    }
+) -> impl Iterator<Item = Write<'a>> {
+    let memtables = newest_first.filter(|_| !range.is_empty());
+    let mut ranges: Vec<_> = memtables.map(|it| it.range(range, reverse).peekable()).collect();
+    from_fn(move || {
+        let heads = ranges.iter_mut().filter_map(|range| range.peek().copied());
+        // If several memtables have the key, `min_by` returns the first, which is the newest.
+        let next = heads.min_by(|(a, _), (b, _)| if reverse { b.cmp(a) } else { a.cmp(b) })?;
+        ranges.iter_mut().for_each(|range| _ = range.next_if(|(key, _)| *key == next.0));
+        Some(next)
+    })
 }
 
 #[cfg(test)]
@@ -184,7 +169,7 @@ mod tests {
                 mod_revision: Revision::new(1),
                 lease: LeaseId::NONE,
             };
-            memtable.records.insert(Key::new(key.to_be_bytes()).unwrap(), Some(record));
+            memtable.insert(Key::new(key.to_be_bytes()).unwrap(), Some(record));
         }
         memtable
     }
@@ -198,7 +183,7 @@ mod tests {
             assert!(memtables.count() <= 12, "{} memtables", memtables.count());
         }
         for (batch, reader) in readers.iter().enumerate() {
-            let merged = MergeIterator::new(reader.newest_first(), &KeyRange::all(), false);
+            let merged = merge(reader.newest_first(), &KeyRange::all(), false);
             assert_eq!(merged.count(), (batch + 1) * 3);
         }
         drop(readers);

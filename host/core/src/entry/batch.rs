@@ -84,23 +84,42 @@ pub fn entry_count(bytes: &[u8]) -> usize {
     }
 }
 
-/// Decodes the output of [`EntryBatch::finish`], rejecting trailing bytes.
-pub fn decode_batch(bytes: &[u8]) -> Result<Vec<Entry>, CodecError> {
-    let count = entry_count(bytes);
-    let mut rest = if count > 1 { &bytes[2..] } else { bytes };
-    let mut entries = Vec::<Entry>::with_capacity(count);
-    for _ in 0..count {
-        let (entry, after) = match (rest, entries.last()) {
-            ([CONTINUED, rest @ ..], Some(&Entry { stamp, caller, ref tenant, .. })) => {
-                let ((seed, request, command), after) = take(rest)?;
-                (Entry { stamp, seed, caller, tenant: tenant.clone(), request, command }, after)
-            }
-            _ => decode_first(rest)?,
-        };
-        entries.push(entry);
-        rest = after;
+/// Decodes the output of [`EntryBatch::finish`] one entry at a time.
+#[derive(Debug)]
+pub struct EntryReader<'a> {
+    rest: &'a [u8],
+    remaining: usize,
+    current: Option<Entry>,
+}
+
+impl<'a> EntryReader<'a> {
+    pub fn new(bytes: &'a [u8]) -> Self {
+        let remaining = entry_count(bytes);
+        Self { rest: if remaining > 1 { &bytes[2..] } else { bytes }, remaining, current: None }
     }
-    if rest.is_empty() { Ok(entries) } else { Err(CodecError::Trailing { bytes: rest.len() }) }
+
+    /// Returns the next entry. Bytes after the last entry are an error.
+    pub fn read(&mut self) -> Result<Option<&Entry>, CodecError> {
+        match (self.remaining, self.rest, &mut self.current) {
+            (0, [], _) => return Ok(None),
+            (0, rest, _) => return Err(CodecError::Trailing { bytes: rest.len() }),
+            (_, [CONTINUED, rest @ ..], Some(entry)) => {
+                ((entry.seed, entry.request), self.rest) = take(rest)?;
+                (entry.command, self.rest) = take(self.rest)?;
+            }
+            (_, rest, current) => {
+                (*current, self.rest) = decode_first(rest).map(|(it, rest)| (Some(it), rest))?;
+            }
+        }
+        self.remaining -= 1;
+        Ok(self.current.as_ref())
+    }
+}
+
+/// Decodes all entries in the output of [`EntryBatch::finish`].
+pub fn decode_batch(bytes: &[u8]) -> Result<Vec<Entry>, CodecError> {
+    let mut reader = EntryReader::new(bytes);
+    std::iter::from_fn(|| reader.read().map(Option::<&Entry>::cloned).transpose()).collect()
 }
 
 #[cfg(test)]

@@ -112,6 +112,9 @@ type AppendReplies<'a> =
 
 /// Delays an append request that has no entries by [`COMMIT_WAIT`], because the next request also
 /// carries the commit index. Raft does not expect a response to a dropped request.
+///
+/// Requests with uncommitted entries advance the commit index only once per [`COMMIT_WAIT`], so that
+/// the follower applies entries in larger batches. Another request follows when they are committed.
 fn with_commits_held<S>(input: S) -> impl Stream<Item = S::Item> + Send + Unpin + 'static
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
@@ -127,7 +130,15 @@ where
         }
         Some((request, input))
     });
-    Box::pin(held)
+    let mut announced = None::<(Instant, Option<LogId>)>;
+    Box::pin(held.map(move |mut request| {
+        let is_uncommitted = request.entries.last().map(|it| it.log_id) > request.leader_commit;
+        match announced.filter(|(at, _)| is_uncommitted && at.elapsed() < COMMIT_WAIT) {
+            Some((_, commit)) => request.leader_commit = commit,
+            None => announced = Some((Instant::now(), request.leader_commit)),
+        }
+        request
+    }))
 }
 
 fn unreachable<E: std::error::Error + 'static>(error: E) -> StreamingError<TypeConfig> {

@@ -1,12 +1,13 @@
 //! Combines concurrent proposals into one batch.
 //!
 //! ```text
-//! requests   a      b c d      e          each runnable task runs once before a batch is closed
-//! log        | a    | b c d    | e
+//! requests   a  b c d   e          a batch stays open while the previous one is in flight
+//! log        | a      | b c d  | e
 //! ```
 //!
-//! Guarantees that a lone entry is proposed immediately, that no entry waits for a timer or another
-//! batch, and that each caller gets its own outcomes. Each batch has a dedicated task,
+//! This is group commit, triggered as in Nagle's algorithm (RFC 896). Guarantees that a batch is
+//! proposed immediately if the shard is idle or the batch is half full, that no batch waits longer
+//! than [`BATCH_WAIT`], and that each caller gets its own outcomes. Each batch has a dedicated task,
 //! because any caller may be canceled. Out of scope: batch encoding (`aspen_core::entry`).
 
 use std::collections::VecDeque;
@@ -21,7 +22,7 @@ use bytes::Bytes;
 use openraft::errors::{ClientWriteError, RaftError};
 use tokio::sync::oneshot;
 
-use crate::limits::WRITE_WAIT;
+use crate::limits::{BATCH_WAIT, WRITE_WAIT};
 use crate::replica::error::ReplicaError;
 
 /// A replica's proposal batches. Clones share the same queue.
@@ -35,6 +36,8 @@ struct Queue {
     waiting: VecDeque<Batch>,
     /// Number of unfinished batches, including queued ones.
     in_flight: usize,
+    /// Dropping this wakes the task of the newest batch.
+    hold: Option<oneshot::Sender<()>>,
 }
 
 #[derive(Default)]
@@ -55,22 +58,20 @@ impl Batches {
     ) -> Result<Vec<Bytes>, ReplicaError> {
         let (caller, outcome) = oneshot::channel();
         let begun = self.queue().add(entries, caller);
-        if let Some(in_flight) = begun {
-            tokio::spawn(self.clone().propose_first(raft.clone(), in_flight == 1));
+        if let Some(released) = begun {
+            tokio::spawn(self.clone().propose_first(raft.clone(), released));
         }
         // The task exits without replying only when the runtime shuts down.
         outcome.await.unwrap_or(Err(ReplicaError::Unknown))
     }
 
-    async fn propose_first(self, raft: Raft, is_alone: bool) {
-        if !is_alone {
-            yield_to_requests().await;
-        }
+    async fn propose_first(self, raft: Raft, released: oneshot::Receiver<()>) {
+        let _ = tokio::time::timeout(BATCH_WAIT, released).await;
         let Some(Batch { entries, callers }) = self.queue().waiting.pop_front() else {
             return;
         };
         let written = raft_write(&raft, entries.finish()).await;
-        self.queue().in_flight -= 1;
+        self.queue().complete();
         let mut outcomes = written.map(|(_, mut outcomes)| {
             if is_injected(Bug::MixedBatch) {
                 outcomes.reverse();
@@ -90,32 +91,39 @@ impl Batches {
 }
 
 impl Queue {
-    /// Adds entries to the last batch if they fit. Otherwise starts a new batch and returns the
-    /// number of batches in flight.
-    fn add(&mut self, entries: &EntryBatch, caller: OutcomeSender) -> Option<usize> {
+    /// Adds entries to the last batch or to a new one. For a new batch, returns a channel that is
+    /// closed when the batch should be proposed.
+    fn add(
+        &mut self,
+        entries: &EntryBatch,
+        caller: OutcomeSender,
+    ) -> Option<oneshot::Receiver<()>> {
         let has_capacity = |batch: &Batch| {
             batch.entries.weight() + entries.weight() <= BATCH_OPERATIONS_MAX
                 && batch.entries.bytes() + entries.bytes() <= BATCH_BYTES_MAX
         };
-        let begins = !self.waiting.back().is_some_and(has_capacity);
-        if begins {
+        let begun = (!self.waiting.back().is_some_and(has_capacity)).then(|| {
+            let (hold, released) = oneshot::channel();
+            self.hold = (self.in_flight > 0).then_some(hold);
             self.waiting.push_back(Batch::default());
             self.in_flight += 1;
-        }
+            released
+        });
         let batch = self.waiting.back_mut()?;
         batch.entries.merge(entries);
         batch.callers.push((caller, entries.count()));
-        begins.then_some(self.in_flight)
+        if 2 * batch.entries.weight() >= BATCH_OPERATIONS_MAX
+            || 2 * batch.entries.bytes() >= BATCH_BYTES_MAX
+        {
+            self.hold = None;
+        }
+        begun
     }
-}
 
-/// Yields so that pending requests can add their entries.
-async fn yield_to_requests() {
-    // Work takes no time in the simulator, so without a sleep, requests would never overlap.
-    if cfg!(madsim) {
-        tokio::time::sleep(std::time::Duration::from_millis(2)).await
-    } else {
-        tokio::task::yield_now().await
+    /// Records that a proposal has finished.
+    fn complete(&mut self) {
+        self.in_flight -= 1;
+        self.hold = None;
     }
 }
 
@@ -141,6 +149,7 @@ mod tests {
     use aspen_core::ids::{Caller, Timestamp};
     use aspen_core::key::{Key, Value};
     use aspen_core::transaction::{Transact, WriteOp};
+    use tokio::sync::oneshot::error::TryRecvError;
 
     use super::*;
 
@@ -157,9 +166,31 @@ mod tests {
         let mut queue = Queue::default();
         let small = std::iter::repeat_n(10, BATCH_OPERATIONS_MAX + 1);
         let sizes = small.chain([BATCH_BYTES_MAX - 200, 200, BATCH_BYTES_MAX + 1, 1]);
-        let begun: Vec<_> =
-            sizes.filter_map(|bytes| queue.add(&put(bytes), oneshot::channel().0)).collect();
+        let begun = sizes.filter_map(|bytes| queue.add(&put(bytes), oneshot::channel().0)).count();
         let entries: Vec<_> = queue.waiting.iter().map(|batch| batch.entries.count()).collect();
-        assert_eq!((entries, begun), (vec![BATCH_OPERATIONS_MAX, 2, 1, 1, 1], vec![1, 2, 3, 4, 5]));
+        assert_eq!((entries, begun), (vec![BATCH_OPERATIONS_MAX, 2, 1, 1, 1], 5));
+    }
+
+    #[test]
+    fn batch_is_held_only_while_it_is_small_and_another_is_in_flight() {
+        fn add(queue: &mut Queue, bytes: usize) -> Option<oneshot::Receiver<()>> {
+            queue.add(&put(bytes), oneshot::channel().0)
+        }
+        let is_held = |it: &mut oneshot::Receiver<()>| it.try_recv() == Err(TryRecvError::Empty);
+        let releases: [fn(&mut Queue); 4] = [
+            Queue::complete,
+            |queue| (1..BATCH_OPERATIONS_MAX / 2).for_each(|_| drop(add(queue, 1))),
+            |queue| drop(add(queue, BATCH_BYTES_MAX / 2)),
+            |queue| drop(add(queue, BATCH_BYTES_MAX)),
+        ];
+        for release in releases {
+            let mut queue = Queue::default();
+            assert!(!is_held(&mut add(&mut queue, 1).unwrap()));
+            queue.waiting.pop_front();
+            let mut second = add(&mut queue, 1).unwrap();
+            assert!(is_held(&mut second));
+            release(&mut queue);
+            assert!(!is_held(&mut second));
+        }
     }
 }

@@ -12,38 +12,29 @@ use aspen_core::entry::{Command, Entry};
 use aspen_core::function::CallReport;
 use aspen_core::ids::{LogIndex, Timestamp};
 use aspen_core::state::State;
-use aspen_core::two_phase::{Decide, FunctionRun};
+use aspen_core::two_phase::{CommitReply, Decide};
 use aspen_core::view::HostError;
 use bytes::BytesMut;
 use openraft::storage::EntryResponder;
-use tokio::sync::mpsc;
 
 use super::entry::apply_entry;
 use super::worker::ApplyWorker;
 use crate::buffer::BufferedState;
 use crate::error::chain;
 use crate::limits::APPLY_BATCH_ENTRIES_MAX;
-use crate::replica::{CallOrigin, CallRecorder, EntryReply};
+use crate::replica::{CallOrigin, CallRecorder};
 use crate::sync::lock;
 use crate::types::{EncodedOutcomes, LogId, RaftEntry, TypeConfig, weight};
 
 impl ApplyWorker {
-    /// Applies entries and sends each batch's replies to `replies`.
-    pub(super) fn apply(
-        &mut self,
-        entries: Vec<EntryResponder<TypeConfig>>,
-        replies: mpsc::UnboundedSender<Vec<EntryReply>>,
-    ) -> io::Result<()> {
+    /// Applies entries and replies to their proposers.
+    pub(super) fn apply(&mut self, entries: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         let mut entries = entries.into_iter();
         tracing::trace!(target: "aspen::timeline", "apply begins");
         while entries.len() > 0 {
             let applied = self.apply_batch(&mut entries);
             tracing::trace!(target: "aspen::timeline", "applied");
-            let batch = applied.map_err(|(log_id, fault)| self.stopped(log_id, &fault))?;
-            if !batch.is_empty() {
-                // If Raft is shutting down, drop the replies as if the replica had already stopped.
-                let _: Result<(), _> = replies.send(batch);
-            }
+            applied.map_err(|(log_id, fault)| self.stopped(log_id, &fault))?;
         }
         Ok(())
     }
@@ -60,9 +51,9 @@ impl ApplyWorker {
     fn apply_batch(
         &mut self,
         entries: &mut impl Iterator<Item = EntryResponder<TypeConfig>>,
-    ) -> Result<Vec<EntryReply>, (Option<LogId>, HostError)> {
+    ) -> Result<(), (Option<LogId>, HostError)> {
         self.state.begin();
-        let mut replies = Vec::with_capacity(APPLY_BATCH_ENTRIES_MAX);
+        let mut replies = vec![];
         let (mut last, mut count) = (None, 0);
         while count < APPLY_BATCH_ENTRIES_MAX
             && let Some((entry, responder)) = entries.next()
@@ -78,7 +69,8 @@ impl ApplyWorker {
         }
         self.state.commit().map_err(|fault| (last, fault))?;
         self.shared.changed.notify_one();
-        Ok(replies)
+        replies.into_iter().for_each(|(responder, outcomes)| responder.send(outcomes));
+        Ok(())
     }
 
     /// Finishes the batch, starts hashing the state as of `index`, and begins a new batch.
@@ -100,11 +92,12 @@ impl ApplyWorker {
         let (index, mut begun) = (LogIndex::new(entry.log_id.index), Instant::now());
         let (shard, calls) = (self.shared.owner.shard, &self.shared.calls);
         let count = weight(&entry);
+        self.state.reserve(count);
         let awaited = if is_awaited { count } else { 0 };
         let (mut outcomes, mut verify) = (Vec::with_capacity(awaited), None);
         // Reserve enough space for the encoded outcomes of plain writes.
         let mut buffer = BytesMut::with_capacity(24 * awaited);
-        let each = |state: &BufferedState, entry: Entry, AppliedEntry { outcome, called }| {
+        let each = |state: &BufferedState, entry: &Entry, AppliedEntry { outcome, called }| {
             if let Some(id) = entry.request {
                 let entry = index.get();
                 tracing::debug!(target: "aspen::request", %id, %shard, entry, "applied");
@@ -131,31 +124,16 @@ fn record_call(
     calls: &CallRecorder,
     took: Duration,
     (index, time): (LogIndex, Timestamp),
-    entry: Entry,
-    called: Option<CallReport>,
+    entry: &Entry,
+    mut called: Option<CallReport>,
 ) {
-    let (scheduled, called) = match called {
-        Some(mut called) => (called.scheduled.take(), Some(called)),
-        None => (None, None),
-    };
-    let request = entry.request;
-    let at = |caller| CallOrigin { index, time, caller, request };
-    match (scheduled, entry.command) {
-        (Some(scheduled), _) => {
-            let (call, caller) = *scheduled;
-            calls.applied(took, at(caller), call, called);
-        }
+    let at = |caller| CallOrigin { index, time, caller, request: entry.request };
+    match (called.as_mut().and_then(|called| called.scheduled.take()), &entry.command) {
+        (Some(scheduled), _) => calls.applied(took, at(scheduled.1), &scheduled.0, called),
         (None, Command::Call(call)) => calls.applied(took, at(entry.caller), call, called),
-        (
-            None,
-            Command::Decide(Decide {
-                answer: aspen_core::two_phase::CommitReply::Function(ran),
-                ..
-            }),
-        ) => {
-            let FunctionRun { named, function, micros, .. } = *ran;
-            let took = Duration::from_micros(micros);
-            calls.record(took, at(entry.caller), (named, function), called);
+        (None, Command::Decide(Decide { answer: CommitReply::Function(ran), .. })) => {
+            let took = Duration::from_micros(ran.micros);
+            calls.record(took, at(entry.caller), (&ran.named, &ran.function), called);
         }
         _ => {}
     }

@@ -4,7 +4,7 @@
 //! last applied index is a fault. Out of scope: command semantics (`aspen-core`).
 
 use aspen_core::apply::AppliedEntry;
-use aspen_core::entry::{Entry, decode_batch};
+use aspen_core::entry::{Entry, EntryReader};
 use aspen_core::function::Functions;
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
@@ -21,7 +21,7 @@ pub fn apply_entry(
     shard: ShardId,
     router: ShardRouter,
     entry: RaftEntry,
-    mut each: impl FnMut(&BufferedState, Entry, AppliedEntry),
+    mut each: impl FnMut(&BufferedState, &Entry, AppliedEntry),
 ) -> Result<(), HostError> {
     let log_id = entry.log_id;
     if state.applied().is_some_and(|applied| applied.index >= log_id.index) {
@@ -34,10 +34,10 @@ pub fn apply_entry(
             membership = Some(StoredMembership::new(Some(log_id), members));
         }
         EntryPayload::Normal(Proposal(bytes)) => {
-            let entries = decode_batch(&bytes)
-                .map_err(|error| HostError::new("decoding the entry", error))?;
-            for entry in entries {
-                let applied = aspen_core::apply::apply(state, functions, shard, router, &entry)?;
+            let mut entries = EntryReader::new(&bytes);
+            let malformed = |error| HostError::new("decoding the entry", error);
+            while let Some(entry) = entries.read().map_err(malformed)? {
+                let applied = aspen_core::apply::apply(state, functions, shard, router, entry)?;
                 state.count_outcome(applied.outcome.len());
                 each(state, entry, applied);
             }

@@ -10,7 +10,6 @@ use std::sync::{Arc, Mutex};
 use aspen_core::function::Functions;
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
-use futures::future::join;
 use futures::{FutureExt, Stream, TryStreamExt};
 use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -21,12 +20,13 @@ use super::snapshot_builder::SnapshotBuilder;
 use super::verifier::Verifier;
 use super::worker::ApplyWorker;
 use super::worker_handle::WorkerHandle;
-use crate::buffer::{BufferedState, Flusher, LiveState, RecordCache};
+use crate::buffer::{BufferedState, Flusher, LiveState};
 use crate::error::{FileSnafu, Identity, StateStorageSnafu, StoreError};
 use crate::limits::{
     APPLY_REQUEST_BYTES_MAX, APPLY_REQUEST_ENTRIES_MAX, APPLY_REQUESTS_MAX, MEMTABLE_BYTES_MAX,
 };
 use crate::log::cost;
+use crate::memtable::RecordCache;
 use crate::read::StateReader;
 use crate::recovery::recover;
 use crate::replica::{ApplyRequest, Shared};
@@ -164,15 +164,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 count += weight(&next.0);
                 ready.push(next);
             }
-            let (sender, mut replies) = mpsc::unbounded_channel();
-            let request = |done| ApplyRequest::Apply { entries: ready, replies: sender, done };
-            let reply = async {
-                while let Some(batch) = replies.recv().await {
-                    batch.into_iter().for_each(|(responder, outcome)| responder.send(outcome));
-                }
-            };
-            let (done, ()) = join(self.handle.request(request), reply).await;
-            done??;
+            self.handle.request(|done| ApplyRequest::Apply { entries: ready, done }).await??;
             self.handle.shared.snapshot_due.applied(bytes as u64);
         }
         Ok(())

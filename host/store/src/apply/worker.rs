@@ -79,7 +79,7 @@ impl ApplyWorker {
             ApplyRequest::Hold(inspection) => return self.hold(inspection).await,
             ApplyRequest::Flush { done } => return self.next_flush_waiters.push(done),
             ApplyRequest::Vacuum { done } => return self.vacuum_waiter = Some(done),
-            ApplyRequest::Apply { entries, replies, done } => {
+            ApplyRequest::Apply { entries, done } => {
                 while self.is_full() && self.flusher.is_running() {
                     self.wait_for_flush().await;
                 }
@@ -88,7 +88,7 @@ impl ApplyWorker {
                     entries.iter().map(|it| crate::types::weight(&it.0)).sum(),
                 )
                 .await;
-                let applied = self.guarded(|worker| worker.apply(entries, replies));
+                let applied = self.guarded(|worker| worker.apply(entries));
                 // A full memtable stalls apply, so stop throttling the flush well before the
                 // memtable fills up.
                 if self.state.unwritten_bytes() >= self.memtable_bytes_max / 2 {

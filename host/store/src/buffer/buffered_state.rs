@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::{Change, ChangeSet};
 use aspen_core::digest::Digest;
 use aspen_core::ids::{ComponentHash, Name};
@@ -24,9 +23,8 @@ use rusqlite::Connection;
 
 use super::live_state::LiveState;
 use super::overlay::{OverlayView, find};
-use super::record_cache::RecordCache;
 use crate::limits::{ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, RECORD_OVERHEAD_BYTES};
-use crate::memtable::{ChangeBatch, ChangeBatches, Memtable, Memtables};
+use crate::memtable::{ChangeBatch, ChangeBatches, Memtable, Memtables, RecordCache};
 use crate::state::{self, Flush, Progress, SqliteState, SqliteView, StateFileError};
 use crate::sync::lock;
 use crate::types::{LogId, StoredMembership};
@@ -115,6 +113,11 @@ impl BufferedState {
         self.below = lock(&self.live).memtables();
     }
 
+    /// Reserves memory in the batch for the given number of writes.
+    pub fn reserve(&mut self, writes: usize) {
+        self.batch.reserve(writes);
+    }
+
     /// Accounts for the memory of an outcome that a session may retain.
     pub fn count_outcome(&mut self, bytes: usize) {
         self.unwritten_bytes += bytes;
@@ -152,6 +155,7 @@ impl BufferedState {
         let (memtables, changes) = lock(&self.live).begin_flush();
         Flush {
             memtables,
+            cache: self.cache.clone(),
             changes,
             resident: self.resident.take_changes(),
             progress: self.progress,
@@ -184,12 +188,12 @@ impl BufferedState {
 
 impl View for BufferedState {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
-        if let Some(record) = self.cache.get(key) {
-            return Ok(Some(record));
-        }
         let memtables = std::iter::once(&self.batch).chain(self.below.newest_first());
         if let Some(record) = find(memtables, key) {
             return Ok(record.clone());
+        }
+        if let Some(record) = self.cache.get(key) {
+            return Ok(Some(record));
         }
         let record = SqliteView(self.file()?).get(key)?;
         Ok(record.inspect(|record| self.cache.insert(key, record)))
@@ -242,16 +246,12 @@ impl State for BufferedState {
     fn set(&mut self, key: &Key, record: Record) {
         let bytes = key.as_bytes().len() + record.value.as_bytes().len();
         self.unwritten_bytes += bytes + RECORD_OVERHEAD_BYTES;
-        self.cache.insert(key, &record);
-        self.batch.records.insert(key.clone(), Some(record));
+        self.batch.insert(key.clone(), Some(record));
     }
 
     fn remove(&mut self, key: &Key) {
         self.unwritten_bytes += key.as_bytes().len() + RECORD_OVERHEAD_BYTES;
-        if !is_injected(Bug::StaleCache) {
-            self.cache.remove(key);
-        }
-        self.batch.records.insert(key.clone(), None);
+        self.batch.insert(key.clone(), None);
     }
 
     fn set_component(&mut self, hash: &ComponentHash, bytes: &Bytes) {

@@ -20,8 +20,7 @@ use aspen_core::ids::Timestamp;
 use aspen_core::state::{ChangeLogStatus, Header, Resident};
 
 use super::digests::DigestRing;
-use super::record_cache::RecordCache;
-use crate::memtable::{ChangeBatches, ChangeTail, Memtable, Memtables};
+use crate::memtable::{ChangeBatches, ChangeTail, Memtable, Memtables, RecordCache};
 use crate::state::{Progress, SqliteState, StateBytes, StateFile};
 use crate::types::LogId;
 

@@ -14,8 +14,7 @@ use aspen_core::view::{Alias, Components, HostError, Record, View};
 use bytes::Bytes;
 use rusqlite::Connection;
 
-use super::record_cache::RecordCache;
-use crate::memtable::{Memtable, Memtables, MergeIterator};
+use crate::memtable::{Memtable, Memtables, RecordCache, merge};
 use crate::state::SqliteView;
 
 /// A view that overlays the memtables on the state file.
@@ -45,20 +44,18 @@ pub fn find<'a>(
     mut newest_first: impl Iterator<Item = &'a Memtable>,
     key: &Key,
 ) -> Option<&'a Option<Record>> {
-    newest_first.find_map(|memtable| memtable.records.get(key))
+    newest_first.find_map(|memtable| memtable.get(key))
 }
 
 impl View for OverlayView<'_> {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
-        if let Some((cache, revision)) = self.cache
-            && let Some(record) = cache.get(key).filter(|it| it.mod_revision <= revision)
-        {
-            return Ok(Some(record));
+        if let Some(record) = find(self.newest_first(), key) {
+            return Ok(record.clone());
         }
-        match find(self.newest_first(), key) {
-            Some(record) => Ok(record.clone()),
-            None => self.file()?.get(key),
-        }
+        let cached = self.cache.and_then(|(cache, revision)| {
+            cache.get(key).filter(|record| record.mod_revision <= revision)
+        });
+        if cached.is_some() { Ok(cached) } else { self.file()?.get(key) }
     }
 
     fn scan(
@@ -67,7 +64,7 @@ impl View for OverlayView<'_> {
         reverse: bool,
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError> {
-        let mut above = MergeIterator::new(self.newest_first(), range, reverse).peekable();
+        let mut above = merge(self.newest_first(), range, reverse).peekable();
         let mut continues = true;
         self.file()?.scan(range, reverse, &mut |key, record| {
             let is_due = |above: &Key| {

@@ -7,7 +7,7 @@
 use std::sync::OnceLock;
 
 use aspen_core::change::ChangeSet;
-use aspen_core::codec::encode;
+use aspen_core::codec::{append, encode};
 use aspen_core::ids::{Revision, Timestamp};
 
 use crate::limits::CHANGE_ROW_BYTES;
@@ -33,7 +33,7 @@ impl ChangeBatch {
         }
         (self.last, self.latest) = (set.revision, self.latest.max(set.time));
         self.count += 1;
-        postcard::to_io(set, &mut self.encoded).expect("writing to memory cannot fail");
+        append(&mut self.encoded, set);
     }
 
     /// Moves the change sets into a batch with no spare capacity. Returns `None` if there are no

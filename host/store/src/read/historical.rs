@@ -53,7 +53,7 @@ impl UndoBuffer<'_> {
         }
         let inside = |key: &Key| self.range.contains(key.as_bytes());
         for change in set.changes.iter().filter(|change| inside(&change.key)) {
-            if self.records.records.contains_key(&change.key) {
+            if self.records.get(&change.key).is_some() {
                 continue;
             }
             let record = match change.before.as_ref().map(|before| before.record()) {
@@ -66,7 +66,7 @@ impl UndoBuffer<'_> {
             };
             let value = record.as_ref().map_or(0, |record| record.value.as_bytes().len());
             self.bytes += change.key.as_bytes().len() + value + RECORD_OVERHEAD_BYTES;
-            self.records.records.insert(change.key.clone(), record);
+            self.records.insert(change.key.clone(), record);
         }
         if self.bytes > UNDO_BYTES_MAX {
             self.refusal = Some(HistoryRefusal::TooManyChanges);

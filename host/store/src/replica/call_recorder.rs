@@ -44,11 +44,11 @@ impl CallRecorder {
     }
 
     /// Records an applied call and notifies the observer.
-    pub fn applied(&self, took: Duration, at: CallOrigin, call: Call, called: Option<CallReport>) {
+    pub fn applied(&self, took: Duration, at: CallOrigin, call: &Call, called: Option<CallReport>) {
         if let Some(observer) = self.observer.get() {
-            observer(&call, took, called.as_ref().map(|called| called.fuel));
+            observer(call, took, called.as_ref().map(|called| called.fuel));
         }
-        self.record(took, at, (call.component, call.function), called);
+        self.record(took, at, (&call.component, &call.function), called);
     }
 
     /// Records a call, unless it was a duplicate or never started. `of` is the component and
@@ -57,7 +57,7 @@ impl CallRecorder {
         &self,
         took: Duration,
         at: CallOrigin,
-        of: (ComponentRef, String),
+        of: (&ComponentRef, &str),
         called: Option<CallReport>,
     ) {
         let Some(mut called) = called else { return };
@@ -67,7 +67,7 @@ impl CallRecorder {
             tracing::info!(target: "aspen::function", %shard, "{line}");
         }
         let CallOrigin { index, time, caller, request } = at;
-        let (named, function) = of;
+        let (named, function) = (of.0.clone(), of.1.to_string());
         let note = CallRecord {
             shard,
             index,

@@ -11,8 +11,8 @@ use aspen_core::state::Header;
 use aspen_core::view::HostError;
 use rusqlite::Connection;
 
-use crate::buffer::{LiveState, OverlayView, RecordCache};
-use crate::memtable::Memtables;
+use crate::buffer::{LiveState, OverlayView};
+use crate::memtable::{Memtables, RecordCache};
 use crate::state::{self, PROGRESS, Progress, StateFile, StateFileError};
 use crate::sync::lock;
 use crate::types::LogId;

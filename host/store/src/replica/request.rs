@@ -1,22 +1,17 @@
 //! Requests to the apply worker of a shard.
 
-use openraft::storage::{ApplyResponder, EntryResponder};
-use tokio::sync::{mpsc, oneshot};
+use openraft::storage::EntryResponder;
+use tokio::sync::oneshot;
 
 use crate::buffer::BufferedState;
 use crate::snapshot::Snapshot;
 use crate::sync::CompletionSender;
-use crate::types::{EncodedOutcomes, LogId, StoredMembership, TypeConfig};
+use crate::types::{LogId, StoredMembership, TypeConfig};
 
 /// Work for the apply worker.
 pub enum ApplyRequest {
-    Apply {
-        entries: Vec<EntryResponder<TypeConfig>>,
-        /// Receives each batch's replies. A separate task wakes the waiting tasks, because waking
-        /// them from the worker's thread is more expensive.
-        replies: mpsc::UnboundedSender<Vec<EntryReply>>,
-        done: CompletionSender,
-    },
+    /// Applies entries and replies to their proposers.
+    Apply { entries: Vec<EntryResponder<TypeConfig>>, done: CompletionSender },
     /// Flushes all applied entries to the state file.
     Flush { done: CompletionSender },
     /// Reclaims disk space, unless the file is busy.
@@ -36,6 +31,3 @@ pub type Inspection = Box<dyn FnOnce(&BufferedState) + Send>;
 
 /// An inspection that can pause apply: the worker waits for the returned receiver.
 pub type HeldInspection = Box<dyn FnOnce(&BufferedState) -> Option<oneshot::Receiver<()>> + Send>;
-
-/// The outcome of an entry, and the responder of the task that waits for it.
-pub type EntryReply = (ApplyResponder<TypeConfig>, EncodedOutcomes);

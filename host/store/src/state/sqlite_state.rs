@@ -35,13 +35,14 @@ use crate::limits::{
     CHECKPOINT_BYTES, CHECKPOINT_WAIT, EXPIRED_CHANGE_SEGMENTS_MAX, FLUSH_CHARGE_BYTES,
     PROGRESS_COST_BYTES, PROGRESS_INSTRUCTIONS, UNSYNCED_BYTES_MAX,
 };
-use crate::memtable::{ChangeBatches, Memtables, MergeIterator};
+use crate::memtable::{ChangeBatches, Memtables, RecordCache, merge};
 use crate::throttle::IoThrottle;
 use crate::types::{LogId, StoredMembership};
 
 /// The changes from one or more complete batches.
 pub struct Flush {
     pub memtables: Memtables,
+    pub cache: RecordCache,
     pub changes: Arc<ChangeBatches>,
     pub resident: ResidentChanges,
     pub progress: Progress,
@@ -239,7 +240,7 @@ impl SqliteState {
     }
 
     fn write_all(&mut self, flush: &Flush, throttle: &IoThrottle) -> Result<(), StateFileError> {
-        let Flush { memtables, changes, resident, progress, membership } = flush;
+        let Flush { memtables, cache, changes, resident, progress, membership } = flush;
         let handler_throttle = throttle.clone();
         let handler = move || {
             handler_throttle.acquire(FLUSH_CHARGE_BYTES);
@@ -248,8 +249,9 @@ impl SqliteState {
         let steps = (FLUSH_CHARGE_BYTES / PROGRESS_COST_BYTES) as i32;
         self.db.progress_handler(steps * PROGRESS_INSTRUCTIONS, Some(handler))?;
         self.run("BEGIN IMMEDIATE")?;
-        let merged = MergeIterator::new(memtables.newest_first(), &KeyRange::all(), false);
-        records::write(&self.db, merged, throttle)?;
+        let all = KeyRange::all();
+        let writes = merge(memtables.newest_first(), &all, false);
+        records::write(&self.db, writes.inspect(|(key, it)| cache.update(key, it)), throttle)?;
         for memtable in memtables.oldest_first() {
             for (hash, bytes) in &memtable.components {
                 records::write_component(&self.db, hash, bytes.as_ref())?;
@@ -398,13 +400,13 @@ mod tests {
     fn flush(records: &[(&str, Option<Record>)]) -> Flush {
         let mut memtable = Memtable::default();
         for (key, record) in records {
-            memtable.records.insert(Key::try_from(*key).unwrap(), record.clone());
+            memtable.insert(Key::try_from(*key).unwrap(), record.clone());
         }
         let mut memtables = Memtables::default();
         memtables.push(memtable, 0);
         let (progress, membership) = (Progress::default(), StoredMembership::default());
-        let (changes, resident) = Default::default();
-        Flush { memtables, changes, resident, progress, membership }
+        let (cache, changes, resident) = Default::default();
+        Flush { memtables, cache, changes, resident, progress, membership }
     }
 
     fn get(state: &SqliteState, key: &str) -> Option<Record> {

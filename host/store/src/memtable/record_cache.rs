@@ -1,14 +1,16 @@
-//! A write-through cache of records, shared by all shards of a node.
+//! A cache of the records in state files, shared by all shards of a node.
 //!
-//! Guarantees that a cached record is the latest one that the apply worker has written for its key.
-//! Only the apply worker updates a state's records, and it does so before the batch becomes
-//! visible. A reader can therefore use any cached record that is not newer than the revision being
-//! read. Whether a record is cached never affects a result. Out of scope: absent keys and scans.
+//! Guarantees that a cached record is current unless its key is in a memtable, because a flush
+//! updates the cache before its memtables are dropped. The apply worker also caches records that it
+//! reads from the file; no flush is writing their keys. A reader that does not find a key in its
+//! memtables can therefore use any cached record that is not newer than the revision being read.
+//! Caching never affects a result. Out of scope: absent keys and scans.
 
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::key::Key;
 use aspen_core::view::Record;
 use quick_cache::Weighter;
@@ -52,8 +54,13 @@ impl RecordCache {
         self.shared.records.insert((self.state, key.clone()), record.clone());
     }
 
-    pub(crate) fn remove(&self, key: &Key) {
-        self.shared.records.remove(&(self.state, key.clone()));
+    /// Records a flushed write, which is a deletion if `record` is `None`.
+    pub(crate) fn update(&self, key: &Key, record: &Option<Record>) {
+        match record {
+            Some(record) => self.insert(key, record),
+            None if is_injected(Bug::StaleCache) => {}
+            None => drop(self.shared.records.remove(&(self.state, key.clone()))),
+        }
     }
 }
 
