@@ -4,11 +4,8 @@
 //! worker has a named thread or runs on a bounded thread pool. In simulation it is a task, because
 //! there are no threads and disk I/O takes no time.
 //!
-//! Out of scope: the work itself. Start reading at `worker.rs`, then `pool.rs`.
+//! Out of scope: the work itself. Start reading at `worker.rs`.
 
-mod pool;
-#[cfg(not(madsim))]
-mod pool_threads;
 #[cfg(madsim)]
 pub mod sim_cost;
 #[cfg(madsim)]
@@ -19,10 +16,9 @@ mod sim_watch;
 mod threads;
 mod worker;
 
-pub use pool::Pool;
 #[cfg(madsim)]
 pub use sim_runtime::Delay;
-pub use worker::{Worker, spawn_worker, worker_timeout};
+pub use worker::{Pool, Worker, spawn_worker, worker_timeout};
 
 /// The runtime that openraft uses in production, which is based on tokio.
 #[cfg(not(madsim))]

@@ -4,9 +4,10 @@
 //! async tasks never block on disk I/O. Guarantees that [`Worker::join`] returns once the worker
 //! exits, even after a panic. In production, dropping a worker also waits for it to exit.
 //!
-//! Out of scope: thread pools (`pool.rs`).
+//! A node has hundreds of shards, most of them idle, so their workers share process-wide pools that
+//! are sized by the core count. A pool starts its threads on first use, and they run until the
+//! process exits. Out of scope: scheduling workers on threads (`threads.rs`).
 
-use std::future::Future;
 use std::io;
 #[cfg(not(madsim))]
 use std::thread::{self, ThreadId};
@@ -14,7 +15,23 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::pool::Pool;
+/// A thread pool for workers. An apply worker may wait for a flush worker; no other worker may wait
+/// for a pooled worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pool {
+    /// Applies entries.
+    Apply,
+    /// Flushes memtables.
+    Flush,
+    /// Runs functions that are not invoked by a log entry, and computes state hashes.
+    Background,
+}
+
+#[cfg(not(madsim))]
+thread_local! {
+    /// The pool that this thread belongs to.
+    static POOL: std::cell::Cell<Option<Pool>> = const { std::cell::Cell::new(None) };
+}
 
 /// A running worker. In production, dropping it blocks until the worker exits, so the owner must
 /// stop the worker first, usually by dropping the channel's sender.
@@ -80,13 +97,9 @@ pub fn spawn_worker(
     stack_bytes: usize,
     future: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<Worker> {
-    let (running, ended) = oneshot::channel();
+    let (future, ended) = report_exit(future);
     let thread = thread::Builder::new().name(name.to_string()).stack_size(stack_bytes);
-    let thread = thread.spawn(move || {
-        futures::executor::block_on(future);
-        // The receiver may have been dropped.
-        let _ = running.send(());
-    })?;
+    let thread = thread.spawn(move || futures::executor::block_on(future))?;
     Ok(Worker { ended: Some(ended), thread: WorkerThread::Own(thread.thread().id()) })
 }
 
@@ -97,11 +110,8 @@ pub fn spawn_worker(
     _stack_bytes: usize,
     future: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<Worker> {
-    let (running, ended) = oneshot::channel();
-    tokio::spawn(async move {
-        future.await;
-        let _ = running.send(());
-    });
+    let (future, ended) = report_exit(future);
+    tokio::spawn(future);
     Ok(Worker { ended: Some(ended) })
 }
 
@@ -109,11 +119,28 @@ pub fn spawn_worker(
 impl Pool {
     /// Drives `future` on the threads of the pool.
     pub fn spawn(self, future: impl Future<Output = ()> + Send + 'static) -> io::Result<Worker> {
-        let (running, ended) = oneshot::channel();
-        self.drive(async move {
-            future.await;
-            let _ = running.send(());
-        })?;
+        use std::sync::{Arc, Mutex};
+
+        use super::threads::Threads;
+        use crate::limits;
+
+        static STARTED: Mutex<[Option<Arc<Threads>>; 3]> = Mutex::new([None, None, None]);
+        let mut started = crate::sync::lock(&STARTED);
+        let threads = match &mut started[self as usize] {
+            Some(threads) => threads,
+            none => {
+                let (name, stack_bytes) = match self {
+                    Pool::Apply => ("aspen-apply", limits::APPLY_STACK_BYTES),
+                    Pool::Flush => ("aspen-flush", limits::FLUSH_STACK_BYTES),
+                    Pool::Background => ("aspen-backg", limits::APPLY_STACK_BYTES),
+                };
+                let cores = thread::available_parallelism().map_or(1, usize::from);
+                let count = (limits::POOL_THREADS_PER_CORE * cores).max(limits::POOL_THREADS_MIN);
+                none.insert(Threads::start(name, count, stack_bytes, move || POOL.set(Some(self)))?)
+            }
+        };
+        let (future, ended) = report_exit(future);
+        threads.spawn(future);
         Ok(Worker { ended: Some(ended), thread: WorkerThread::Pooled(self) })
     }
 }
@@ -134,8 +161,8 @@ impl Drop for Worker {
         // the last handle.
         let waits_for_itself = match self.thread {
             WorkerThread::Own(thread) => thread == thread::current().id(),
-            WorkerThread::Pooled(Pool::Apply) => Pool::current().is_some(),
-            WorkerThread::Pooled(pool) => Pool::current() == Some(pool),
+            WorkerThread::Pooled(Pool::Apply) => POOL.get().is_some(),
+            WorkerThread::Pooled(pool) => POOL.get() == Some(pool),
         };
         if !waits_for_itself {
             // Any panic has already been reported by the panic hook, and as an error to every
@@ -143,4 +170,15 @@ impl Drop for Worker {
             let _: Result<(), _> = futures::executor::block_on(ended);
         }
     }
+}
+
+/// Wraps `future` so that the receiver resolves when it completes, or fails if it panics.
+fn report_exit(future: impl Future) -> (impl Future<Output = ()>, oneshot::Receiver<()>) {
+    let (running, ended) = oneshot::channel();
+    let reporting = async move {
+        future.await;
+        // The receiver may have been dropped.
+        let _ = running.send(());
+    };
+    (reporting, ended)
 }
