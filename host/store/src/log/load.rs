@@ -21,7 +21,7 @@ use super::manifest::{Manifests, ShardManifest};
 use super::segment::{Cleanup, ENTRIES, MANIFESTS, Segment, SegmentHeader, builder};
 use super::segment_set::{SegmentSet, create_segment};
 use super::sizes::LogSizes;
-use super::tail::{ShardTail, Tail, tail_of};
+use super::tail::{ShardTail, tail_of};
 use crate::error::{ForeignLogSnafu, Identity, StoreError};
 use crate::limits::LOG_ENTRY_OVERHEAD_BYTES;
 use crate::sync::lock;
@@ -154,8 +154,8 @@ fn load_tail(tail: &ShardTail, manifest: &ShardManifest) -> Result<(), StoreErro
     if let Some((_, segment)) = extents.last() {
         segment.read(tail.shard, next - 1..next, |entry| last.replace(entry.log_id).is_none())?;
     }
-    let ShardManifest { vote, promised, committed, purged, .. } = *manifest;
-    *memory = Tail::stored(vote, promised, committed, purged, last);
-    (memory.sizes, memory.extents) = (sizes, extents);
+    (memory.vote, memory.promised) = (manifest.vote, manifest.promised);
+    (memory.committed, memory.purged) = (manifest.committed, manifest.purged);
+    (memory.last, memory.sizes, memory.extents) = (last, sizes, extents);
     Ok(())
 }

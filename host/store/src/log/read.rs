@@ -140,7 +140,7 @@ impl ShardLog {
 fn check_contiguous(entries: Vec<RaftEntry>) -> io::Result<Vec<RaftEntry>> {
     let gap = entries.windows(2).find(|pair| pair[0].log_id.index + 1 != pair[1].log_id.index);
     let Some(index) = gap.map(|pair| pair[1].log_id.index) else { return Ok(entries) };
-    Err(io::Error::other(format!("the raft log has a gap before entry i{index}")))
+    Err(io::Error::other(format!("the raft log has a gap before entry {index}")))
 }
 
 fn half_open(range: &impl RangeBounds<u64>) -> Range<u64> {

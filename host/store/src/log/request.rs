@@ -5,13 +5,13 @@ use std::io;
 use aspen_core::ids::ShardId;
 use openraft::storage::IOFlushed;
 
-use super::tail::{ShardTail, Tail};
+use super::tail::ShardTail;
 use crate::sync::{CompletionSender, lock};
 use crate::types::{LogId, RaftEntry, TypeConfig, Vote};
 
 /// A change to the log. The writer responds once it is durable.
 pub enum LogRequest {
-    /// Appends entries. `append` is the sequence number from [`Tail::append`]. `done` is consumed
+    /// Appends entries. `append` is the sequence number from `Tail::append`. `done` is consumed
     /// once the entries have been written to the journal.
     Append {
         tail: ShardTail,
@@ -45,10 +45,7 @@ impl LogRequest {
             }
             Self::Purge { tail, upto } => lock(&tail.memory).reaches(Some(*upto)),
             Self::Vote { tail, vote, .. } => lock(&tail.memory).vote = Some(*vote),
-            Self::Forget { tail, .. } => {
-                let mut memory = lock(&tail.memory);
-                *memory = Tail::stored(memory.vote, memory.promise(), None, None, None);
-            }
+            Self::Forget { tail, .. } => lock(&tail.memory).forget(),
             Self::Truncate { .. } | Self::Promise { .. } | Self::Close { .. } => {}
         }
     }

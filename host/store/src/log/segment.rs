@@ -124,7 +124,7 @@ impl Segment {
             let (entries, blocks) = (view.open_table(ENTRIES)?, view.open_table(BLOCKS)?);
             let mut block = None;
             for index in indexes {
-                let invalid = |what| corrupt(format!("entry i{index} of {shard} {what}"));
+                let invalid = |what| corrupt(format!("entry {index} of {shard} {what}"));
                 let row = entries.get((shard.get(), index))?;
                 let (offset, length, checksum) = row.ok_or_else(|| invalid("is missing"))?.value();
                 let bytes = read_blocks(&blocks, &mut block, offset, length as usize)?;

@@ -57,7 +57,8 @@ pub struct Tail {
     pub extents: Vec<(Range<u64>, Arc<Segment>)>,
     /// The number of truncations so far. After a truncation, stored entries may be overwritten.
     pub truncations: u64,
-    last: Option<LogId>,
+    /// The last appended entry, which may since have been purged.
+    pub last: Option<LogId>,
     cached: BTreeMap<u64, CachedEntry>,
     bytes: usize,
     appends: u64,
@@ -70,15 +71,9 @@ struct CachedEntry {
 }
 
 impl Tail {
-    /// Creates a tail from the stored bounds, with an empty cache.
-    pub fn stored(
-        vote: Option<Vote>,
-        promised: Option<LogId>,
-        committed: Option<LogId>,
-        purged: Option<LogId>,
-        last: Option<LogId>,
-    ) -> Self {
-        Self { vote, promised, committed, purged, last, ..Self::default() }
+    /// Discards everything except the vote and the last log position.
+    pub fn forget(&mut self) {
+        *self = Self { vote: self.vote, promised: self.promise(), ..Self::default() };
     }
 
     /// Returns the last entry, or the last purged entry if the log is empty.

@@ -73,7 +73,13 @@ impl LogWriter {
             tracing::trace!(target: "aspen::timeline", "log write begins");
             let appended = requests.iter().map(appended_bytes).sum();
             self.throttle.credit(appended);
-            let result = guarded(&failure, || self.write_counted(&mut requests, !open));
+            let mut result = Ok(());
+            if !requests.is_empty() || !open {
+                let begun = Instant::now();
+                result = guarded(&failure, || self.write_durably(&mut requests, !open));
+                lock(&self.commits).count(begun.elapsed().as_micros() as u64);
+                tracing::trace!(target: "aspen::timeline", "on disk");
+            }
             if result.is_ok() {
                 requests.iter().for_each(LogRequest::record_written);
             }
@@ -125,23 +131,6 @@ impl LogWriter {
             self.reservation = self.throttle.reserve(bytes);
         }
         self.segments.roll_if_full()
-    }
-
-    /// Calls [`Self::write_durably`] if there is anything to write, and records the latency.
-    fn write_counted(
-        &mut self,
-        requests: &mut Vec<LogRequest>,
-        is_last: bool,
-    ) -> Result<(), StoreError> {
-        if requests.is_empty() && !is_last {
-            return Ok(());
-        }
-        let begun = Instant::now();
-        let written = self.write_durably(requests, is_last);
-        let micros = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
-        lock(&self.commits).count(micros);
-        tracing::trace!(target: "aspen::timeline", "on disk");
-        written
     }
 
     /// Writes requests to the journal or redb. On return, `requests` holds those written to redb.

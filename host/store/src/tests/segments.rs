@@ -281,7 +281,10 @@ fn storage_entry_corrupted_after_startup_is_not_returned() {
         bytes[at + 50] ^= 1;
         fs::write(&path, bytes).unwrap();
         let error = log.try_get_log_entries(..).await.unwrap_err().to_string();
-        assert!(error.contains("i2 of s0 does not match its checksum): if the other"), "{error}");
+        assert!(
+            error.contains("entry 2 of s0 does not match its checksum): if the other"),
+            "{error}"
+        );
     });
 }
 
