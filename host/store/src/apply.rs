@@ -11,7 +11,6 @@
 
 mod batch;
 mod entry;
-mod install;
 mod snapshot_builder;
 mod state_machine;
 mod verifier;

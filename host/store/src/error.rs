@@ -6,7 +6,7 @@
 
 use std::error::Error;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use aspen_core::codec::FORMAT_REMEDY;
 use aspen_core::ids::{NodeId, ShardId};
@@ -108,14 +108,14 @@ pub enum StoreError {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// SQLite I/O failed because the disk is full or failing.
+    /// A state file is unusable, or the disk is full or failing.
     #[snafu(display("state {}: {what} failed", path.display()))]
     StateStorage {
         /// The operation that failed.
         what: &'static str,
         /// The database.
         path: PathBuf,
-        source: rusqlite::Error,
+        source: Box<dyn Error + Send + Sync>,
     },
     /// The state is lost and cannot be rebuilt locally, because the log was purged and no valid
     /// snapshot remains.
@@ -166,6 +166,14 @@ impl StoreError {
         let kinds = [std::io::ErrorKind::NotFound, std::io::ErrorKind::UnexpectedEof];
         matches!(self, Self::File { source, .. } if kinds.contains(&source.kind()))
     }
+}
+
+/// Returns a function that adds the operation and the state file's path to an error.
+pub(crate) fn state_error<E: Error + Send + Sync + 'static>(
+    what: &'static str,
+    path: &Path,
+) -> impl FnOnce(E) -> StoreError {
+    move |error| StoreError::StateStorage { what, path: path.into(), source: error.into() }
 }
 
 /// Includes the full chain of causes in the message, because openraft keeps only the message.

@@ -37,6 +37,14 @@ pub fn publish(from: &Path, to: &Path) -> Result<(), StoreError> {
     sync_directory(to)
 }
 
+/// Replaces the content of `path` atomically and durably, through a file with the suffix `.new`.
+pub fn replace(path: &Path, content: &[u8]) -> Result<(), StoreError> {
+    let new = with_suffix(path, ".new");
+    fs::write(&new, content).context(FileSnafu { what: "writing", path: &new })?;
+    sync(&new)?;
+    publish(&new, path)
+}
+
 /// Syncs the parent directory of `path`.
 pub fn sync_directory(path: &Path) -> Result<(), StoreError> {
     sync(directory_of(path))

@@ -91,7 +91,7 @@ pub use replica::CallObserver;
 #[cfg(madsim)]
 pub use runtime::sim_cost;
 pub use runtime::{Pool, Runtime, Worker};
-pub use snapshot::{Snapshot, SnapshotFile, SnapshotInbox, SnapshotReceiver};
+pub use snapshot::{Snapshot, SnapshotFile, SnapshotReceiver, Snapshots};
 pub use throttle::IoThrottle;
 pub use types::{
     EncodedOutcomes, LogId, Proposal, RaftEntry, SnapshotMeta, StoredMembership, TypeConfig, Vote,

@@ -183,8 +183,8 @@ mod tests {
             assert!(memtables.count() <= 12, "{} memtables", memtables.count());
         }
         for (batch, reader) in readers.iter().enumerate() {
-            let merged = merge(reader.newest_first(), &KeyRange::all(), false);
-            assert_eq!(merged.count(), (batch + 1) * 3);
+            let merged = merge(reader.newest_first(), &KeyRange::all(), false).count();
+            assert_eq!(merged, (batch + 1) * 3);
         }
         drop(readers);
         memtables.push(memtable(0..1), 0);

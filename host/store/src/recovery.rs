@@ -10,5 +10,5 @@ mod recover;
 
 pub use divergence::{Divergence, mark, recorded_divergence};
 pub use examine::{ReplicaFiles, examine};
-pub use install::{OpenState, install, reinitialize};
-pub use recover::{mark_closed, recover, recover_records};
+pub use install::{create, install};
+pub use recover::{mark_closed, recover};

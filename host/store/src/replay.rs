@@ -16,15 +16,14 @@ use aspen_core::function::Functions;
 use aspen_core::placement::ShardRouter;
 use aspen_core::state::{Header, Resident, State};
 use aspen_core::view::View;
-use snafu::ResultExt;
 
 use crate::apply::{StateConfig, apply_entry};
 use crate::buffer::{BufferedState, LiveState};
-use crate::error::{StateStorageSnafu, StoreError, chain};
+use crate::error::{StoreError, chain};
 use crate::limits::MEMTABLE_BYTES_MAX;
-use crate::recovery::{self, OpenState};
+use crate::recovery;
 use crate::snapshot::{self, Snapshots};
-use crate::state::{Owner, SqliteState, StateFileError};
+use crate::state::{Owner, SqliteState, StateFile};
 use crate::sync::lock;
 use crate::throttle::IoThrottle;
 use crate::types::{LogId, RaftEntry};
@@ -34,7 +33,6 @@ pub struct Replay {
     state: BufferedState,
     file: SqliteState,
     live: Arc<Mutex<LiveState>>,
-    owner: Owner,
     router: ShardRouter,
 }
 
@@ -44,8 +42,15 @@ impl Replay {
     pub fn open(from: &Path, config: StateConfig) -> Result<Replay, StoreError> {
         let StateConfig { dir, shard, router, identity, .. } = config;
         let owner = Owner { identity, shard };
-        let opened = recovery::reinitialize(&dir, &owner, snapshot::current(from).as_ref())?;
-        Self::of(opened, owner, router)
+        let none = StateFile::new(&dir, 0);
+        let file = match snapshot::current(from) {
+            Some(snapshot) => {
+                snapshot.snapshot.verify()?;
+                recovery::install(&snapshot, &owner, &none)?
+            }
+            None => recovery::create(none.next(), &owner)?,
+        };
+        Self::of(file, router)
     }
 
     /// Resumes from the state in `config.dir`, as a restarting replica would. The directory is
@@ -53,18 +58,13 @@ impl Replay {
     pub fn resume(config: StateConfig) -> Result<Replay, StoreError> {
         let StateConfig { dir, shard, router, identity, purged, .. } = config;
         let (owner, snapshots) = (Owner { identity, shard }, Snapshots::open(&dir)?);
-        Self::of(recovery::recover_records(&dir, &owner, purged, &snapshots)?, owner, router)
+        Self::of(recovery::recover(&dir, &owner, purged, &snapshots, false)?, router)
     }
 
-    fn of(opened: OpenState, owner: Owner, router: ShardRouter) -> Result<Replay, StoreError> {
-        let mut file = opened.state;
-        let live =
-            Arc::new(Mutex::new(LiveState::new(opened.file, &file, None, &Default::default())));
-        let state = BufferedState::new(&mut file, live.clone());
-        let state = state.map_err(StateFileError::into_sqlite);
-        let path = file.path();
-        let state = state.context(StateStorageSnafu { what: "opening", path })?;
-        Ok(Replay { state, file, live, owner, router })
+    fn of(mut file: SqliteState, router: ShardRouter) -> Result<Replay, StoreError> {
+        let live = Arc::new(Mutex::new(LiveState::new(&file, None, &Default::default())));
+        let state = BufferedState::new(&mut file, live.clone())?;
+        Ok(Replay { state, file, live, router })
     }
 
     /// Returns the last applied entry.
@@ -80,7 +80,7 @@ impl Replay {
         mut each: impl FnMut(Entry, AppliedEntry),
     ) -> io::Result<()> {
         self.state.begin();
-        let (shard, router) = (self.owner.shard, self.router);
+        let (shard, router) = (self.file.owner.shard, self.router);
         let each = |_: &BufferedState, entry: &Entry, applied| each(entry.clone(), applied);
         let applied = apply_entry(&mut self.state, functions, shard, router, entry, each);
         applied.map_err(|fault| io::Error::other(chain(&fault)))?;
@@ -94,16 +94,14 @@ impl Replay {
     /// Applies an entry that the caller created, rather than one read from the log.
     pub fn apply_own(&mut self, functions: &dyn Functions, entry: &Entry) -> io::Result<()> {
         self.state.begin();
-        let applied = apply(&mut self.state, functions, self.owner.shard, self.router, entry);
+        let applied = apply(&mut self.state, functions, self.file.owner.shard, self.router, entry);
         applied.and_then(|_| self.state.commit()).map_err(|fault| io::Error::other(chain(&fault)))
     }
 
     /// Moves the applied entries from memory to the file.
     pub fn flush(&mut self) -> io::Result<()> {
         let flush = self.state.flush();
-        self.file
-            .write(&flush, &IoThrottle::unlimited())
-            .map_err(|error| io::Error::other(chain(&error)))?;
+        self.file.write(&flush, &IoThrottle::unlimited())?;
         lock(&self.live).end_flush(flush.progress.applied);
         Ok(())
     }

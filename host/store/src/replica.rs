@@ -12,6 +12,6 @@ mod verifications;
 
 pub use call_recorder::{CallObserver, CallOrigin, CallRecorder};
 pub use read_transaction::ReadTransaction;
-pub use request::{ApplyRequest, HeldInspection, Inspection};
+pub use request::{ApplyRequest, Inspection};
 pub use shared::Shared;
-pub use verifications::{RequestedVerification, VerificationTask};
+pub use verifications::VerificationTask;

@@ -17,4 +17,4 @@ pub use due::SnapshotDue;
 pub use file::{Snapshot, SnapshotFile};
 pub use manifest::{current, read};
 pub use receiver::SnapshotReceiver;
-pub use snapshots::{SnapshotInbox, Snapshots};
+pub use snapshots::Snapshots;

@@ -7,7 +7,7 @@
 
 mod change_index;
 mod check;
-mod checksum;
+mod row;
 mod copy;
 mod error;
 mod meta;
@@ -31,12 +31,12 @@ pub use error::StateFileError;
 pub use meta::{MEMBERSHIP, Owner, PROGRESS, Progress, get};
 pub use resident_store::ResidentStore;
 pub use schema::{close, create, open_for_apply, open_read_only};
-pub use sqlite_state::{Flush, SqliteState, StateBytes, sync};
+pub use sqlite_state::{Flush, RemoveOldFile, SqliteState, StateBytes, sync};
 pub use state_file::{StateFile, find_newest, newest};
-pub use vacuum::{MovedState, vacuum};
+pub use vacuum::vacuum;
 pub use view::SqliteView;
 
 #[cfg(test)]
-pub use checksum::record_sum;
+pub use row::record_sum;
 #[cfg(test)]
 pub use schema::tests as schema_tests;

@@ -14,7 +14,7 @@ use std::sync::{Arc, Weak};
 
 use aspen_core::ids::ShardId;
 use aspen_net::PeerAddr;
-use aspen_store::{LogId, SnapshotInbox, StoreError};
+use aspen_store::{LogId, Snapshot, Snapshots, StoreError};
 use snafu::{IntoError, ResultExt, Snafu, ensure};
 
 use crate::error::NodeError;
@@ -104,8 +104,8 @@ async fn recover_from(
     purged: LogId,
 ) -> Result<(), RecoverError> {
     let opener = node.opener();
-    let inbox = SnapshotInbox::open(&opener.dir(shard)).context(StoreSnafu)?;
-    fetch(&inbox, &opener.net(shard).peer(address), purged.index).await?;
+    let snapshots = Snapshots::open(&opener.dir(shard)).context(StoreSnafu)?;
+    fetch(&snapshots, &opener.net(shard).peer(address), purged.index).await?;
     let _guard = node.changing(shard).lock().await;
     if node.waiting(shard).is_none() {
         return Ok(());
@@ -117,7 +117,7 @@ async fn recover_from(
             Ok(())
         }
         Err(source) => {
-            inbox.discard().context(StoreSnafu)?;
+            snapshots.discard().context(StoreSnafu)?;
             Err(OpenSnafu.into_error(source))
         }
     }
@@ -125,7 +125,7 @@ async fn recover_from(
 
 /// Fetches another replica's snapshot in chunks.
 async fn fetch(
-    inbox: &SnapshotInbox,
+    snapshots: &Snapshots,
     from: &PeerReplica,
     at_least: u64,
 ) -> Result<(), RecoverError> {
@@ -136,7 +136,7 @@ async fn fetch(
     let SnapshotPart { meta, bytes, checksum, mut data } = ask(None, 0).await?;
     let reaches = meta.last_log_id.as_ref().map_or(0, |log_id| log_id.index);
     ensure!(reaches >= at_least, NotYetSnafu { at_least });
-    let mut receiver = inbox.receive(bytes, checksum).context(StoreSnafu)?;
+    let mut receiver = snapshots.receive(bytes, checksum).context(StoreSnafu)?;
     loop {
         receiver.write(receiver.received(), &data).context(StoreSnafu)?;
         receiver.settle().await.context(StoreSnafu)?;
@@ -148,5 +148,5 @@ async fn fetch(
         data = next.data;
     }
     let file = receiver.finish().await.context(StoreSnafu)?;
-    inbox.adopt(meta, file).context(StoreSnafu)
+    snapshots.adopt(Snapshot { meta, snapshot: file }).map(drop).context(StoreSnafu)
 }

@@ -75,9 +75,9 @@ impl ApplyWorker {
 
     /// Finishes the batch, starts hashing the state as of `index`, and begins a new batch.
     fn verify(&mut self, index: LogIndex) -> Result<(), HostError> {
-        let requested = self.shared.verifications.begin(index, self.state.header().keys);
+        self.shared.verifications.begin(index, self.state.header().keys);
         self.state.commit()?;
-        self.verifier.hash(&self.shared, &self.state, &requested);
+        self.verifier.hash(&self.shared, &self.state, index);
         self.state.begin();
         Ok(())
     }

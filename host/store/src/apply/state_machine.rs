@@ -21,7 +21,7 @@ use super::verifier::Verifier;
 use super::worker::ApplyWorker;
 use super::worker_handle::WorkerHandle;
 use crate::buffer::{BufferedState, Flusher, LiveState};
-use crate::error::{FileSnafu, Identity, StateStorageSnafu, StoreError};
+use crate::error::{FileSnafu, Identity, StoreError};
 use crate::limits::{
     APPLY_REQUEST_BYTES_MAX, APPLY_REQUEST_ENTRIES_MAX, APPLY_REQUESTS_MAX, MEMTABLE_BYTES_MAX,
 };
@@ -32,7 +32,7 @@ use crate::recovery::recover;
 use crate::replica::{ApplyRequest, Shared};
 use crate::runtime::Pool;
 use crate::snapshot::{Snapshot, SnapshotFile, Snapshots};
-use crate::state::{Owner, StateFileError};
+use crate::state::Owner;
 use crate::throttle::IoThrottle;
 use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, weight};
 
@@ -86,14 +86,9 @@ impl StateMachine {
         crate::files::sync_directory(&dir)?;
         let owner = Owner { identity, shard };
         let snapshots = Snapshots::open(&dir)?;
-        let opened = recover(&dir, &owner, purged, &snapshots)?;
-        let mut file = opened.state;
-        let live = LiveState::new(opened.file, &file, snapshots.last(), &cache);
-        let live = Arc::new(Mutex::new(live));
-        let state = BufferedState::new(&mut file, live.clone());
-        let state = state.map_err(StateFileError::into_sqlite);
-        let what = "opening";
-        let state = state.context(StateStorageSnafu { what, path: file.path() })?;
+        let mut file = recover(&dir, &owner, purged, &snapshots, true)?;
+        let live = Arc::new(Mutex::new(LiveState::new(&file, snapshots.last(), &cache)));
+        let state = BufferedState::new(&mut file, live.clone())?;
         let what = "starting a worker for";
         let flusher = Flusher::start(file, throttle.clone());
         let flusher = flusher.context(FileSnafu { what, path: &dir })?;

@@ -16,14 +16,14 @@
 
 use std::sync::Arc;
 
-use aspen_core::ids::Revision;
+use aspen_core::ids::{LogIndex, Revision};
 use aspen_core::state::{State, Verification, hash_state};
 use aspen_core::view::HostError;
 use tokio::sync::mpsc;
 
 use crate::buffer::BufferedState;
 use crate::error::chain;
-use crate::replica::{RequestedVerification, Shared, VerificationTask};
+use crate::replica::{Shared, VerificationTask};
 use crate::runtime::{Pool, Worker};
 use crate::state::{ResidentStore, read_changes};
 
@@ -38,20 +38,15 @@ pub struct Verifier {
 impl Verifier {
     /// Pins the state between batches and starts hashing it. A failure is reported as the result of
     /// the verification.
-    pub fn hash(
-        &mut self,
-        shared: &Arc<Shared>,
-        state: &BufferedState,
-        requested: &RequestedVerification,
-    ) {
+    pub fn hash(&mut self, shared: &Arc<Shared>, state: &BufferedState, index: LogIndex) {
         let begun = shared.begin_dedicated_read().map_err(|fault| chain(&fault));
         let begun = begun.and_then(|transaction| {
             let (resident, header) = (state.resident().clone(), state.header());
-            requested.give(VerificationTask { transaction, resident, header });
+            shared.verifications.give(index, VerificationTask { transaction, resident, header });
             self.wake(shared).map_err(|error| format!("cannot start a worker: {error}"))
         });
         if let Err(reason) = begun {
-            requested.set(Verification::Failed { reason });
+            shared.verifications.set(index, Verification::Failed { reason });
         }
     }
 
@@ -77,62 +72,47 @@ impl Verifier {
 
 async fn work(shared: Arc<Shared>, mut woken: mpsc::Receiver<()>) {
     while let Some(()) = woken.recv().await {
-        while let Some((requested, task)) = shared.verifications.next() {
-            run(task, &shared, &requested);
+        while let Some((index, task)) = shared.verifications.next() {
+            // `verify` releases the state before the result is published, because the client may
+            // close the state as soon as it sees the result.
+            let Some(result) = verify(task, &shared, index).transpose() else { continue };
+            let result = result.unwrap_or_else(|fault| {
+                let reason = format!("verifying: {}", chain(&fault));
+                shared.fail(&std::io::Error::other(reason.clone()));
+                Verification::Failed { reason }
+            });
+            shared.verifications.set(index, result);
         }
     }
 }
 
-fn run(task: VerificationTask, shared: &Shared, requested: &RequestedVerification) {
-    let hashed = hash(&task, requested);
-    // Release the state before publishing the result, because the client may close the state as
-    // soon as it sees the result.
-    drop(task);
-    match hashed.and_then(|hashed| check_changes(shared, requested).map(|()| hashed)) {
-        Ok(Some(result)) => requested.set(result),
-        // The result is no longer needed.
-        Ok(None) => {}
-        Err(fault) => {
-            let reason = format!("verifying: {}", chain(&fault));
-            shared.fail(&std::io::Error::other(reason.clone()));
-            requested.set(Verification::Failed { reason });
-        }
-    }
-}
-
-/// Reads the change log on disk, which verifies each block.
-fn check_changes(shared: &Shared, requested: &RequestedVerification) -> Result<(), HostError> {
-    let _all = shared.snapshots.pins().pin_all();
-    let transaction = shared.begin_dedicated_read()?;
-    read_changes(transaction.db(), &shared.dir, Revision::new(0), &mut |_| requested.is_wanted())
-        .map_err(|error| HostError::new("reading the change log", error))
-}
-
-/// Hashes a state and recounts quota usage. Returns `None` if the result is no longer needed.
-fn hash(
-    task: &VerificationTask,
-    requested: &RequestedVerification,
+/// Hashes a state, recounts quota usage and checks the change log. Returns `None` if the result is
+/// no longer needed.
+fn verify(
+    task: VerificationTask,
+    shared: &Shared,
+    index: LogIndex,
 ) -> Result<Option<Verification>, HostError> {
-    let VerificationTask { transaction, resident, header } = task;
-    let of = header.keys;
-    let continues = |keys| {
-        requested.set(Verification::Running { keys, of });
-        requested.is_wanted()
-    };
+    let VerificationTask { transaction, resident, header } = &task;
+    let (requests, of) = (&shared.verifications, header.keys);
+    let continues = |keys| requests.set(index, Verification::Running { keys, of });
+    let is_wanted = || requests.find(index).is_some();
     let view = transaction.view();
     let Some(hash) = hash_state(&view, resident, header, &continues)? else { return Ok(None) };
     let stored = ResidentStore::load(transaction.db());
     stored.map_err(|error| HostError::new("loading the memory-resident state", error))?;
+    let miscounted = resident.quotas.first_miscounted(&view, &is_wanted)?;
+    let miscounted = miscounted.map(|quota| quota.prefix.to_string());
+    drop(task);
+    // Reading the change log on disk verifies each block.
+    let _all = shared.snapshots.pins().pin_all();
+    let transaction = shared.begin_dedicated_read()?;
+    read_changes(transaction.db(), &shared.dir, Revision::new(0), &mut |_| is_wanted())
+        .map_err(|error| HostError::new("reading the change log", error))?;
     // Keep the replica running even if a quota usage count is wrong. All replicas may have the same
     // wrong count, and the data itself is intact.
-    Ok(Some(match resident.quotas.first_miscounted(&view, &|| requested.is_wanted())? {
-        None => Verification::Done(hash),
-        Some(quota) => {
-            let reason = format!(
-                "usage count for quota {} is incorrect; remove the quota and set it again",
-                quota.prefix
-            );
-            Verification::Failed { reason }
-        }
-    }))
+    let Some(prefix) = miscounted else { return Ok(Some(Verification::Done(hash))) };
+    let reason =
+        format!("usage count for quota {prefix} is incorrect; remove the quota and set it again");
+    Ok(Some(Verification::Failed { reason }))
 }

@@ -17,11 +17,12 @@ use futures::future::{Either, select};
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
 use super::verifier::Verifier;
-use crate::buffer::{BufferedState, FileResult, Flusher};
-use crate::error::chain;
-use crate::recovery;
-use crate::replica::{ApplyRequest, HeldInspection, Inspection, Shared};
+use crate::buffer::{BufferedState, FileResult, Flusher, LiveState};
+use crate::error::{StoreError, chain};
+use crate::replica::{ApplyRequest, Inspection, Shared};
+use crate::snapshot::Snapshot;
 use crate::sync::{CompletionSender, lock};
+use crate::{files, recovery};
 
 /// The part of a state machine that the apply worker owns.
 pub struct ApplyWorker {
@@ -75,8 +76,7 @@ impl ApplyWorker {
                 let _: Result<(), _> = done.send((state.applied(), state.membership().clone()));
                 return;
             }
-            ApplyRequest::Inspect(inspection) => return self.inspect(inspection),
-            ApplyRequest::Hold(inspection) => return self.hold(inspection).await,
+            ApplyRequest::Inspect(inspection) => return self.inspect(inspection).await,
             ApplyRequest::Flush { done } => return self.next_flush_waiters.push(done),
             ApplyRequest::Vacuum { done } => return self.vacuum_waiter = Some(done),
             ApplyRequest::Apply { entries, done } => {
@@ -107,28 +107,41 @@ impl ApplyWorker {
         let _: Result<(), io::Result<()>> = done.send(result);
     }
 
-    /// Runs an inspection. A failed replica drops the reply channel instead.
-    fn inspect(&mut self, inspection: Inspection) {
-        let result = self.guarded(|worker| {
+    /// Runs an inspection, and pauses for as long as it asks. A failed replica drops the reply
+    /// channel instead.
+    async fn inspect(&mut self, inspection: Inspection) {
+        let mut gate = None;
+        // `guarded` records any failure.
+        let _: io::Result<()> = self.guarded(|worker| {
             worker.state.begin();
-            inspection(&worker.state);
+            gate = inspection(&worker.state);
             worker.state.commit().map_err(|fault| io::Error::other(chain(&fault)))
         });
-        // The first failure has already been recorded.
-        let _: io::Result<()> = result;
-    }
-
-    /// Runs a read-only callback on the state, then stops applying entries until the caller drops
-    /// its `Gate` guard. The caller must limit the length of the pause.
-    async fn hold(&mut self, inspection: HeldInspection) {
-        if self.shared.failed().is_none()
-            && let Some(opened) = inspection(&self.state)
-        {
-            // Nothing is ever sent; dropping the gate is the signal.
-            let _: Result<(), _> = opened.await;
+        if let Some(gate) = gate {
+            // Nothing is ever sent; dropping the sender is the signal.
+            let _: Result<(), _> = gate.await;
         }
     }
 
+    /// Replaces the state with `snapshot`. Readers switch to the new file, and the old one is
+    /// deleted once the new one is in place.
+    fn install(&mut self, snapshot: Snapshot) -> Result<(), StoreError> {
+        let Shared { owner, snapshots, snapshot_due, live, .. } = &*self.shared;
+        let current = lock(live).file.clone();
+        let mut state = recovery::install(&snapshot, owner, &current)?;
+        snapshots.adopt(snapshot)?;
+        snapshot_due.made(snapshot_due.begun());
+        state.pins = snapshots.pins();
+        let next = LiveState::new(&state, snapshots.last(), &lock(live).cache);
+        self.state = BufferedState::new(&mut state, live.clone())?;
+        self.state.cache = next.cache.clone();
+        *lock(live) = next;
+        self.shared.changed.notify_one();
+        self.shared.close_idle();
+        // The old file is being discarded, so errors from closing it do not matter.
+        drop(self.flusher.replace(state));
+        files::remove_database(&current.path)
+    }
     /// Flushes the remaining memtables, unless the replica has failed, and closes the state file.
     async fn finish(mut self) {
         while self.flusher.is_running() {
@@ -173,19 +186,15 @@ impl ApplyWorker {
         if self.flusher.is_running() {
             return;
         }
-        if !is_due {
-            return self.vacuum_if_requested();
+        if is_due {
+            let failed = self.shared.failed().map(io::Error::other);
+            if failed.is_none() && self.is_ahead() {
+                self.flush_waiters.append(&mut self.next_flush_waiters);
+                return self.flusher.flush(self.state.flush());
+            }
+            answer(&mut self.next_flush_waiters, &failed.map_or(Ok(()), Err));
         }
-        if let Some(failed) = self.shared.failed() {
-            answer(&mut self.next_flush_waiters, &Err(io::Error::other(failed)));
-            return self.vacuum_if_requested();
-        }
-        if !self.is_ahead() {
-            answer(&mut self.next_flush_waiters, &Ok(()));
-            return self.vacuum_if_requested();
-        }
-        self.flush_waiters.append(&mut self.next_flush_waiters);
-        self.flusher.flush(self.state.flush());
+        self.vacuum_if_requested();
     }
 
     /// Starts a requested vacuum, unless a snapshot is being copied from the file.
@@ -193,7 +202,7 @@ impl ApplyWorker {
         let Some(done) = self.vacuum_waiter.take() else { return };
         self.copying = self.shared.copying.clone().try_lock_owned().ok();
         if self.copying.is_some() && self.shared.failed().is_none() {
-            self.flusher.vacuum(lock(&self.shared.live).file.clone());
+            self.flusher.vacuum();
             self.flush_waiters.push(done);
         } else {
             self.copying = None;
@@ -222,13 +231,21 @@ impl ApplyWorker {
     /// Handles the result of a flush or other file operation.
     fn flushed(&mut self, ended: io::Result<FileResult>) {
         let result = ended.and_then(|ended| match ended {
-            FileResult::Flushed(reached, _in_use) => {
-                lock(&self.shared.live).end_flush(reached);
+            FileResult::Flushed(flush) => {
+                lock(&self.shared.live).end_flush(flush.progress.applied);
+                self.flusher.free(flush);
                 lock(&self.shared.flush_times).count(self.flusher.elapsed().as_micros() as u64);
                 Ok(())
             }
             FileResult::Vacuumed => Ok(()),
-            FileResult::Moved { file, old } => Ok(self.switch_to(file, old)?),
+            // The new file contains all flushed data, so the memtables remain valid.
+            FileResult::Moved(file, old) => {
+                self.state.read_from(&file.path)?;
+                lock(&self.shared.live).file = file;
+                self.shared.close_idle();
+                self.flusher.remove(old);
+                Ok(())
+            }
         });
         if self.flusher.is_running() {
             // The old file has yet to be deleted.

@@ -23,9 +23,10 @@ use rusqlite::Connection;
 
 use super::live_state::LiveState;
 use super::overlay::{OverlayView, find};
+use crate::error::StoreError;
 use crate::limits::{ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, RECORD_OVERHEAD_BYTES};
 use crate::memtable::{ChangeBatch, ChangeBatches, Memtable, Memtables, RecordCache};
-use crate::state::{self, Flush, Progress, SqliteState, SqliteView, StateFileError};
+use crate::state::{self, Flush, Progress, SqliteState, SqliteView};
 use crate::sync::lock;
 use crate::types::{LogId, StoredMembership};
 
@@ -59,14 +60,11 @@ pub struct BufferedState {
 
 impl BufferedState {
     /// Opens the state that `file` holds.
-    pub fn new(
-        file: &mut SqliteState,
-        live: Arc<Mutex<LiveState>>,
-    ) -> Result<Self, StateFileError> {
+    pub fn new(file: &mut SqliteState, live: Arc<Mutex<LiveState>>) -> Result<Self, StoreError> {
         let cache = lock(&live).cache.clone();
         Ok(Self {
             live,
-            db: state::open_for_apply(file.path())?,
+            db: state::open_for_apply(&file.file.path)?,
             is_reading: Cell::default(),
             batch: Memtable::default(),
             changes: vec![],
@@ -76,16 +74,16 @@ impl BufferedState {
             cache,
             change_buffer: vec![],
             names: RefCell::default(),
-            progress: file.progress(),
-            membership: file.membership().clone(),
-            resident: file.take_resident(),
+            progress: file.progress,
+            membership: file.membership.clone(),
+            resident: std::mem::take(&mut file.resident),
             unwritten_bytes: 0,
             unwritten_change_bytes: 0,
         })
     }
 
     /// Switches reads to the state's new file at `path`. Must be called between batches.
-    pub fn read_from(&mut self, path: &Path) -> Result<(), StateFileError> {
+    pub fn read_from(&mut self, path: &Path) -> Result<(), StoreError> {
         assert!(!self.is_reading.get(), "a batch is still reading the file");
         self.db = state::open_for_apply(path)?;
         Ok(())

@@ -16,44 +16,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use rusqlite::InterruptHandle;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::memtable::{ChangeBatches, Memtables};
+use crate::error::StoreError;
 use crate::runtime::{Pool, Worker};
-use crate::state::{Flush, MovedState, SqliteState, StateBytes, StateFile, vacuum};
+use crate::state::{Flush, RemoveOldFile, SqliteState, StateBytes, StateFile, vacuum};
 use crate::throttle::{Boost, IoThrottle};
-use crate::types::LogId;
 
 /// A background task that operates on the state file.
-pub struct FileTask {
-    file: SqliteState,
-    work: FileWork,
-    throttle: IoThrottle,
-    is_interrupted: Arc<AtomicBool>,
-    done: oneshot::Sender<(SqliteState, io::Result<FileResult>)>,
-}
-
-enum FileWork {
-    Flush(Box<Flush>),
-    /// Reclaims space in the given file.
-    Vacuum(StateFile),
-    /// Closes and deletes the previous state file.
-    Remove(Box<SqliteState>),
-}
-
-/// The writes of a flush, and a receiver that resolves when the apply worker has released them.
-type FlushedWrites = Option<(Memtables, Arc<ChangeBatches>, oneshot::Receiver<()>)>;
+type FileTask = BoxFuture<'static, ()>;
 
 /// The result of a background task on the state file.
 pub enum FileResult {
-    /// The memtables were flushed, up to this entry. The recipient must drop the sender after it
-    /// has released the memtables.
-    Flushed(Option<LogId>, oneshot::Sender<()>),
+    /// These writes were flushed. The recipient should pass them to [`Flusher::free`].
+    Flushed(Box<Flush>),
     /// Any reclaimable space was freed.
     Vacuumed,
     /// The state is in a new file; the old one is still open.
-    Moved { file: StateFile, old: Box<SqliteState> },
+    Moved(StateFile, RemoveOldFile),
 }
 
 /// The apply worker's handle for background file tasks.
@@ -69,13 +51,13 @@ pub struct Flusher {
     worker: Option<Worker>,
 }
 
+/// Interrupts a task that can be deferred. The flag is needed because SQLite ignores interrupts
+/// when no statement is running.
+type Interrupt = (InterruptHandle, Arc<AtomicBool>);
+
 struct RunningTask {
     boost: Option<Boost>,
-    /// A handle for interrupting the running task, if that task can be deferred.
-    interrupt: Option<InterruptHandle>,
-    /// A flag that interrupts work that has not started yet. It is needed because SQLite ignores
-    /// interrupts when no statement is running.
-    is_interrupted: Arc<AtomicBool>,
+    interrupt: Option<Interrupt>,
     done: oneshot::Receiver<(SqliteState, io::Result<FileResult>)>,
 }
 
@@ -92,7 +74,8 @@ impl Flusher {
         file: SqliteState,
         throttle: IoThrottle,
     ) -> (Self, mpsc::Receiver<FileTask>) {
-        let (tasks, receiver) = mpsc::channel(1);
+        // The queue holds at most one task, preceded by the freeing of the previous flush.
+        let (tasks, receiver) = mpsc::channel(2);
         let (file, begun) = (Some(file), Instant::now());
         (Self { file, running: None, throttle, begun, tasks, worker: None }, receiver)
     }
@@ -109,42 +92,49 @@ impl Flusher {
 
     /// Starts a flush. The flusher must be idle.
     pub fn flush(&mut self, flush: Flush) {
-        self.begin(FileWork::Flush(Box::new(flush)), None);
+        self.begin(None, |file, throttle| {
+            file.write(&flush, throttle).map(|()| FileResult::Flushed(Box::new(flush)))
+        });
     }
 
-    /// Starts vacuuming `current`. The flusher must be idle.
-    pub fn vacuum(&mut self, current: StateFile) {
-        let interrupt = self.file.as_ref().map(SqliteState::interrupt_handle);
-        self.begin(FileWork::Vacuum(current), interrupt);
+    /// Drops flushed writes on the worker, because that frees hundreds of thousands of allocations.
+    /// The caller must release its other references to them first.
+    pub fn free(&self, flush: Box<Flush>) {
+        let _: Result<(), _> = self.tasks.try_send(Box::pin(async move { drop(flush) }));
     }
 
-    /// Starts deleting the previous state file, which can be slow. The flusher must be idle.
-    pub fn remove(&mut self, old: Box<SqliteState>) {
-        self.begin(FileWork::Remove(old), None);
+    /// Starts a vacuum. The flusher must be idle.
+    pub fn vacuum(&mut self) {
+        let flag = Arc::<AtomicBool>::default();
+        let interrupt = self.file.as_ref().map(|file| (file.interrupt_handle(), flag.clone()));
+        self.begin(interrupt, move |state, throttle| {
+            let old = vacuum(state, throttle, &flag)?;
+            Ok(old.map_or(FileResult::Vacuumed, |old| FileResult::Moved(state.file.clone(), old)))
+        });
     }
 
-    fn begin(&mut self, work: FileWork, interrupt: Option<InterruptHandle>) {
+    /// Starts deleting the previous state file. The flusher must be idle.
+    pub fn remove(&mut self, remove: RemoveOldFile) {
+        self.begin(None, |_, _| remove().map(|()| FileResult::Vacuumed));
+    }
+
+    fn begin<W>(&mut self, interrupt: Option<Interrupt>, work: W)
+    where
+        W: FnOnce(&mut SqliteState, &IoThrottle) -> Result<FileResult, StoreError> + Send + 'static,
+    {
         let (sender, done) = oneshot::channel();
         self.begun = Instant::now();
-        let is_interrupted = Arc::<AtomicBool>::default();
-        self.running = Some(RunningTask {
-            boost: None,
-            interrupt,
-            is_interrupted: is_interrupted.clone(),
-            done,
-        });
-        if let Some(file) = self.file.take() {
-            let throttle = self.throttle.clone();
-            // One task runs at a time, so the channel is never full. If the worker has died, the
-            // failure is detected through `done`.
-            let _: Result<(), _> = self.tasks.try_send(FileTask {
-                file,
-                work,
-                throttle,
-                is_interrupted,
-                done: sender,
-            });
-        }
+        self.running = Some(RunningTask { boost: None, interrupt, done });
+        let Some(mut file) = self.file.take() else { return };
+        let throttle = self.throttle.clone();
+        // If the worker has died, the failure is detected through `done`.
+        let _: Result<(), _> = self.tasks.try_send(Box::pin(async move {
+            #[cfg(madsim)]
+            throttle.drain().await;
+            let result = work(&mut file, &throttle).map_err(io::Error::from);
+            // The apply worker may have panicked in the meantime.
+            let _: Result<(), _> = sender.send((file, result));
+        }));
     }
 
     /// Suspends throttling until the running task, if any, has finished.
@@ -156,9 +146,8 @@ impl Flusher {
 
     /// Interrupts any task other than a flush, so that the state file becomes available.
     pub fn interrupt(&self) {
-        if let Some(RunningTask { interrupt: Some(interrupt), is_interrupted, .. }) = &self.running
-        {
-            is_interrupted.store(true, Ordering::Relaxed);
+        if let Some(RunningTask { interrupt: Some((interrupt, flag)), .. }) = &self.running {
+            flag.store(true, Ordering::Relaxed);
             interrupt.interrupt();
         }
     }
@@ -197,41 +186,6 @@ impl Flusher {
 
 async fn work(mut tasks: mpsc::Receiver<FileTask>) {
     while let Some(task) = tasks.recv().await {
-        #[cfg(madsim)]
-        task.throttle.drain().await;
-        // Whichever thread drops the flushed writes last must free hundreds of thousands of
-        // allocations. Keep the writes until the apply worker has released them, so that this
-        // thread pays that cost instead.
-        if let Some((_memtables, _changes, released)) = task.run() {
-            let _: Result<(), _> = released.await;
-        }
-    }
-}
-
-impl FileTask {
-    /// Runs the task, hands the file back, and returns any flushed writes.
-    pub fn run(self) -> FlushedWrites {
-        let Self { mut file, work, throttle, is_interrupted, done } = self;
-        let (file, result, written) = match work {
-            FileWork::Flush(flush) => {
-                let (in_use, released) = oneshot::channel();
-                let flushed = FileResult::Flushed(flush.progress.applied, in_use);
-                let result = file.write(&flush, &throttle).map(|()| flushed);
-                (file, result, Some((flush.memtables, flush.changes, released)))
-            }
-            FileWork::Vacuum(current) => {
-                match vacuum(&mut file, &current, &throttle, &is_interrupted) {
-                    Ok(Some(MovedState { state, file: moved })) => {
-                        let result = FileResult::Moved { file: moved, old: Box::new(file) };
-                        (state, Ok(result), None)
-                    }
-                    other => (file, other.map(|_| FileResult::Vacuumed), None),
-                }
-            }
-            FileWork::Remove(old) => (file, old.remove().map(|()| FileResult::Vacuumed), None),
-        };
-        // The apply worker may have panicked in the meantime.
-        let _: Result<(), _> = done.send((file, result.map_err(io::Error::from)));
-        written
+        task.await;
     }
 }

@@ -59,21 +59,16 @@ pub struct Status {
 }
 
 impl LiveState {
-    /// Creates the live state for a newly opened `file`.
-    pub fn new(
-        file: StateFile,
-        state: &SqliteState,
-        snapshot: Option<LogId>,
-        cache: &RecordCache,
-    ) -> Self {
-        let (Progress { header, applied }, next_due) = (state.progress(), state.next_due());
-        let change_log = state.change_log();
+    /// Creates the live state for a newly opened state file.
+    pub fn new(state: &SqliteState, snapshot: Option<LogId>, cache: &RecordCache) -> Self {
+        let (Progress { header, applied }, next_due) = (state.progress, state.resident.next_due());
+        let change_log = state.resident.change_log.status();
         let status = Status { header, applied, snapshot, next_due, change_log, failed: None };
         let start = |applied: LogId| DigestRing::starting(applied.index, header.digest);
         let digests = applied.map(start).unwrap_or_default();
         let (changes, memtables, immutable) =
             (ChangeTail::new(header.clock), Memtables::default(), 0);
-        let bytes = state.bytes();
+        let (file, bytes) = (state.file.clone(), state.bytes());
         let (flushed, cache) = (applied, cache.for_new_state());
         Self { file, status, bytes, digests, changes, cache, memtables, immutable, flushed }
     }

@@ -23,7 +23,7 @@ use super::reader::StateReader;
 use crate::buffer::OverlayView;
 use crate::limits::PINNED_PAGE_CACHE_KIB;
 use crate::memtable::Memtable;
-use crate::replica::{ApplyRequest, HeldInspection, ReadTransaction};
+use crate::replica::{ApplyRequest, Inspection, ReadTransaction};
 use crate::sync::lock;
 
 /// An immutable view. Dropping it releases all its resources.
@@ -49,7 +49,8 @@ impl PinnedView {
         read(&view, self.header)
     }
 
-    /// Returns the state header as of the view.
+    /// Returns the shard's revision, clock and other counters at the point in time that this view
+    /// shows.
     pub fn header(&self) -> Header {
         self.header
     }
@@ -69,7 +70,7 @@ impl StateReader {
     ) -> Result<Result<(PinnedView, Gate), E>, HostError> {
         let (done, answer) = oneshot::channel();
         let reader = self.clone();
-        let inspection: HeldInspection = Box::new(move |state| {
+        let inspection: Inspection = Box::new(move |state| {
             let (gate, opened) = oneshot::channel();
             let pinned = match refuse(state.resident()) {
                 Some(found) => Ok(Err(found)),
@@ -79,7 +80,7 @@ impl StateReader {
             let _ = done.send(pinned);
             (!is_injected(Bug::OpenGate)).then_some(opened)
         });
-        self.send(ApplyRequest::Hold(inspection)).await;
+        self.send(ApplyRequest::Inspect(inspection)).await;
         answer.await.map_err(|_| HostError::new("pinning a view", "the replica has stopped"))?
     }
 

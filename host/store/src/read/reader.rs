@@ -73,6 +73,7 @@ impl StateReader {
         let inspection = Box::new(move |state: &BufferedState| {
             // The caller may have given up waiting.
             let _ = done.send(read(state, state.resident(), state.header()));
+            None
         });
         self.send(ApplyRequest::Inspect(inspection)).await;
         answer
@@ -91,7 +92,7 @@ impl StateReader {
     /// Notifies `observer` of every subsequent function call. Only the first observer is
     /// registered.
     pub fn watch_calls(&self, observer: CallObserver) {
-        self.shared.calls.observe(observer);
+        self.shared.calls.observer.get_or_init(|| observer);
     }
 
     /// Returns the replica's status.
@@ -227,19 +228,19 @@ impl StateReader {
         // The caller's next request starts after the last index returned, so do not return calls
         // from a partially applied batch.
         let applied = LogIndex::new(self.applied());
-        let mut notes = self.shared.calls.call_records(after, of);
+        let mut notes = lock(&self.shared.calls.notes).after(after, of);
         notes.retain(|note| note.index <= applied);
         notes
     }
 
     /// Returns the call log record for a request, if this replica has it.
     pub fn call_record(&self, request: &RequestId) -> Option<CallRecord> {
-        self.shared.calls.call_record(request)
+        lock(&self.shared.calls.notes).of_request(request)
     }
 
     /// Returns per-function statistics since this replica was opened.
     pub fn statistics(&self) -> Vec<FunctionStatistics> {
-        self.shared.calls.statistics()
+        lock(&self.shared.calls.notes).statistics()
     }
 
     /// Returns flush and snapshot copy durations in microseconds.

@@ -27,7 +27,7 @@ use crate::snapshot::Snapshots;
 const MARK: &str = "diverged";
 
 /// The log position at which a replica diverged.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Divergence {
     /// The first entry at which the digests are known to differ.
     pub index: u64,
@@ -69,7 +69,7 @@ impl fmt::Display for Divergence {
 impl std::error::Error for Divergence {}
 
 /// The contents of the marker file.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct DivergenceMarker {
     divergence: Divergence,
     /// True if the diverged files have been discarded but the state has not yet been rebuilt.
@@ -117,12 +117,7 @@ pub fn remove_marker(dir: &Path) -> Result<(), StoreError> {
 }
 
 fn write(dir: &Path, mark: &DivergenceMarker) -> Result<(), StoreError> {
-    let path = dir.join(MARK);
-    let new = files::with_suffix(&path, ".new");
-    let bytes = aspen_core::codec::encode(mark);
-    fs::write(&new, bytes).context(FileSnafu { what: "writing", path: &new })?;
-    files::sync(&new)?;
-    files::publish(&new, &path)
+    files::replace(&dir.join(MARK), &aspen_core::codec::encode(mark))
 }
 
 /// Reads the marker. An unreadable marker is treated as a divergence with no known good entry.
@@ -132,15 +127,5 @@ fn read(dir: &Path) -> Result<Option<DivergenceMarker>, StoreError> {
         return Ok(None);
     }
     let bytes = fs::read(&path).context(FileSnafu { what: "reading", path: &path })?;
-    let unknown = || Divergence {
-        index: 0,
-        agreed: None,
-        own: Digest::default(),
-        theirs: Digest::default(),
-        others: 0,
-        voters: 0,
-        members: vec![],
-    };
-    let corrupt = |_| DivergenceMarker { divergence: unknown(), cleansed: false };
-    Ok(Some(aspen_core::codec::decode(&bytes).unwrap_or_else(corrupt)))
+    Ok(Some(aspen_core::codec::decode(&bytes).unwrap_or_default()))
 }

@@ -5,28 +5,21 @@
 
 use std::path::Path;
 
-use snafu::{ResultExt, ensure};
+use snafu::ensure;
 
-use crate::error::{SnapshotCorruptSnafu, StateStorageSnafu, StoreError};
+use crate::error::{SnapshotCorruptSnafu, StoreError, state_error};
 use crate::files;
 use crate::snapshot::Snapshot;
 use crate::state::{self, Owner, SqliteState, StateFile, StateFileError, segments};
-
-/// An open state and its file.
-pub struct OpenState {
-    pub state: SqliteState,
-    pub file: StateFile,
-}
 
 /// Installs `snapshot` as the successor to `current`, which is left in place.
 pub fn install(
     snapshot: &Snapshot,
     owner: &Owner,
     current: &StateFile,
-) -> Result<OpenState, StoreError> {
+) -> Result<SqliteState, StoreError> {
     let file = current.next();
-    let new = files::with_suffix(&file.path, ".new");
-    files::remove_database(&new)?;
+    let new = file.temporary()?;
     let newest = segments::list(file.dir())?.pop();
     if let Err(error) = unpack(snapshot, owner, &new) {
         // Delete the new segments, so that failed attempts do not accumulate on a nearly full disk.
@@ -35,11 +28,12 @@ pub fn install(
         }
         return Err(error);
     }
-    publish(file, &new)
+    publish(file, &new.path)
 }
 
-/// Copies a snapshot's database to `path` and its change log to new segments.
-fn unpack(snapshot: &Snapshot, owner: &Owner, path: &Path) -> Result<(), StoreError> {
+/// Copies a snapshot's database to `file` and its change log to new segments.
+fn unpack(snapshot: &Snapshot, owner: &Owner, file: &StateFile) -> Result<(), StoreError> {
+    let path = &file.path;
     let mut offset = snapshot.snapshot.database_bytes()?;
     snapshot.snapshot.copy_to(path, offset)?;
     let next_block = |block: &mut [u8]| {
@@ -48,55 +42,35 @@ fn unpack(snapshot: &Snapshot, owner: &Owner, path: &Path) -> Result<(), StoreEr
         Ok(())
     };
     let check = || -> Result<(Owner, bool), StateFileError> {
-        let (mut state, found) = SqliteState::open(path, false)?;
-        let same = state.applied() == snapshot.meta.last_log_id
-            && *state.membership() == snapshot.meta.last_membership;
+        let mut state = SqliteState::open(file, false)?;
+        let found = state.owner;
+        let same = state.progress.applied == snapshot.meta.last_log_id
+            && state.membership == snapshot.meta.last_membership;
         if same && found.shard == owner.shard {
             state.import(owner, next_block)?;
         }
         state.close()?;
         Ok((found, same))
     };
-    let checked = check().map_err(StateFileError::into_sqlite);
-    let (found, same) = checked.context(StateStorageSnafu { what: "opening a snapshot", path })?;
+    let (found, same) = check().map_err(state_error("opening a snapshot", path))?;
     let what = "contents do not match the metadata";
     ensure!(same, SnapshotCorruptSnafu { path: &snapshot.snapshot.path, what });
     let ours = (found.shard, found.identity.cluster) == (owner.shard, owner.identity.cluster);
     if ours { Ok(()) } else { Err(foreign(path, owner, &found)) }
 }
 
-/// Creates a state in the empty directory `dir`, from `snapshot` if one is given.
-pub fn reinitialize(
-    dir: &Path,
-    owner: &Owner,
-    snapshot: Option<&Snapshot>,
-) -> Result<OpenState, StoreError> {
-    let none = StateFile::new(dir, 0);
-    match snapshot {
-        Some(snapshot) => {
-            snapshot.snapshot.verify()?;
-            install(snapshot, owner, &none)
-        }
-        None => create(none.next(), owner),
-    }
-}
-
 /// Creates an empty state.
-pub(super) fn create(file: StateFile, owner: &Owner) -> Result<OpenState, StoreError> {
-    let new = files::with_suffix(&file.path, ".new");
-    files::remove_database(&new)?;
-    let created = state::create(&new, owner).map_err(StateFileError::into_sqlite);
-    created.context(StateStorageSnafu { what: "creating", path: &new })?;
-    publish(file, &new)
+pub fn create(file: StateFile, owner: &Owner) -> Result<SqliteState, StoreError> {
+    let new = file.temporary()?;
+    state::create(&new.path, owner).map_err(state_error("creating", &new.path))?;
+    publish(file, &new.path)
 }
 
 /// Renames a complete, closed state file into place and opens it.
-fn publish(file: StateFile, new: &Path) -> Result<OpenState, StoreError> {
+fn publish(file: StateFile, new: &Path) -> Result<SqliteState, StoreError> {
     files::sync(new)?;
     files::publish(new, &file.path)?;
-    let opened = SqliteState::open(&file.path, false).map_err(StateFileError::into_sqlite);
-    let (state, _) = opened.context(StateStorageSnafu { what: "opening", path: &file.path })?;
-    Ok(OpenState { state, file })
+    SqliteState::open(&file, false).map_err(state_error("opening", &file.path))
 }
 
 /// Returns the error for a state at `path` that belongs to `found` instead of `owner`.

@@ -22,11 +22,11 @@ use std::path::Path;
 use snafu::{ResultExt, ensure};
 
 use super::divergence;
-use super::install::{OpenState, create, foreign, install};
-use crate::error::{ChangeLogLostSnafu, FileSnafu, StateLostSnafu, StateStorageSnafu, StoreError};
+use super::install::{create, foreign, install};
+use crate::error::{ChangeLogLostSnafu, FileSnafu, StateLostSnafu, StoreError, state_error};
 use crate::files;
 use crate::snapshot::{Snapshot, Snapshots};
-use crate::state::{Owner, SqliteState, StateFile, StateFileError, newest};
+use crate::state::{Owner, SqliteState, StateFile, newest};
 use crate::throttle::IoThrottle;
 use crate::types::LogId;
 
@@ -35,32 +35,14 @@ use crate::types::LogId;
 const OPEN_MARKER: &str = "state.open";
 
 /// Opens or rebuilds the state in directory `dir`. `purged` is the last deleted entry of the log.
+/// The change log may be corrupt unless `needs_changes` is true.
 pub fn recover(
     dir: &Path,
     owner: &Owner,
     purged: Option<LogId>,
     snapshots: &Snapshots,
-) -> Result<OpenState, StoreError> {
-    recover_with(dir, owner, purged, snapshots, true)
-}
-
-/// Like [`recover`], for a caller that never reads the change log.
-pub fn recover_records(
-    dir: &Path,
-    owner: &Owner,
-    purged: Option<LogId>,
-    snapshots: &Snapshots,
-) -> Result<OpenState, StoreError> {
-    recover_with(dir, owner, purged, snapshots, false)
-}
-
-fn recover_with(
-    dir: &Path,
-    owner: &Owner,
-    purged: Option<LogId>,
-    snapshots: &Snapshots,
     needs_changes: bool,
-) -> Result<OpenState, StoreError> {
+) -> Result<SqliteState, StoreError> {
     divergence::discard_diverged(dir, owner.shard, snapshots, || match newest(dir)? {
         Some(file) => quarantine(&file),
         None => Ok(()),
@@ -71,34 +53,48 @@ fn recover_with(
         // stopped the replica.
         valid_snapshot(snapshots)?;
     }
-    let opened = match newest(dir)? {
-        Some(file) => open_or_quarantine(file, owner, unclean)?,
-        None => Err(StateFile::new(dir, 0)),
+    let (mut opened, file) = match newest(dir)? {
+        Some(file) => (open_or_quarantine(&file, owner, unclean)?, file),
+        None => (None, StateFile::new(dir, 0)),
     };
-    let opened = match opened {
-        Ok(opened) if needs_changes => check_changes(opened, owner, purged, snapshots)?,
-        other => other,
+    if needs_changes && let Some(Err(error)) = opened.as_ref().map(SqliteState::check_changes) {
+        opened = None;
+        if !error.is_corruption() {
+            return Err(state_error("opening", &file.path)(error));
+        }
+        let (shard, reason) = (owner.shard, error.to_string());
+        tracing::warn!("change log of {shard} is corrupt: {reason}");
+        if let Some(purged) = purged {
+            let last = valid_snapshot(snapshots)?.and_then(|snapshot| snapshot.meta.last_log_id);
+            ensure!(last >= Some(purged), ChangeLogLostSnafu { shard, reason, purged });
+        }
+        quarantine(&file)?;
+    }
+    // Use the snapshot if the state is missing or ends before the log begins.
+    let mut state = if opened.as_ref().is_none_or(|state| state.progress.applied < purged)
+        && let Some(snapshot) = valid_snapshot(snapshots)?
+        && snapshot.meta.last_log_id >= purged
+    {
+        drop(opened);
+        tracing::info!("restoring {} from its snapshot", owner.shard);
+        install(&snapshot, owner, &file)?
+    } else {
+        opened.map_or_else(|| create(file.next(), owner), Ok)?
     };
-    let mut opened = match restore_if_behind(opened, owner, purged, snapshots)? {
-        Ok(opened) => opened,
-        Err(file) => create(file.next(), owner)?,
-    };
-    let applied = opened.state.applied();
+    let applied = state.progress.applied;
     if let Some(purged) = purged {
         let covered = applied >= Some(purged);
         ensure!(covered, StateLostSnafu { shard: owner.shard, dir, applied, purged });
     }
-    let path = &opened.file.path;
-    opened.state.set_pins(snapshots.pins());
-    let reclaimed = opened.state.reclaim_segments(&IoThrottle::unlimited());
-    let what = "deleting unused segments";
-    reclaimed.map_err(StateFileError::into_sqlite).context(StateStorageSnafu { what, path })?;
+    state.pins = snapshots.pins();
+    let reclaimed = state.reclaim_segments(&IoThrottle::unlimited());
+    reclaimed.map_err(state_error("deleting unused segments", &state.file.path))?;
     // Raft may purge the log up to the reported applied entry, so the state must be durable.
-    opened.state.checkpoint().context(StateStorageSnafu { what: "checkpointing", path })?;
+    state.checkpoint().map_err(state_error("checkpointing", &state.file.path))?;
     mark_unclean(dir)?;
     // An empty state also counts as rebuilt, because in that case the log still has every entry.
     divergence::remove_marker(dir)?;
-    Ok(opened)
+    Ok(state)
 }
 
 /// Makes the next startup check all files in `dir`, unless [`mark_closed`] is called first.
@@ -117,80 +113,24 @@ pub fn mark_closed(dir: &Path) -> Result<(), StoreError> {
     files::remove(&dir.join(OPEN_MARKER))
 }
 
-/// Opens `file`. A corrupt file is moved aside and returned in the `Err` variant.
+/// Opens `file`. If it is corrupt, moves it aside and returns `None`.
 fn open_or_quarantine(
-    file: StateFile,
+    file: &StateFile,
     owner: &Owner,
     unclean: bool,
-) -> Result<Result<OpenState, StateFile>, StoreError> {
-    match SqliteState::open(&file.path, unclean) {
-        Ok((state, found)) => {
-            if found == *owner {
-                Ok(Ok(OpenState { state, file }))
-            } else {
-                Err(foreign(&file.path, owner, &found))
-            }
-        }
+) -> Result<Option<SqliteState>, StoreError> {
+    match SqliteState::open(file, unclean) {
+        Ok(state) if state.owner == *owner => Ok(Some(state)),
+        Ok(state) => Err(foreign(&file.path, owner, &state.owner)),
         Err(error) if error.is_corruption() => {
-            tracing::warn!("state {} is corrupt: {error}; moving it aside", file.path.display());
-            quarantine(&file)?;
-            Ok(Err(file))
+            let path = file.path.display();
+            tracing::warn!(
+                "database file {path} is corrupt: {error}; moving it aside to rebuild it"
+            );
+            quarantine(file).map(|()| None)
         }
-        Err(error) => {
-            let path = &file.path;
-            Err(error.into_sqlite()).context(StateStorageSnafu { what: "opening", path })
-        }
+        Err(error) => Err(state_error("opening", &file.path)(error)),
     }
-}
-
-/// Like [`open_or_quarantine`], for the change log of an open state.
-fn check_changes(
-    opened: OpenState,
-    owner: &Owner,
-    purged: Option<LogId>,
-    snapshots: &Snapshots,
-) -> Result<Result<OpenState, StateFile>, StoreError> {
-    let Err(error) = opened.state.check_changes() else { return Ok(Ok(opened)) };
-    let OpenState { state, file } = opened;
-    drop(state);
-    if !error.is_corruption() {
-        let path = &file.path;
-        return Err(error.into_sqlite()).context(StateStorageSnafu { what: "opening", path });
-    }
-    let (shard, reason) = (owner.shard, error.to_string());
-    tracing::warn!("change log of {shard} is corrupt: {reason}");
-    if let Some(purged) = purged {
-        let last = valid_snapshot(snapshots)?.and_then(|snapshot| snapshot.meta.last_log_id);
-        ensure!(last >= Some(purged), ChangeLogLostSnafu { shard, reason, purged });
-    }
-    quarantine(&file)?;
-    Ok(Err(file))
-}
-
-/// Restores the state from the snapshot if the state is missing or ends before `purged`. The
-/// snapshot is used only if it is valid and newer than the state.
-fn restore_if_behind(
-    opened: Result<OpenState, StateFile>,
-    owner: &Owner,
-    purged: Option<LogId>,
-    snapshots: &Snapshots,
-) -> Result<Result<OpenState, StateFile>, StoreError> {
-    let reached = opened.as_ref().map_or(None, |opened| opened.state.applied());
-    if (opened.is_err() || reached < purged)
-        && let Some(snapshot) = valid_snapshot(snapshots)?
-        && snapshot.meta.last_log_id >= reached.max(purged)
-    {
-        let file = match opened {
-            Ok(OpenState { state, file }) => {
-                drop(state);
-                file
-            }
-            Err(file) => file,
-        };
-        tracing::info!("restoring {} from its snapshot", owner.shard);
-        return Ok(Ok(install(&snapshot, owner, &file)?));
-    }
-    Ok(opened)
 }
 
 /// Keeps a corrupt file for inspection, replacing any previous one.

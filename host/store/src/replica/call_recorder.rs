@@ -6,7 +6,7 @@ use std::mem;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-use aspen_core::function::{Call, CallLog, CallRecord, CallReport, FunctionStatistics};
+use aspen_core::function::{Call, CallLog, CallRecord, CallReport};
 use aspen_core::ids::{Caller, ComponentRef, Fuel, LogIndex, RequestId, ShardId, Timestamp};
 
 use crate::sync::lock;
@@ -27,20 +27,14 @@ pub struct CallOrigin {
 /// Records the calls that one replica has applied since it was opened.
 pub struct CallRecorder {
     shard: ShardId,
-    notes: Mutex<CallLog>,
-    observer: OnceLock<CallObserver>,
+    pub notes: Mutex<CallLog>,
+    pub observer: OnceLock<CallObserver>,
 }
 
 impl CallRecorder {
     /// Creates an empty recorder.
     pub fn new(shard: ShardId) -> Self {
         Self { shard, notes: Mutex::default(), observer: OnceLock::new() }
-    }
-
-    /// Registers `observer` for all subsequent calls. Only the first registration takes effect.
-    pub fn observe(&self, observer: CallObserver) {
-        // A second observer is ignored.
-        let _ = self.observer.set(observer);
     }
 
     /// Records an applied call and notifies the observer.
@@ -80,20 +74,5 @@ impl CallRecorder {
             lines: mem::take(&mut called.log),
         };
         lock(&self.notes).record(request, note, &called, micros);
-    }
-
-    /// Returns the call records after an entry, optionally filtered by alias or component.
-    pub fn call_records(&self, after: LogIndex, of: Option<&ComponentRef>) -> Vec<CallRecord> {
-        lock(&self.notes).after(after, of)
-    }
-
-    /// Returns the call record for a request.
-    pub fn call_record(&self, request: &RequestId) -> Option<CallRecord> {
-        lock(&self.notes).of_request(request)
-    }
-
-    /// Returns per-function statistics.
-    pub fn statistics(&self) -> Vec<FunctionStatistics> {
-        lock(&self.notes).statistics()
     }
 }

@@ -20,14 +20,10 @@ pub enum ApplyRequest {
     Install { snapshot: Snapshot, done: CompletionSender },
     /// Inspects the state, including its in-memory parts, between two batches.
     Inspect(Inspection),
-    /// Like `Inspect`, but pauses apply until the returned receiver resolves.
-    Hold(HeldInspection),
     /// Returns the last applied entry and the Raft membership.
     Applied { done: oneshot::Sender<(Option<LogId>, StoredMembership)> },
 }
 
-/// A closure that inspects the state and sends its own reply.
-pub type Inspection = Box<dyn FnOnce(&BufferedState) + Send>;
-
-/// An inspection that can pause apply: the worker waits for the returned receiver.
-pub type HeldInspection = Box<dyn FnOnce(&BufferedState) -> Option<oneshot::Receiver<()>> + Send>;
+/// A closure that inspects the state and sends its own reply. If it returns a receiver, apply
+/// pauses until that resolves. The caller must limit the length of the pause.
+pub type Inspection = Box<dyn FnOnce(&BufferedState) -> Option<oneshot::Receiver<()>> + Send>;

@@ -19,11 +19,11 @@ use openraft::alias;
 use snafu::{ResultExt, ensure};
 
 use super::checksum::{Checksum, DATABASE_HEADER_BYTES, database_bytes};
-use crate::error::{FileSnafu, SnapshotCorruptSnafu, StateStorageSnafu, StoreError};
+use crate::error::{FileSnafu, SnapshotCorruptSnafu, StoreError, state_error};
 use crate::files;
 use crate::limits::{SNAPSHOT_CHUNK_BYTES, UNSYNCED_BYTES_MAX};
+use crate::state;
 use crate::state::segments::{self, Extent, SegmentPin};
-use crate::state::{self, StateFileError};
 use crate::sync::lock;
 use crate::throttle::IoThrottle;
 use crate::types::TypeConfig;
@@ -84,21 +84,15 @@ impl SnapshotFile {
             .and_then(|mut db| {
                 state::change_extents(&*db.transaction()?, |hash| checksum.add_block(hash))
             })
-            .map_err(StateFileError::into_sqlite)
-            .context(StateStorageSnafu { what: "reading the change log index", path })?;
+            .map_err(state_error("reading the change log index", path))?;
         Self::of(path, checksum.finish(), extents)
-    }
-
-    /// Reads up to `bytes_max` bytes starting at `offset`. Returns an empty chunk at end of file.
-    pub fn read_chunk(&self, offset: u64, bytes_max: usize) -> io::Result<Bytes> {
-        Ok(self.chunk(offset, bytes_max)?)
     }
 
     /// Like [`Self::read_chunk`], but also computes a running checksum over consecutive chunks.
     /// Reading the final chunk fails if the result does not match the snapshot's checksum.
     /// Concurrent transfers share the same running checksum.
     pub(crate) fn read_checked(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StoreError> {
-        let chunk = self.chunk(offset, bytes_max)?;
+        let chunk = self.read_chunk(offset, bytes_max)?;
         let (length, checksum) = &mut *lock(&self.checked);
         if *length == offset {
             checksum.update(&chunk);
@@ -111,7 +105,8 @@ impl SnapshotFile {
         Ok(chunk)
     }
 
-    fn chunk(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StoreError> {
+    /// Reads up to `bytes_max` bytes starting at `offset`. Returns an empty chunk at end of file.
+    pub fn read_chunk(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StoreError> {
         let left = usize::try_from(self.bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut chunk = vec![0; bytes_max.min(left)];
         self.read(offset, &mut chunk)?;
@@ -191,8 +186,7 @@ impl SnapshotFile {
         let mut hash = Checksum::default();
         let mut offset = 0;
         while offset < self.bytes {
-            let chunk = self.read_chunk(offset, SNAPSHOT_CHUNK_BYTES);
-            let chunk = chunk.context(FileSnafu { what: "reading", path: &self.path })?;
+            let chunk = self.read_chunk(offset, SNAPSHOT_CHUNK_BYTES)?;
             hash.update(&chunk);
             take(&chunk).context(FileSnafu { what: "copying", path: &self.path })?;
             offset += chunk.len() as u64;

@@ -6,10 +6,9 @@
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use snafu::ResultExt;
 
 use super::file::{Snapshot, SnapshotFile};
-use crate::error::{FileSnafu, StoreError};
+use crate::error::StoreError;
 use crate::files;
 use crate::state::segments::Extent;
 use crate::types::SnapshotMeta;
@@ -44,24 +43,17 @@ pub fn write(dir: &Path, snapshot: &Snapshot) -> Result<(), StoreError> {
     let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let (bytes, checksum, meta) = (*bytes, *checksum, snapshot.meta.clone());
     let manifest = SnapshotManifest { file, bytes, checksum, meta, extents: extents.to_vec() };
-    let manifest = aspen_core::codec::encode(&manifest);
-    let new = dir.join(NEW_NAME);
-    std::fs::write(&new, manifest).context(FileSnafu { what: "writing", path: &new })?;
-    files::sync(&new)?;
-    files::publish(&new, &dir.join(NAME))
+    files::replace(&dir.join(NAME), &aspen_core::codec::encode(&manifest))
 }
 
 /// Returns the snapshot in directory `dir`, or the reason why it cannot be used.
-pub fn read(dir: &Path) -> Result<Option<Snapshot>, String> {
+pub fn read(dir: &Path) -> Result<Option<Snapshot>, Box<dyn std::error::Error>> {
     let path = dir.join(NAME);
     if !path.exists() {
         return Ok(None);
     }
-    let manifest = std::fs::read(&path).map_err(|error| error.to_string())?;
-    let manifest: SnapshotManifest =
-        aspen_core::codec::decode(&manifest).map_err(|error| error.to_string())?;
-    let SnapshotManifest { file, bytes, checksum, meta, extents } = manifest;
-    let file = SnapshotFile::open(&dir.join(file), bytes, checksum, extents);
-    let file = file.map_err(|error| error.to_string())?;
+    let SnapshotManifest { file, bytes, checksum, meta, extents } =
+        aspen_core::codec::decode(&std::fs::read(&path)?)?;
+    let file = SnapshotFile::open(&dir.join(file), bytes, checksum, extents)?;
     Ok(Some(Snapshot { meta, snapshot: file }))
 }

@@ -12,21 +12,17 @@
 //! most one snapshot is current and it is complete. Out of scope: snapshot scheduling (openraft's
 //! policy and `due.rs`) and rebuilding lost state (`recovery`).
 //!
-//! `SnapshotInbox` receives a peer's snapshot before Raft starts, for a replica that has no state.
-//!
-//! Guarantees that a fetched snapshot is used only once it is complete and durable. The state
-//! machine then restores from it on open, as it would from a local snapshot. Out of scope: the
-//! network, and the log, which is left unchanged (see [`crate::ShardLog::fit`]).
+//! A replica that has no state adopts a peer's snapshot before Raft starts. The state machine then
+//! restores from it on open, as it would from a local snapshot. The log is left unchanged (see
+//! [`crate::ShardLog::fit`]).
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use snafu::ResultExt;
-
 use super::file::{Snapshot, SnapshotFile};
 use super::manifest::{self, NAME, NEW_NAME};
 use super::receiver::SnapshotReceiver;
-use crate::error::{StateStorageSnafu, StoreError};
+use crate::error::{StoreError, state_error};
 use crate::files;
 use crate::state::segments::SegmentPins;
 use crate::state::{self, MEMBERSHIP, PROGRESS, Progress, StateFileError};
@@ -48,7 +44,8 @@ struct Inner {
 
 impl Snapshots {
     /// Finds the current snapshot in `dir` and deletes files left by interrupted operations. A
-    /// corrupt manifest is treated as missing.
+    /// corrupt manifest is treated as missing. The directory's state machine must stay closed
+    /// until the result is dropped.
     pub fn open(dir: &Path) -> Result<Self, StoreError> {
         // Sync before deleting anything, because the previous run may have crashed before syncing
         // the rename that made a file obsolete.
@@ -73,17 +70,17 @@ impl Snapshots {
     }
 
     /// Returns the segments needed by snapshots that are current, being built or being sent.
-    pub fn pins(&self) -> SegmentPins {
+    pub(crate) fn pins(&self) -> SegmentPins {
         self.pins.clone()
     }
 
     /// Returns the current snapshot.
-    pub fn current(&self) -> Option<Snapshot> {
+    pub(crate) fn current(&self) -> Option<Snapshot> {
         lock(&self.inner).current.clone()
     }
 
     /// Returns the last entry in the current snapshot.
-    pub fn last(&self) -> Option<LogId> {
+    pub(crate) fn last(&self) -> Option<LogId> {
         lock(&self.inner).current.as_ref().and_then(|snapshot| snapshot.meta.last_log_id)
     }
 
@@ -96,18 +93,15 @@ impl Snapshots {
 
     /// Takes a consistent copy of the state file `from` without blocking flushes. The copy is
     /// complete and synced, but is not yet the current snapshot.
-    pub fn build(&self, from: &Path, throttle: &IoThrottle) -> Result<Snapshot, StoreError> {
+    pub(crate) fn build(&self, from: &Path, throttle: &IoThrottle) -> Result<Snapshot, StoreError> {
         // Pin all segments, because the ones that the copy refers to are not known until the copy
         // is complete.
         let _all = self.pins.pin_all();
         let path = self.fresh("snapshot");
-        let context = StateStorageSnafu { what: "creating a snapshot", path: from };
-        let mut db =
-            state::open_read_only(from).map_err(StateFileError::into_sqlite).context(context)?;
-        let meta = state::copy(&mut db, &path, throttle, || false).and_then(|()| {
-            let meta = state::close(db).and_then(|()| read_meta(&path));
-            meta.map_err(StateFileError::into_sqlite).context(context)
-        });
+        let failed = || state_error("creating a snapshot", from);
+        let mut db = state::open_read_only(from).map_err(failed())?;
+        let meta = state::copy(&mut db, &path, throttle, || false)
+            .and_then(|()| state::close(db).and_then(|()| read_meta(&path)).map_err(failed()));
         if meta.is_err() {
             // Remove the partial copy so that a full disk does not stay full.
             files::remove(&path)?;
@@ -180,30 +174,4 @@ fn read_meta(path: &Path) -> Result<SnapshotMeta, StateFileError> {
 fn number(path: &Path) -> u64 {
     let name = path.file_stem().unwrap_or_default().to_string_lossy();
     name.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or_default()
-}
-
-/// The snapshots in the directory of a replica that is not open.
-pub struct SnapshotInbox(Snapshots);
-
-impl SnapshotInbox {
-    /// Opens directory `dir`. The state machine of this directory must stay closed until the inbox
-    /// is dropped.
-    pub fn open(dir: &Path) -> Result<Self, StoreError> {
-        Snapshots::open(dir).map(Self)
-    }
-
-    /// Starts receiving a snapshot of this length and checksum.
-    pub fn receive(&self, bytes: u64, checksum: [u8; 32]) -> Result<SnapshotReceiver, StoreError> {
-        self.0.receive(bytes, checksum)
-    }
-
-    /// Durably adopts a received file as the replica's snapshot.
-    pub fn adopt(&self, meta: SnapshotMeta, file: SnapshotFile) -> Result<(), StoreError> {
-        self.0.adopt(Snapshot { meta, snapshot: file }).map(|_| ())
-    }
-
-    /// Discards an unusable snapshot.
-    pub fn discard(&self) -> Result<(), StoreError> {
-        self.0.discard()
-    }
 }

@@ -19,11 +19,11 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
 use aspen_core::codec::decode;
 use aspen_core::ids::{Revision, Timestamp};
-use rusqlite::{Connection, OptionalExtension, Params, Row, params_from_iter};
+use rusqlite::{Connection, Params, Row, params_from_iter};
 use snafu::{ResultExt, ensure};
 
-use super::checksum::{compare, number, sum};
 use super::error::{CheckSnafu, RowFormatSnafu, StateFileError};
+use super::row::{compare, execute, first_row, number, sum};
 use super::segments::{self, Extent, SegmentWriter};
 use crate::error::StoreError;
 use crate::limits::CHANGE_ROW_BYTES;
@@ -56,7 +56,7 @@ pub fn write(
     throttle: &IoThrottle,
 ) -> Result<(), StateFileError> {
     let expired = horizon.get() + if is_injected(Bug::PruneEarly) { 100 } else { 0 };
-    db.prepare_cached("DELETE FROM changes WHERE last <= ?1")?.execute([expired.cast_signed()])?;
+    execute(db, "DELETE FROM changes WHERE last <= ?1", [expired.cast_signed()])?;
     writer.close_if_expiring(find(db, OLDEST, [])?.map(|block| block.extent));
     let mut time = find(db, NEWEST, [])?.map_or(0, |block| block.time);
     let mut batches = batches.iter().filter(|batch| batch.last > horizon).peekable();
@@ -168,8 +168,8 @@ fn scan(
     Ok(())
 }
 
-fn find(db: &Connection, sql: &str, params: impl Params) -> rusqlite::Result<Option<Block>> {
-    db.prepare_cached(sql)?.query_row(params, Block::load).optional()
+fn find(db: &Connection, sql: &str, params: impl Params) -> Result<Option<Block>, StateFileError> {
+    first_row(db, sql, params, Block::load)
 }
 
 impl Block {
@@ -178,7 +178,7 @@ impl Block {
         [self.last, self.time, segment, start, bytes, self.hash]
     }
 
-    fn load(row: &Row<'_>) -> rusqlite::Result<Self> {
+    fn load(row: &Row<'_>) -> Result<Self, StateFileError> {
         let column = |at| number(row, at);
         let extent = Extent { segment: column(2)?, start: column(3)?, bytes: column(4)? };
         let block = Self { last: column(0)?, time: column(1)?, extent, hash: column(5)? };
@@ -186,11 +186,11 @@ impl Block {
         Ok(block)
     }
 
-    fn store(&self, db: &Connection) -> rusqlite::Result<()> {
+    fn store(&self, db: &Connection) -> Result<(), StateFileError> {
         let sql = "INSERT OR REPLACE INTO changes VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
         let columns = self.columns();
         let row = columns.into_iter().map(u64::cast_signed).chain([sum(&[], &columns)]);
-        db.prepare_cached(sql)?.execute(params_from_iter(row)).map(|_| ())
+        execute(db, sql, params_from_iter(row))
     }
 
     fn read(&self, dir: &Path) -> Result<Vec<u8>, StateFileError> {

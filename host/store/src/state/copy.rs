@@ -11,7 +11,7 @@ use std::path::Path;
 use rusqlite::Connection;
 use snafu::ResultExt;
 
-use crate::error::{FileSnafu, StateStorageSnafu, StoreError};
+use crate::error::{FileSnafu, StoreError, state_error};
 use crate::files;
 use crate::limits::{PROGRESS_INSTRUCTIONS, WRITE_BACK_BYTES};
 use crate::throttle::IoThrottle;
@@ -41,21 +41,13 @@ pub fn copy(
         }
         is_interrupted()
     };
-    with_progress_handler(db, handler, |db| db.execute("VACUUM INTO ?1", [path.to_string_lossy()]))
-        .context(StateStorageSnafu { what: "copying", path })?;
+    db.progress_handler(PROGRESS_INSTRUCTIONS, Some(handler))
+        .map_err(state_error("copying", path))?;
+    let copied = db.execute("VACUUM INTO ?1", [path.to_string_lossy()]);
+    let removed = db.progress_handler(0, None::<fn() -> bool>);
+    copied.and(removed).map_err(state_error("copying", path))?;
     file.sync_data().context(context)?;
     files::sync(path)
-}
-
-fn with_progress_handler<T>(
-    db: &mut Connection,
-    handler: impl FnMut() -> bool + Send + 'static,
-    work: impl FnOnce(&Connection) -> rusqlite::Result<T>,
-) -> rusqlite::Result<T> {
-    db.progress_handler(PROGRESS_INSTRUCTIONS, Some(handler))?;
-    let result = work(db);
-    db.progress_handler(0, None::<fn() -> bool>)?;
-    result
 }
 
 #[cfg(test)]

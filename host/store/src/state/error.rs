@@ -64,12 +64,4 @@ impl StateFileError {
             }
         }
     }
-
-    /// Converts to a SQLite error, for callers that can return no other type.
-    pub fn into_sqlite(self) -> rusqlite::Error {
-        match self {
-            Self::Sqlite { source } => source,
-            other => rusqlite::Error::ToSqlConversionFailure(Box::new(other)),
-        }
-    }
 }

@@ -3,13 +3,13 @@
 use aspen_core::codec::CodecError;
 use aspen_core::ids::ShardId;
 use aspen_core::state::Header;
-use rusqlite::{Connection, OptionalExtension, Row};
+use rusqlite::Connection;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::checksum::{compare, sum};
 use super::error::StateFileError;
 use super::records::write_row;
+use super::row::{compare, first_row, sum};
 use crate::error::Identity;
 use crate::types::LogId;
 
@@ -40,13 +40,11 @@ pub struct Progress {
 
 /// Reads a row.
 pub fn get<T: DeserializeOwned>(db: &Connection, name: &'static str) -> Result<T, StateFileError> {
-    let mut statement = db.prepare_cached("SELECT value, sum FROM meta WHERE name = ?1")?;
-    let row = |row: &Row<'_>| {
+    let value = first_row(db, "SELECT value, sum FROM meta WHERE name = ?1", [name], |row| {
         let value: Vec<u8> = row.get(0)?;
         compare(row, 1, &sum(&[name.as_bytes(), &value], &[]))?;
         Ok(value)
-    };
-    let value = statement.query_row([name], row).optional()?;
+    })?;
     let value = value.ok_or(StateFileError::Content { what: name })?;
     aspen_core::codec::decode(&value).map_err(|source| match source {
         // The checksum matches, so the row is not corrupt.
@@ -57,5 +55,5 @@ pub fn get<T: DeserializeOwned>(db: &Connection, name: &'static str) -> Result<T
 
 /// Writes a row.
 pub fn put<T: Serialize>(db: &Connection, name: &str, value: &T) -> Result<(), StateFileError> {
-    Ok(write_row(db, "meta", "name", name, Some(aspen_core::codec::encode(value)))?)
+    write_row(db, "meta", "name", name, Some(aspen_core::codec::encode(value)))
 }

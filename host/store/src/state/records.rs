@@ -10,7 +10,8 @@ use aspen_core::view::Record;
 use bytes::Bytes;
 use rusqlite::{Connection, ToSql};
 
-use super::checksum::{record_sum, sum};
+use super::error::StateFileError;
+use super::row::{execute, record_sum, sum};
 use crate::limits::{FLUSH_CHARGE_BYTES, INLINE_BYTES_MAX};
 use crate::throttle::IoThrottle;
 
@@ -29,7 +30,7 @@ pub fn write<'a>(
     db: &Connection,
     records: impl Iterator<Item = (&'a Key, &'a Option<Record>)>,
     throttle: &IoThrottle,
-) -> Result<(), rusqlite::Error> {
+) -> Result<(), StateFileError> {
     let (mut set, mut set_large) = (db.prepare_cached(SET)?, db.prepare_cached(SET_LARGE)?);
     let mut remove = db.prepare_cached("DELETE FROM kv WHERE key = ?1")?;
     let mut remove_large = db.prepare_cached("DELETE FROM large WHERE key = ?1")?;
@@ -70,18 +71,14 @@ pub fn write_component(
     db: &Connection,
     hash: &ComponentHash,
     bytes: Option<&Bytes>,
-) -> Result<(), rusqlite::Error> {
-    let written = match bytes {
+) -> Result<(), StateFileError> {
+    let hash = hash.as_bytes();
+    match bytes {
         Some(bytes) => {
-            let sql = "INSERT OR IGNORE INTO component VALUES (?1, ?2)";
-            db.prepare_cached(sql)?.execute((hash.as_bytes(), &bytes[..]))
+            execute(db, "INSERT OR IGNORE INTO component VALUES (?1, ?2)", (hash, &bytes[..]))
         }
-        None => {
-            let sql = "DELETE FROM component WHERE hash = ?1";
-            db.prepare_cached(sql)?.execute([hash.as_bytes()])
-        }
-    };
-    written.map(|_| ())
+        None => execute(db, "DELETE FROM component WHERE hash = ?1", [hash]),
+    }
 }
 
 /// Stores or deletes a row of a table whose columns are an id, a blob and their checksum. `column`
@@ -92,16 +89,10 @@ pub fn write_row(
     column: &str,
     id: impl ToSql + AsRef<[u8]>,
     row: Option<Bytes>,
-) -> Result<(), rusqlite::Error> {
-    match row {
-        Some(row) => {
-            let sql = format!("INSERT OR REPLACE INTO {table} VALUES (?1, ?2, ?3)");
-            db.prepare_cached(&sql)?.execute((&id, &row[..], sum(&[id.as_ref(), &row], &[])))?
-        }
-        None => {
-            let sql = format!("DELETE FROM {table} WHERE {column} = ?1");
-            db.prepare_cached(&sql)?.execute([&id])?
-        }
+) -> Result<(), StateFileError> {
+    let Some(row) = row else {
+        return execute(db, &format!("DELETE FROM {table} WHERE {column} = ?1"), [&id]);
     };
-    Ok(())
+    let sql = format!("INSERT OR REPLACE INTO {table} VALUES (?1, ?2, ?3)");
+    execute(db, &sql, (&id, &row[..], sum(&[id.as_ref(), &row], &[])))
 }

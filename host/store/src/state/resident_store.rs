@@ -10,19 +10,19 @@ use aspen_core::codec::{decode, encode};
 use aspen_core::ids::{LeaseId, Name, Owner, Revision, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::state::{
-    CatalogLog, ChangeLog, LeaseImage, Leases, Quotas, Resident, ResidentChanges, ScheduleChange,
-    Schedules, Tombstones, UploadChange, Uploads,
+    LeaseImage, Leases, Resident, ResidentChanges, ScheduleChange, Schedules, Tombstones,
+    UploadChange,
 };
-use aspen_core::two_phase::{LockChange, Locks};
+use aspen_core::two_phase::LockChange;
 use aspen_core::view::View;
 use bytes::Bytes;
-use rusqlite::{Connection, Row};
+use rusqlite::Connection;
 use serde::de::DeserializeOwned;
 
-use super::checksum::{compare, corrupt, number, sum};
 use super::error::StateFileError;
 use super::meta::{self, CHANGE_LOG, HORIZON};
 use super::records::write_row;
+use super::row::{blob, compare, corrupt, execute, number, sum};
 use super::session_store::SessionStore;
 use super::view::SqliteView;
 
@@ -30,8 +30,6 @@ use super::view::SqliteView;
 #[derive(Debug, Default)]
 pub struct ResidentStore {
     sessions: SessionStore,
-    /// The revision up to which tombstones have been purged.
-    horizon: Revision,
     /// The horizon of the change log.
     pub(super) change_horizon: Revision,
 }
@@ -40,30 +38,21 @@ impl ResidentStore {
     /// Loads all of the memory-resident state from the database.
     pub fn load(db: &Connection) -> Result<(Self, Resident), StateFileError> {
         let (store, sessions) = SessionStore::load(db)?;
-        let tombstones = load_tombstones(db)?;
-        let horizon = tombstones.horizon();
-        let (leases, locks) = (load_leases(db)?, load_locks(db)?);
-        let schedules = load_schedules(db)?;
-        let mut uploads = Uploads::default();
-        load_of(db, "upload", "id", |upload, staged| uploads.restore(upload, staged))?;
-        let change_log: ChangeLog = meta::get(db, CHANGE_LOG)?;
-        let change_horizon = change_log.horizon();
-        let mut quotas = Quotas::default();
-        load_of(db, "quota", "prefix", |_: Bytes, quota| quotas.restore(quota))?;
-        let mut catalog_log = CatalogLog::default();
-        load_of(db, "catalog", "id", |row, change| catalog_log.restore(row, change))?;
-        let resident = Resident {
+        let mut resident = Resident {
             sessions,
-            leases,
-            tombstones,
-            locks,
-            schedules,
-            uploads,
-            change_log,
-            quotas,
-            catalog_log,
+            tombstones: load_tombstones(db)?,
+            leases: load_leases(db)?,
+            schedules: load_schedules(db)?,
+            change_log: meta::get(db, CHANGE_LOG)?,
+            ..Resident::default()
         };
-        Ok((Self { sessions: store, horizon, change_horizon }, resident))
+        let Resident { locks, uploads, quotas, catalog_log, .. } = &mut resident;
+        load_of(db, "prepared", "txn", |txn, it| locks.restore_prepared(txn, Arc::new(it)))?;
+        load_of(db, "decision", "txn", |txn, decision| locks.restore_decision(txn, decision))?;
+        load_of(db, "upload", "id", |upload, staged| uploads.restore(upload, staged))?;
+        load_of(db, "quota", "prefix", |_: Bytes, quota| quotas.restore(quota))?;
+        load_of(db, "catalog", "id", |row, change| catalog_log.restore(row, change))?;
+        Ok((Self { sessions: store, change_horizon: resident.change_log.horizon() }, resident))
     }
 
     /// Writes the changes, inside the transaction of a flush.
@@ -84,11 +73,9 @@ impl ResidentStore {
                 Some(revision) => {
                     let sql = "INSERT OR REPLACE INTO tombstone VALUES (?1, ?2, ?3)";
                     let sum = sum(&[key], &[revision.get()]);
-                    db.prepare_cached(sql)?.execute((key, revision.get().cast_signed(), sum))?
+                    execute(db, sql, (key, revision.get().cast_signed(), sum))?
                 }
-                None => {
-                    db.prepare_cached("DELETE FROM tombstone WHERE key = ?1")?.execute([key])?
-                }
+                None => execute(db, "DELETE FROM tombstone WHERE key = ?1", [key])?,
             };
         }
         for LockChange { txn, prepared, decision } in locks {
@@ -112,11 +99,7 @@ impl ResidentStore {
             meta::put(db, CHANGE_LOG, change_log)?;
             self.change_horizon = change_log.horizon();
         }
-        if *horizon != self.horizon {
-            meta::put(db, HORIZON, horizon)?;
-            self.horizon = *horizon;
-        }
-        Ok(())
+        meta::put(db, HORIZON, horizon)
     }
 }
 
@@ -124,22 +107,13 @@ fn store_lease(
     db: &Connection,
     lease: LeaseId,
     image: Option<LeaseImage>,
-) -> Result<(), rusqlite::Error> {
-    match image {
-        Some(image) => {
-            let LeaseImage { ttl_ms, due, is_private, owner, .. } = image;
-            let sql = "INSERT OR REPLACE INTO lease VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
-            let (ttl_ms, due) = (ttl_ms.cast_signed(), due.get().cast_signed());
-            let (id, owner) = (lease.get().cast_signed(), owner.get().cast_signed());
-            let row = (id, ttl_ms, due, is_private, owner, lease_sum(&image));
-            db.prepare_cached(sql)?.execute(row)?;
-        }
-        None => {
-            let mut statement = db.prepare_cached("DELETE FROM lease WHERE id = ?1")?;
-            statement.execute([lease.get().cast_signed()])?;
-        }
-    }
-    Ok(())
+) -> Result<(), StateFileError> {
+    let id = lease.get().cast_signed();
+    let Some(image) = image else { return execute(db, "DELETE FROM lease WHERE id = ?1", [id]) };
+    let [ttl_ms, due, owner] =
+        [image.ttl_ms, image.due.get(), image.owner.get()].map(u64::cast_signed);
+    let sql = "INSERT OR REPLACE INTO lease VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
+    execute(db, sql, (id, ttl_ms, due, image.is_private, owner, lease_sum(&image)))
 }
 
 fn lease_sum(image: &LeaseImage) -> i64 {
@@ -165,7 +139,8 @@ fn load_leases(db: &Connection) -> Result<Leases, StateFileError> {
     let mut statement = db.prepare(sql)?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
-        let (key, lease) = (key(row)?, LeaseId::new(number(row, 1)?));
+        let (key, lease) =
+            (Key::new(blob(row, 0)?).map_err(corrupt)?, LeaseId::new(number(row, 1)?));
         let record = SqliteView(db).get(&key).map_err(|fault| StateFileError::of_row(&fault))?;
         if leases.get(lease).is_none() || record.is_none_or(|record| record.lease != lease) {
             return Err(StateFileError::Content { what: "a key's lease" });
@@ -173,15 +148,6 @@ fn load_leases(db: &Connection) -> Result<Leases, StateFileError> {
         leases.attach(lease, &key);
     }
     Ok(leases)
-}
-
-fn load_locks(db: &Connection) -> Result<Locks, StateFileError> {
-    let mut locks = Locks::default();
-    load_of(db, "prepared", "txn", |txn, prepared| {
-        locks.restore_prepared(txn, Arc::new(prepared))
-    })?;
-    load_of(db, "decision", "txn", |txn, decision| locks.restore_decision(txn, decision))?;
-    Ok(locks)
 }
 
 /// Reads a table that maps encoded ids to encoded values.
@@ -197,10 +163,8 @@ fn load_of<I: DeserializeOwned, T: DeserializeOwned>(
     while let Some(row) = rows.next()? {
         let (id, content): (Vec<u8>, Vec<u8>) = (row.get(0)?, row.get(1)?);
         compare(row, 2, &sum(&[&id, &content], &[]))?;
-        match (decode(&id), decode(&content)) {
-            (Ok(id), Ok(content)) => restore(id, content),
-            _ => return Err(StateFileError::Content { what: table }),
-        }
+        let invalid = |_| StateFileError::Content { what: table };
+        restore(decode(&id).map_err(invalid)?, decode(&content).map_err(invalid)?);
     }
     Ok(())
 }
@@ -212,10 +176,7 @@ fn load_schedules(db: &Connection) -> Result<Schedules, StateFileError> {
     while let Some(row) = rows.next()? {
         let (name, content): (String, Vec<u8>) = (row.get(0)?, row.get(1)?);
         compare(row, 2, &sum(&[name.as_bytes(), &content], &[]))?;
-        match (Name::new(name), decode(&content)) {
-            (Ok(name), Ok(schedule)) => schedules.restore(name, schedule),
-            _ => return Err(StateFileError::Content { what: "schedule" }),
-        }
+        schedules.restore(Name::new(name).map_err(corrupt)?, decode(&content).map_err(corrupt)?);
     }
     Ok(schedules)
 }
@@ -225,15 +186,10 @@ fn load_tombstones(db: &Connection) -> Result<Tombstones, StateFileError> {
     let mut statement = db.prepare("SELECT key, revision, sum FROM tombstone ORDER BY key")?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
-        let (key, revision) = (key(row)?, number(row, 1)?);
+        let (key, revision) = (Key::new(blob(row, 0)?).map_err(corrupt)?, number(row, 1)?);
         compare(row, 2, &sum(&[key.as_bytes()], &[revision]))?;
         tombstones.restore(key, Revision::new(revision));
     }
     tombstones.restore_horizon(meta::get(db, HORIZON)?);
     Ok(tombstones)
-}
-
-fn key(row: &Row<'_>) -> Result<Key, rusqlite::Error> {
-    let bytes = row.get_ref(0)?.as_blob()?;
-    Key::new(bytes).map_err(|error| corrupt(0, error))
 }

@@ -16,6 +16,7 @@ use rusqlite::{Connection, OpenFlags};
 
 use super::error::StateFileError;
 use super::meta::{CHANGE_LOG, HORIZON, MEMBERSHIP, OWNER, Owner, PROGRESS, Progress, put};
+use crate::error::{StoreError, state_error};
 use crate::limits::{STATE_PAGE_CACHE_KIB, STATEMENTS_MAX};
 use crate::types::StoredMembership;
 
@@ -117,9 +118,10 @@ pub fn check_format(db: &Connection) -> Result<(), StateFileError> {
 
 /// Opens a read connection for the apply worker, with a page cache large enough for the interior
 /// B-tree pages of a few million keys.
-pub fn open_for_apply(path: &Path) -> Result<Connection, StateFileError> {
-    let db = open_read_only(path)?;
-    db.pragma_update(None, "cache_size", -STATE_PAGE_CACHE_KIB)?;
+pub fn open_for_apply(path: &Path) -> Result<Connection, StoreError> {
+    let db = open_read_only(path).map_err(state_error("opening", path))?;
+    db.pragma_update(None, "cache_size", -STATE_PAGE_CACHE_KIB)
+        .map_err(state_error("opening", path))?;
     Ok(db)
 }
 

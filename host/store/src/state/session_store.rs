@@ -16,10 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use aspen_core::ids::{Caller, Owner, SessionId, Timestamp};
 use aspen_core::state::{SessionChange, SessionImage, Sessions};
 use bytes::Bytes;
-use rusqlite::{Connection, OptionalExtension};
+use rusqlite::Connection;
 
-use super::checksum::{compare, number, sum};
 use super::error::StateFileError;
+use super::row::{blob, compare, execute, first_row, number, sum};
 use crate::limits::{OUTCOME_ROW_BYTES, UNCLEANED_OUTCOME_BYTES};
 
 /// A session ID, a request's sequence number, and the request's encoded outcome.
@@ -59,7 +59,7 @@ impl SessionStore {
         let mut statement = db.prepare("SELECT outcomes, sum FROM outcome ORDER BY id")?;
         let mut rows = statement.query([])?;
         while let Some(row) = rows.next()? {
-            let bytes = row.get_ref(0)?.as_blob().map_err(rusqlite::Error::from)?;
+            let bytes = blob(row, 0)?;
             compare(row, 1, &sum(&[bytes], &[]))?;
             store.bytes += bytes.len();
             for (session, sequence, outcome) in decode(bytes)? {
@@ -91,8 +91,11 @@ impl SessionStore {
                 }
                 SessionChange::Closed(session) => {
                     self.floors.remove(session);
-                    let mut statement = db.prepare_cached("DELETE FROM session WHERE id = ?1")?;
-                    statement.execute([session.get().cast_signed()])?;
+                    execute(
+                        db,
+                        "DELETE FROM session WHERE id = ?1",
+                        [session.get().cast_signed()],
+                    )?;
                 }
             }
         }
@@ -105,19 +108,13 @@ impl SessionStore {
         self.append(db, kept)
     }
 
-    fn touch(&mut self, db: &Connection, image: &SessionImage) -> Result<(), rusqlite::Error> {
+    fn touch(&mut self, db: &Connection, image: &SessionImage) -> Result<(), StateFileError> {
         let SessionImage { session, caller, owner, used, floor } = image;
         self.floors.insert(*session, *floor);
         let sql = "INSERT OR REPLACE INTO session VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
-        db.prepare_cached(sql)?.execute((
-            session.get().cast_signed(),
-            caller.as_bytes(),
-            used.get().cast_signed(),
-            floor.cast_signed(),
-            owner.get().cast_signed(),
-            session_sum(image),
-        ))?;
-        Ok(())
+        let [id, used, floor, owner] =
+            [session.get(), used.get(), *floor, owner.get()].map(u64::cast_signed);
+        execute(db, sql, (id, caller.as_bytes(), used, floor, owner, session_sum(image)))
     }
 
     /// Deletes the oldest rows until `target` bytes are freed or none remain, and adds their live
@@ -131,12 +128,10 @@ impl SessionStore {
         let mut cleaned = 0;
         while cleaned < target {
             let sql = "SELECT id, outcomes FROM outcome ORDER BY id LIMIT 1";
-            let mut oldest = db.prepare_cached(sql)?;
-            let read = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, row.get(1)?));
-            let oldest: Option<(i64, Vec<u8>)> = oldest.query_row([], read).optional()?;
+            let oldest: Option<(i64, Vec<u8>)> = first_row(db, sql, [], |row| Ok(row.try_into()?))?;
             let Some((id, bytes)) = oldest else { break };
             kept.extend(decode(&bytes)?.into_iter().filter(|kept| self.is_needed(kept)));
-            db.prepare_cached("DELETE FROM outcome WHERE id = ?1")?.execute([id])?;
+            execute(db, "DELETE FROM outcome WHERE id = ?1", [id])?;
             cleaned += bytes.len();
             self.bytes -= bytes.len();
         }
@@ -163,7 +158,7 @@ impl SessionStore {
             if space == 0 || kept.peek().is_none() {
                 let bytes = aspen_core::codec::encode(&row);
                 let sql = "INSERT INTO outcome (outcomes, sum) VALUES (?1, ?2)";
-                db.prepare_cached(sql)?.execute((&bytes[..], sum(&[&bytes], &[])))?;
+                execute(db, sql, (&bytes[..], sum(&[&bytes], &[])))?;
                 self.bytes += bytes.len();
                 (row, space) = (vec![], OUTCOME_ROW_BYTES);
             }

@@ -8,15 +8,14 @@
 //! The only valid operation is then to close the state.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::encode;
-use aspen_core::ids::Timestamp;
 use aspen_core::key::KeyRange;
-use aspen_core::state::{ChangeLogStatus, Resident, ResidentChanges};
+use aspen_core::state::{Resident, ResidentChanges};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, InterruptHandle};
 use snafu::ResultExt;
@@ -25,11 +24,13 @@ use super::check::check;
 use super::error::StateFileError;
 use super::meta::{self, MEMBERSHIP, OWNER, Owner, PROGRESS, Progress};
 use super::resident_store::ResidentStore;
+use super::row::execute;
 use super::segments::{self, SegmentPins, SegmentWriter};
+use super::state_file::StateFile;
 use super::{change_index, records, schema};
-use crate::error::{FileSnafu, StateStorageSnafu, StoreError};
+use crate::error::{FileSnafu, StoreError, state_error};
 use crate::files::{
-    directory_of, remove, remove_database, sync_directory, sync_if_present, with_suffix, write_back,
+    remove, remove_database, sync_directory, sync_if_present, with_suffix, write_back,
 };
 use crate::limits::{
     CHECKPOINT_BYTES, CHECKPOINT_WAIT, EXPIRED_CHANGE_SEGMENTS_MAX, FLUSH_CHARGE_BYTES,
@@ -37,7 +38,7 @@ use crate::limits::{
 };
 use crate::memtable::{ChangeBatches, Memtables, RecordCache, merge};
 use crate::throttle::IoThrottle;
-use crate::types::{LogId, StoredMembership};
+use crate::types::StoredMembership;
 
 /// The changes from one or more complete batches.
 pub struct Flush {
@@ -61,71 +62,73 @@ pub struct StateBytes {
     pub expired: u64,
 }
 
+/// Closes and deletes a state's previous file, which can be slow.
+pub type RemoveOldFile = Box<dyn FnOnce() -> Result<(), StoreError> + Send>;
+
 /// The file of one shard's state, open for writing.
 pub struct SqliteState {
     pub(super) db: Connection,
     /// A second handle to the database file, opened at the first large checkpoint. It is closed
     /// after `db`, because closing a file releases all of the process's locks on it ("How To
     /// Corrupt An SQLite Database File", section 2.2).
-    file: Option<File>,
-    path: PathBuf,
-    progress: Progress,
-    membership: StoredMembership,
-    resident: Resident,
+    handle: Option<File>,
+    pub file: StateFile,
+    pub owner: Owner,
+    /// The progress as of the last entry in the file.
+    pub progress: Progress,
+    /// The Raft membership as of when the file was opened.
+    pub membership: StoredMembership,
+    /// The resident state as of when the file was opened, until the apply worker takes it.
+    pub resident: Resident,
     resident_store: ResidentStore,
     segments: SegmentWriter,
-    pins: SegmentPins,
+    /// The segments that snapshots need. Must be set before the first write.
+    pub pins: SegmentPins,
     bytes: StateBytes,
     /// Length of the write-ahead log at which the next checkpoint is due.
     checkpoint_at: u64,
 }
 
 impl SqliteState {
-    /// Opens the state file at `path` and returns it with its owner. If `is_checked` is true, scans
-    /// the whole file for corrupt pages.
-    pub fn open(path: &Path, is_checked: bool) -> Result<(Self, Owner), StateFileError> {
-        let db = schema::open(path)?;
+    /// Opens `file`. If `is_checked` is true, scans the whole file for corrupt pages.
+    pub fn open(file: &StateFile, is_checked: bool) -> Result<Self, StateFileError> {
+        let db = schema::open(&file.path)?;
         if is_checked {
             check(&db)?;
         }
-        let owner = meta::get(&db, OWNER)?;
-        let progress = meta::get(&db, PROGRESS)?;
-        let membership = meta::get(&db, MEMBERSHIP)?;
+        let (owner, progress) = (meta::get(&db, OWNER)?, meta::get(&db, PROGRESS)?);
         let (resident_store, resident) = ResidentStore::load(&db)?;
-        let (path, checkpoint_at) = (path.to_path_buf(), CHECKPOINT_BYTES);
         let mut state = Self {
+            membership: meta::get(&db, MEMBERSHIP)?,
             db,
-            file: None,
-            segments: SegmentWriter::new(directory_of(&path)),
-            pins: SegmentPins::default(),
-            bytes: StateBytes::default(),
-            path,
+            handle: None,
+            file: file.clone(),
+            owner,
             progress,
-            membership,
             resident,
             resident_store,
-            checkpoint_at,
+            segments: SegmentWriter::new(file.dir()),
+            pins: SegmentPins::default(),
+            bytes: StateBytes::default(),
+            checkpoint_at: CHECKPOINT_BYTES,
         };
         state.measure()?;
-        Ok((state, owner))
+        Ok(state)
     }
 
-    /// Switches to a copy of this state at `path`. This instance performs no further writes.
-    pub fn switch_to(&mut self, path: &Path) -> Result<Self, StateFileError> {
-        Ok(Self {
-            db: schema::open(path)?,
-            file: None,
-            path: path.to_path_buf(),
-            progress: self.progress,
-            membership: self.membership.clone(),
-            // The apply worker already owns the resident state.
-            resident: Resident::default(),
-            resident_store: std::mem::take(&mut self.resident_store),
-            segments: SegmentWriter::new(directory_of(path)),
-            pins: self.pins.clone(),
-            bytes: self.bytes,
-            checkpoint_at: CHECKPOINT_BYTES,
-        })
+    /// Switches to `file`, which must be a copy of this state.
+    pub fn switch_to(&mut self, file: StateFile) -> Result<RemoveOldFile, StoreError> {
+        let db = schema::open(&file.path).map_err(state_error("opening", &file.path))?;
+        let old = (std::mem::replace(&mut self.db, db), self.handle.take());
+        let old_path = std::mem::replace(&mut self.file, file).path;
+        (self.segments, self.checkpoint_at) =
+            (SegmentWriter::new(self.file.dir()), CHECKPOINT_BYTES);
+        Ok(Box::new(move || {
+            // If this option cannot be set, closing the database only takes longer.
+            let _ = old.0.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
+            drop(old);
+            remove_database(&old_path)
+        }))
     }
 
     /// Takes over a database copied from a snapshot: sets its owner and writes its change log to
@@ -135,35 +138,29 @@ impl SqliteState {
         owner: &Owner,
         next: impl FnMut(&mut [u8]) -> Result<(), StoreError>,
     ) -> Result<(), StateFileError> {
-        self.run("BEGIN IMMEDIATE")?;
+        execute(&self.db, "BEGIN IMMEDIATE", [])?;
         if is_injected(Bug::SnapshotGap) {
-            self.run("DELETE FROM changes")?;
+            execute(&self.db, "DELETE FROM changes", [])?;
         }
         change_index::import(&self.db, &mut self.segments, next)?;
         meta::put(&self.db, OWNER, owner)?;
-        Ok(self.run("COMMIT")?)
+        execute(&self.db, "COMMIT", [])
     }
 
     /// Checks that the change log is present and not corrupt.
     pub fn check_changes(&self) -> Result<(), StateFileError> {
-        change_index::check(&self.db, directory_of(&self.path))
-    }
-
-    /// Prevents the deletion of segments that snapshots need. Must be called before the first
-    /// write.
-    pub fn set_pins(&mut self, pins: SegmentPins) {
-        self.pins = pins;
+        change_index::check(&self.db, self.file.dir())
     }
 
     /// Deletes segments that neither this state nor a snapshot needs.
     pub fn reclaim_segments(&mut self, throttle: &IoThrottle) -> Result<(), StateFileError> {
-        let (dir, used) = (directory_of(&self.path), change_index::used_segments(&self.db)?);
+        let (dir, used) = (self.file.dir(), change_index::used_segments(&self.db)?);
         let mut unused = segments::list(dir)?;
         unused.retain(|segment| !used.contains(segment) && !self.pins.contains(*segment));
         if !unused.is_empty() {
             // Sync first, so that a power failure cannot restore rows that refer to deleted
             // segments.
-            sync(&self.path, throttle)?;
+            sync(&self.file.path, throttle)?;
         }
         for segment in unused.into_iter().take(EXPIRED_CHANGE_SEGMENTS_MAX) {
             remove(&segments::path(dir, segment))?;
@@ -172,7 +169,7 @@ impl SqliteState {
     }
 
     fn measure(&mut self) -> Result<(), StateFileError> {
-        let (dir, used) = (directory_of(&self.path), change_index::used_segments(&self.db)?);
+        let (dir, used) = (self.file.dir(), change_index::used_segments(&self.db)?);
         let (mut changes, mut expired) = (0, 0);
         for segment in segments::list(dir)? {
             let total = if used.contains(&segment) { &mut changes } else { &mut expired };
@@ -187,55 +184,18 @@ impl SqliteState {
         StateBytes { pages: self.page_bytes().map_or(0, |(used, _)| used), ..self.bytes }
     }
 
-    /// Returns the path of the file.
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-
-    /// Returns the progress as of the last entry in the file.
-    pub fn progress(&self) -> Progress {
-        self.progress
-    }
-
-    /// Returns the last applied entry in the file.
-    pub fn applied(&self) -> Option<LogId> {
-        self.progress.applied
-    }
-
-    /// Returns the Raft membership as of the last applied entry in the file.
-    pub fn membership(&self) -> &StoredMembership {
-        &self.membership
-    }
-
-    /// Returns the time of the next lease expiry or scheduled call, as of when the file was opened.
-    pub fn next_due(&self) -> Option<Timestamp> {
-        self.resident.next_due()
-    }
-
-    /// Returns the range of changes that the change log retained, as of when the file was opened.
-    pub fn change_log(&self) -> ChangeLogStatus {
-        self.resident.change_log.status()
-    }
-
-    /// Takes the resident state that was loaded on open. Only the first call returns it.
-    pub fn take_resident(&mut self) -> Resident {
-        std::mem::take(&mut self.resident)
-    }
-
     /// Writes `flush`, and checkpoints if a checkpoint is due.
     pub fn write(&mut self, flush: &Flush, throttle: &IoThrottle) -> Result<(), StoreError> {
-        let written = self.write_all(flush, throttle).map_err(StateFileError::into_sqlite);
+        let written = self.write_all(flush, throttle);
         // Remove the progress handler, so that it does not throttle later uses of this connection.
         // The call fails only for a connection that is borrowed from another library.
         let _: Result<(), _> = self.db.progress_handler(0, None::<fn() -> bool>);
         if written.is_err() {
             // If the rollback fails, closing the file rolls the transaction back instead.
-            let _: Result<(), rusqlite::Error> = self.run("ROLLBACK");
+            let _: Result<(), _> = execute(&self.db, "ROLLBACK", []);
         }
-        let path = &self.path;
-        written.context(StateStorageSnafu { what: "flush", path })?;
+        written.map_err(state_error("flush", &self.file.path))?;
         self.progress = flush.progress;
-        self.membership = flush.membership.clone();
         self.checkpoint_if_due(throttle)
     }
 
@@ -248,7 +208,7 @@ impl SqliteState {
         };
         let steps = (FLUSH_CHARGE_BYTES / PROGRESS_COST_BYTES) as i32;
         self.db.progress_handler(steps * PROGRESS_INSTRUCTIONS, Some(handler))?;
-        self.run("BEGIN IMMEDIATE")?;
+        execute(&self.db, "BEGIN IMMEDIATE", [])?;
         let all = KeyRange::all();
         let writes = merge(memtables.newest_first(), &all, false);
         records::write(&self.db, writes.inspect(|(key, it)| cache.update(key, it)), throttle)?;
@@ -266,7 +226,7 @@ impl SqliteState {
         change_index::write(&self.db, &mut self.segments, changes, horizon, throttle)?;
         meta::put(&self.db, PROGRESS, progress)?;
         meta::put(&self.db, MEMBERSHIP, membership)?;
-        self.run("COMMIT")?;
+        execute(&self.db, "COMMIT", [])?;
         self.reclaim_segments(throttle)
     }
 
@@ -275,8 +235,7 @@ impl SqliteState {
             return self.write_back_wal(throttle);
         }
         self.prepare_checkpoint(throttle)?;
-        let (what, path) = ("checkpointing", self.path.clone());
-        self.checkpoint().context(StateStorageSnafu { what, path })
+        self.checkpoint().map_err(state_error("checkpointing", &self.file.path))
     }
 
     /// Writes back a large WAL incrementally, before the OS does so in one burst.
@@ -284,7 +243,7 @@ impl SqliteState {
         if self.wal_bytes() <= UNSYNCED_BYTES_MAX {
             return Ok(());
         }
-        let path = with_suffix(&self.path, "-wal");
+        let path = with_suffix(&self.file.path, "-wal");
         File::open(&path)
             .and_then(|wal| write_back(&wal, 0, throttle))
             .context(FileSnafu { what: "syncing", path })
@@ -297,19 +256,19 @@ impl SqliteState {
         if cfg!(madsim) || throttle.is_boosted() || self.wal_bytes() <= UNSYNCED_BYTES_MAX {
             return Ok(());
         }
-        let (what, path) = ("checkpointing", &self.path);
+        let (what, path) = ("checkpointing", &self.file.path);
         sync(path, throttle)?;
-        let file = match &mut self.file {
+        let file = match &mut self.handle {
             Some(file) => file,
             none => none.insert(File::open(path).context(FileSnafu { what, path })?),
         };
-        let copied = schema::copy_wal_unsynced(path).map_err(StateFileError::into_sqlite);
+        let copied = schema::copy_wal_unsynced(path);
         if let Err(error) = write_back(file, 0, throttle).and_then(|()| file.sync_data()) {
             // The state has failed. Keep its WAL for the next startup.
             let _ = self.db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
             return Err(error).context(FileSnafu { what: "syncing", path });
         }
-        copied.context(StateStorageSnafu { what, path })
+        copied.map_err(state_error(what, path))
     }
 
     /// Durably copies the entire WAL into the database and truncates the WAL, unless readers block
@@ -318,7 +277,7 @@ impl SqliteState {
         self.db.busy_timeout(CHECKPOINT_WAIT)?;
         self.db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()))?;
         #[cfg(madsim)]
-        crate::files::sim_files::database_synced(&self.path)
+        crate::files::sim_files::database_synced(&self.file.path)
             .expect("cannot copy the simulated files");
         // Readers may have prevented the checkpoint from truncating the WAL.
         self.checkpoint_at = self.wal_bytes() + CHECKPOINT_BYTES;
@@ -342,27 +301,14 @@ impl SqliteState {
     pub fn close(self) -> Result<(), StateFileError> {
         schema::close(self.db)?;
         #[cfg(madsim)]
-        crate::files::sim_files::database_synced(&self.path)
+        crate::files::sim_files::database_synced(&self.file.path)
             .expect("the simulation's files can be copied");
         Ok(())
     }
 
-    /// Closes and deletes the files, after [`Self::switch_to`].
-    pub fn remove(self) -> Result<(), StoreError> {
-        // If this option cannot be set, closing the database only takes longer.
-        let _ = self.db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
-        let path = self.path.clone();
-        drop(self);
-        remove_database(&path)
-    }
-
     /// Returns the length of the write-ahead log.
     pub fn wal_bytes(&self) -> u64 {
-        std::fs::metadata(with_suffix(&self.path, "-wal")).map_or(0, |wal| wal.len())
-    }
-
-    fn run(&self, sql: &str) -> Result<(), rusqlite::Error> {
-        self.db.prepare_cached(sql)?.execute([]).map(|_| ())
+        std::fs::metadata(with_suffix(&self.file.path, "-wal")).map_or(0, |wal| wal.len())
     }
 }
 
@@ -417,9 +363,10 @@ mod tests {
     #[test]
     fn storage_state_survives_an_incremental_checkpoint() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("state.db");
+        let file = StateFile::new(dir.path(), 1);
+        let path = file.path.clone();
         schema::create(&path, &schema::tests::OWNER).unwrap();
-        let (mut state, _) = SqliteState::open(&path, false).unwrap();
+        let mut state = SqliteState::open(&file, false).unwrap();
         let large = ["a", "b", "c", "d", "e"].map(|key| (key, Some(record(1 << 20))));
         state.write(&flush(&large), &IoThrottle::new()).unwrap();
         let reader = schema::open_read_only(&path).unwrap();
@@ -432,7 +379,7 @@ mod tests {
         state.checkpoint().unwrap();
         assert_eq!(state.wal_bytes(), 0);
         state.close().unwrap();
-        let (state, _) = SqliteState::open(&path, true).unwrap();
+        let state = SqliteState::open(&file, true).unwrap();
         assert_eq!(
             (get(&state, "e"), get(&state, "later")),
             (Some(record(1 << 20)), Some(record(10)))
@@ -442,17 +389,18 @@ mod tests {
     #[test]
     fn storage_state_on_a_full_disk_keeps_the_last_complete_flush() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("state.db");
+        let file = StateFile::new(dir.path(), 1);
+        let path = file.path.clone();
         schema::create(&path, &schema::tests::OWNER).unwrap();
-        let (mut state, _) = SqliteState::open(&path, false).unwrap();
+        let mut state = SqliteState::open(&file, false).unwrap();
         state.write(&flush(&[("first", Some(record(10)))]), &IoThrottle::new()).unwrap();
         state.db.pragma_update(None, "max_page_count", 20).unwrap();
         let large = flush(&[("a", Some(record(10))), ("first", Some(record(500_000)))]);
         let error = chain(&state.write(&large, &IoThrottle::new()).unwrap_err());
         assert!(error.contains("database or disk is full"), "{error}");
-        assert!(error.contains("state.db: flush failed"), "{error}");
+        assert!(error.contains("state-1.db: flush failed"), "{error}");
         state.close().unwrap();
-        let (mut state, _) = SqliteState::open(&path, true).unwrap();
+        let mut state = SqliteState::open(&file, true).unwrap();
         assert_eq!((get(&state, "first"), get(&state, "a")), (Some(record(10)), None));
         state.write(&large, &IoThrottle::new()).unwrap();
         assert_eq!(get(&state, "first"), Some(record(500_000)));

@@ -27,6 +27,14 @@ impl StateFile {
         self.path.parent().unwrap_or(Path::new(""))
     }
 
+    /// Returns the temporary name under which this file is created, and deletes any earlier
+    /// attempt.
+    pub fn temporary(&self) -> Result<Self, StoreError> {
+        let path = files::with_suffix(&self.path, ".new");
+        files::remove_database(&path)?;
+        Ok(Self { path, ..*self })
+    }
+
     /// Returns this file's successor.
     pub fn next(&self) -> Self {
         Self::new(self.dir(), self.number + 1)

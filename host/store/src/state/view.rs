@@ -10,9 +10,10 @@ use aspen_core::ids::{ComponentHash, LeaseId, Name, Revision, Version};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::view::{Alias, Components, HostError, Record, View};
 use bytes::Bytes;
-use rusqlite::{Connection, OptionalExtension, Row};
+use rusqlite::{Connection, Row};
 
-use super::checksum::{compare, corrupt, number, record_sum, sum};
+use super::error::StateFileError;
+use super::row::{blob, compare, corrupt, first_row, number, record_sum, sum};
 
 const GET: &str = "SELECT key, value, version, create_revision, mod_revision, lease, sum FROM \
     record WHERE key = ?1";
@@ -37,17 +38,12 @@ const SCANS: [[&str; 2]; 2] = [
 /// A view that reads from a SQLite connection.
 pub struct SqliteView<'a>(pub &'a Connection);
 
-/// A row, or SQLite's error.
-type RowResult<T> = Result<T, rusqlite::Error>;
+type RowResult<T> = Result<T, StateFileError>;
 
 impl View for SqliteView<'_> {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
-        let get = || -> RowResult<Option<Record>> {
-            let mut statement = self.0.prepare_cached(GET)?;
-            let mut rows = statement.query([key.as_bytes()])?;
-            rows.next()?.map(record).transpose()
-        };
-        get().map_err(|error| HostError::new("reading a key", error))
+        first_row(self.0, GET, [key.as_bytes()], record)
+            .map_err(|error| HostError::new("reading a key", error))
     }
 
     fn scan(
@@ -65,7 +61,7 @@ impl View for SqliteView<'_> {
             };
             while let Some(row) = rows.next()? {
                 let record = record(row)?;
-                if !visit(row.get_ref(0)?.as_blob()?, record) {
+                if !visit(blob(row, 0)?, record) {
                     break;
                 }
             }
@@ -81,12 +77,9 @@ impl View for SqliteView<'_> {
 
 impl Components for SqliteView<'_> {
     fn component(&self, hash: &ComponentHash) -> Result<Option<Bytes>, HostError> {
-        let get = || -> RowResult<Option<Vec<u8>>> {
-            let mut statement =
-                self.0.prepare_cached("SELECT bytes FROM component WHERE hash = ?1")?;
-            statement.query_row([hash.as_bytes()], |row| row.get(0)).optional()
-        };
-        let bytes = get().map_err(|error| HostError::new("reading a component", error))?;
+        let sql = "SELECT bytes FROM component WHERE hash = ?1";
+        let bytes = first_row(self.0, sql, [hash.as_bytes()], |row| Ok(blob(row, 0)?.to_vec()))
+            .map_err(|error| HostError::new("reading a component", error))?;
         match bytes.map(Bytes::from) {
             // A component's hash also serves as its checksum.
             Some(bytes) if ComponentHash::of(&bytes) != *hash => {
@@ -97,29 +90,21 @@ impl Components for SqliteView<'_> {
     }
 
     fn has_component(&self, hash: &ComponentHash) -> Result<bool, HostError> {
-        let get = || {
-            let mut statement = self.0.prepare_cached("SELECT 1 FROM component WHERE hash = ?1")?;
-            statement.exists([hash.as_bytes()])
-        };
-        get().map_err(|error: rusqlite::Error| HostError::new("looking up a component", error))
+        let sql = "SELECT 1 FROM component WHERE hash = ?1";
+        let found = self.0.prepare_cached(sql).and_then(|mut it| it.exists([hash.as_bytes()]));
+        found.map_err(|error| HostError::new("looking up a component", error))
     }
 
     fn alias(&self, name: &Name) -> Result<Option<Arc<Alias>>, HostError> {
-        let get = || -> RowResult<Option<Arc<Alias>>> {
-            let sql = "SELECT name, row, sum FROM alias WHERE name = ?1";
-            let mut statement = self.0.prepare_cached(sql)?;
-            let read = |row: &Row<'_>| alias(row).map(|(_, alias)| alias);
-            statement.query_row([name.as_str()], read).optional()
-        };
-        get().map_err(|error| HostError::new("reading an alias", error))
+        let sql = "SELECT name, row, sum FROM alias WHERE name = ?1";
+        first_row(self.0, sql, [name.as_str()], |row| Ok(alias(row)?.1))
+            .map_err(|error| HostError::new("reading an alias", error))
     }
 
     fn aliases(&self) -> Result<Vec<(Name, Arc<Alias>)>, HostError> {
         let list = || -> RowResult<Vec<(Name, Arc<Alias>)>> {
             let sql = "SELECT name, row, sum FROM alias ORDER BY name";
-            let mut statement = self.0.prepare_cached(sql)?;
-            let rows = statement.query_map([], alias)?;
-            rows.collect()
+            self.0.prepare_cached(sql)?.query_and_then([], alias)?.collect()
         };
         list().map_err(|error| HostError::new("listing aliases", error))
     }
@@ -127,21 +112,21 @@ impl Components for SqliteView<'_> {
 
 /// Verifies and decodes a row returned by [`GET`] or [`SCANS`], excluding its key.
 fn record(row: &Row<'_>) -> RowResult<Record> {
-    let value = row.get_ref(1)?.as_blob()?;
+    let value = blob(row, 1)?;
     let record = Record {
-        value: Value::new(value).map_err(|error| corrupt(1, error))?,
+        value: Value::new(value).map_err(corrupt)?,
         version: Version::new(number(row, 2)?),
         create_revision: Revision::new(number(row, 3)?),
         mod_revision: Revision::new(number(row, 4)?),
         lease: LeaseId::new(number(row, 5)?),
     };
-    compare(row, 6, &record_sum(row.get_ref(0)?.as_blob()?, &record))?;
+    compare(row, 6, &record_sum(blob(row, 0)?, &record))?;
     Ok(record)
 }
 
 fn alias(row: &Row<'_>) -> RowResult<(Name, Arc<Alias>)> {
     let (name, bytes): (String, Vec<u8>) = (row.get(0)?, row.get(1)?);
     compare(row, 2, &sum(&[name.as_bytes(), &bytes], &[]))?;
-    let alias = decode(&bytes).map_err(|error| corrupt(1, error))?;
-    Ok((Name::new(name).map_err(|error| corrupt(0, error))?, Arc::new(alias)))
+    let alias = decode(&bytes).map_err(corrupt)?;
+    Ok((Name::new(name).map_err(corrupt)?, Arc::new(alias)))
 }

@@ -93,8 +93,9 @@ fn open() -> Parts {
     let dir = tempfile::tempdir().unwrap();
     let path = StateFile::new(dir.path(), 1);
     state::create(&path.path, &schema_tests::OWNER).unwrap();
-    let (mut file, owner) = SqliteState::open(&path.path, false).unwrap();
-    let live = Arc::new(Mutex::new(LiveState::new(path, &file, None, &Default::default())));
+    let mut file = SqliteState::open(&path, false).unwrap();
+    let owner = file.owner;
+    let live = Arc::new(Mutex::new(LiveState::new(&file, None, &Default::default())));
     let state = BufferedState::new(&mut file, live.clone()).unwrap();
     let snapshots = Snapshots::open(dir.path()).unwrap();
     let shared =
@@ -141,7 +142,7 @@ fn storage_flushed_records_are_read_from_the_cache() {
     state.set_header(Header { revision, ..state.header() });
     state.commit().unwrap();
     file.write(&state.flush(), &IoThrottle::unlimited()).unwrap();
-    lock(&reader.shared.live).end_flush(file.applied());
+    lock(&reader.shared.live).end_flush(file.progress.applied);
     let passes = || {
         let passes = std::cell::Cell::new(0);
         let found = reader.read_cached(|view, _| {
@@ -152,8 +153,8 @@ fn storage_flushed_records_are_read_from_the_cache() {
         passes.get()
     };
     assert_eq!(passes(), 1);
-    // The cache now holds an uncommitted record, so the reader must read from the state file.
-    state.set(&key, Record { mod_revision: revision.next(), ..record.clone() });
+    // The cache now holds a newer record, so the reader must read from the state file.
+    state.cache.insert(&key, &Record { mod_revision: revision.next(), ..record.clone() });
     assert_eq!(passes(), 2);
 }
 
@@ -211,9 +212,9 @@ proptest! {
                     flush.iter().for_each(|flush| file.write(flush, &throttle).unwrap());
                 }
                 Step::EndFlush if flush.as_ref().is_some_and(|flush| {
-                    flush.progress.applied == file.applied()
+                    flush.progress.applied == file.progress.applied
                 }) => {
-                    lock(&reader.shared.live).end_flush(file.applied());
+                    lock(&reader.shared.live).end_flush(file.progress.applied);
                     flush = None;
                 }
                 Step::BeginFlush | Step::EndFlush => {}

@@ -17,7 +17,7 @@ use super::{
 use crate::error::chain;
 use crate::limits::CHANGE_SEGMENT_BYTES;
 use crate::state::segments;
-use crate::{Replay, Snapshot, SnapshotInbox, StateMachine, StateReader, StoreError, examine};
+use crate::{Replay, Snapshot, Snapshots, StateMachine, StateReader, StoreError, examine};
 
 /// Applies and flushes one put per index. The entry time is ten times the index.
 async fn write(machine: &mut StateMachine, indexes: RangeInclusive<u64>) {
@@ -290,8 +290,8 @@ fn storage_corrupt_shared_segment_loses_no_records_and_is_repaired_by_a_peer() {
             let mut rescued = Replay::resume(config(copy.path(), purged)).unwrap();
             rescued.flush().unwrap();
             assert_eq!(rescued.applied(), Some(log_id(1, 20)));
-            let inbox = SnapshotInbox::open(&crashed.path().join("s0")).unwrap();
-            inbox.adopt(meta.clone(), file.clone()).unwrap();
+            let inbox = Snapshots::open(&crashed.path().join("s0")).unwrap();
+            inbox.adopt(Snapshot { meta: meta.clone(), snapshot: file.clone() }).unwrap();
             assert_retains(&try_open_state(crashed.path(), purged).unwrap().1, 1..=20);
         }
     });

@@ -11,7 +11,7 @@ use super::{
     try_open_state, value,
 };
 use crate::recovery::recorded_divergence;
-use crate::{Divergence, SnapshotInbox, StateMachine, StateReader, StoreError};
+use crate::{Divergence, Snapshots, StateMachine, StateReader, StoreError};
 
 fn divergence(index: u64, agreed: Option<u64>) -> Divergence {
     let (own, theirs) = (Digest::new(1), Digest::new(2));
@@ -129,12 +129,17 @@ fn storage_fetched_snapshot_replaces_a_diverged_state() {
 
         let (mut source, source_reader, digests) = filled(other.path()).await;
         let snapshot = source.get_current_snapshot().await.unwrap().unwrap();
-        let inbox = SnapshotInbox::open(&dir.path().join("s0")).unwrap();
+        let inbox = Snapshots::open(&dir.path().join("s0")).unwrap();
         let file = snapshot.snapshot;
         let mut receiver = inbox.receive(file.bytes, file.checksum).unwrap();
         let whole = file.read_chunk(0, usize::MAX).unwrap();
         receiver.write(0, &whole).unwrap();
-        inbox.adopt(snapshot.meta, receiver.finish().await.unwrap()).unwrap();
+        inbox
+            .adopt(crate::Snapshot {
+                meta: snapshot.meta,
+                snapshot: receiver.finish().await.unwrap(),
+            })
+            .unwrap();
         drop(inbox);
 
         let (_machine, reader) = try_open_state(dir.path(), purged).unwrap();

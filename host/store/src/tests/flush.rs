@@ -135,9 +135,8 @@ fn storage_apply_waits_when_the_flusher_is_behind() {
     const BUFFER_BYTES: usize = 40 * crate::limits::RECORD_OVERHEAD_BYTES;
     let dir = tempfile::tempdir().unwrap();
     let snapshots = Snapshots::open(dir.path()).unwrap();
-    let opened = recover(dir.path(), &OWNER, None, &snapshots).unwrap();
-    let mut file = opened.state;
-    let live = Arc::new(Mutex::new(LiveState::new(opened.file, &file, None, &Default::default())));
+    let mut file = recover(dir.path(), &OWNER, None, &snapshots, true).unwrap();
+    let live = Arc::new(Mutex::new(LiveState::new(&file, None, &Default::default())));
     let state = BufferedState::new(&mut file, live.clone()).unwrap();
     let throttle = IoThrottle::new();
     let (flusher, mut flushes) = Flusher::without_worker(file, throttle.clone());
@@ -164,9 +163,7 @@ fn storage_apply_waits_when_the_flusher_is_behind() {
         let entries = puts(batch * 40 + 1..=batch * 40 + 40);
         let entries = entries.into_iter().map(|entry| (entry, None)).collect();
         let (done, answer) = oneshot::channel();
-        // No client is waiting on these entries, so their replies are discarded.
-        let replies = mpsc::unbounded_channel().0;
-        sender.try_send(ApplyRequest::Apply { entries, replies, done }).ok().unwrap();
+        sender.try_send(ApplyRequest::Apply { entries, done }).ok().unwrap();
         answer
     };
     // Each batch exceeds the memtable limit, so one is being flushed while another is held in
@@ -177,7 +174,7 @@ fn storage_apply_waits_when_the_flusher_is_behind() {
     second.try_recv().unwrap().unwrap();
     third.try_recv().unwrap_err();
     assert!(throttle.is_boosted(), "apply is waiting for the flush");
-    flushes.try_recv().unwrap().run();
+    flushes.try_recv().unwrap().now_or_never().unwrap();
     assert!(worker.as_mut().now_or_never().is_none());
     third.try_recv().unwrap().unwrap();
     let mut fourth = send(3);

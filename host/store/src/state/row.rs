@@ -1,4 +1,4 @@
-//! Row checksums and integer encoding.
+//! Row access, row checksums and integer encoding.
 //!
 //! SQLite detects malformed pages but not corrupt values. Every row therefore has a checksum
 //! (`sum`) that is verified on each read, and a replica stops rather than use corrupt data.
@@ -9,9 +9,11 @@
 use std::hash::Hasher;
 
 use aspen_core::view::Record;
-use rusqlite::Row;
+use rusqlite::{Connection, Params, Row};
 use seahash::SeaHasher;
-use snafu::Snafu;
+use snafu::ensure;
+
+use super::error::{CheckSnafu, StateFileError};
 
 /// Returns a row's checksum as stored in SQLite: seahash over the blob columns with their lengths,
 /// then the integer columns. All integers are 8 bytes, little-endian.
@@ -33,8 +35,9 @@ pub fn record_sum(key: &[u8], record: &Record) -> i64 {
 }
 
 /// Compares the checksum stored in column `at` with `sum`.
-pub fn compare(row: &Row<'_>, at: usize, sum: &i64) -> Result<(), rusqlite::Error> {
-    if row.get::<_, i64>(at)? == *sum { Ok(()) } else { Err(corrupt(at, SumError)) }
+pub fn compare(row: &Row<'_>, at: usize, sum: &i64) -> Result<(), StateFileError> {
+    ensure!(row.get::<_, i64>(at)? == *sum, CheckSnafu { report: "row checksum mismatch" });
+    Ok(())
 }
 
 /// Reads an unsigned 64-bit integer that was stored as a signed one.
@@ -42,16 +45,27 @@ pub fn number(row: &Row<'_>, at: usize) -> Result<u64, rusqlite::Error> {
     Ok(row.get::<_, i64>(at)?.cast_unsigned())
 }
 
-/// Creates the error for a column with invalid content.
-pub fn corrupt(
-    at: usize,
-    error: impl std::error::Error + Send + Sync + 'static,
-) -> rusqlite::Error {
-    let kind = rusqlite::types::Type::Blob;
-    rusqlite::Error::FromSqlConversionFailure(at, kind, Box::new(error))
+/// Reads a blob or text column without copying it.
+pub fn blob<'a>(row: &'a Row<'_>, at: usize) -> Result<&'a [u8], StateFileError> {
+    row.get_ref(at)?.as_bytes().map_err(corrupt)
 }
 
-/// The row does not match its checksum.
-#[derive(Debug, Snafu)]
-#[snafu(display("row checksum mismatch"))]
-struct SumError;
+/// Creates the error for a column with invalid content.
+pub fn corrupt(error: impl std::error::Error) -> StateFileError {
+    StateFileError::Check { report: format!("invalid row: {error}") }
+}
+
+/// Runs a statement that returns no rows.
+pub fn execute(db: &Connection, sql: &str, params: impl Params) -> Result<(), StateFileError> {
+    Ok(db.prepare_cached(sql)?.execute(params).map(drop)?)
+}
+
+/// Decodes the first row of a query, if there is one.
+pub fn first_row<T>(
+    db: &Connection,
+    sql: &str,
+    params: impl Params,
+    read: impl FnOnce(&Row<'_>) -> Result<T, StateFileError>,
+) -> Result<Option<T>, StateFileError> {
+    db.prepare_cached(sql)?.query(params)?.next()?.map(read).transpose()
+}
