@@ -59,10 +59,6 @@ impl Transport for Alone {
     ) -> BoxFuture<Result<Bytes, NetError>> {
         Box::pin(async { Err(NetError::Closed) })
     }
-
-    fn left(&self) -> Vec<PeerAddr> {
-        vec![]
-    }
 }
 
 impl Store {

@@ -50,8 +50,4 @@ impl Transport for IrohTransport {
     ) -> BoxFuture<Result<Bytes, NetError>> {
         match *self {}
     }
-
-    fn left(&self) -> Vec<PeerAddr> {
-        match *self {}
-    }
 }

@@ -18,17 +18,18 @@ mod endpoint;
 mod lock;
 
 mod outbox;
-
-mod link;
-mod links;
+mod reader;
 
 mod dial;
+mod link;
+mod links;
 
 mod accept;
 mod serve;
 mod silent_dials;
 
 use std::{
+    fmt,
     net::{SocketAddr, UdpSocket},
     pin::Pin,
     sync::{Arc, Mutex},
@@ -44,10 +45,9 @@ use tokio_real::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use accept::HandlerSlot;
+use accept::Server;
 pub use close::CloseCode;
 pub use endpoint::IrohConfig;
-use link::Link;
 use links::{LinkEntry, Links};
 use lock::lock;
 
@@ -57,24 +57,21 @@ use crate::peer::PeerAddr;
 use crate::transport::{BoxFuture, Handler, Purpose, Transport};
 
 /// Aspen's transport on UDP sockets.
-#[derive(Debug)]
 pub struct IrohTransport {
     local: PeerAddr,
     /// The sockets that must be free before the process may bind the same address again.
     sockets: Vec<SocketAddr>,
-    handler: Arc<HandlerSlot>,
+    server: Arc<Server>,
     core: Arc<Core>,
 }
 
 /// Client-side state, shared with in-flight requests.
-#[derive(Debug)]
 struct Core {
     links: Arc<Links>,
     running: Mutex<Option<LiveSocket>>,
 }
 
 /// The resources that `close` releases.
-#[derive(Debug)]
 struct LiveSocket {
     endpoint: Endpoint,
     tasks: JoinSet<()>,
@@ -97,12 +94,12 @@ impl IrohTransport {
         let bound = sockets.iter().find(is_asked).copied().unwrap_or(config.bind);
         sockets.retain(|addr| addr.port() == bound.port());
         let local = PeerAddr { id: config.secret.public(), addr: bound.into() };
-        let handler = Arc::<HandlerSlot>::default();
         let links = Arc::<Links>::default();
+        let server = Arc::new(Server::new(links.silent_dials.clone()));
         let mut tasks = JoinSet::new();
-        tasks.spawn(accept::run(endpoint.clone(), handler.clone(), links.silent_dials.clone()));
+        tasks.spawn(accept::run(endpoint.clone(), server.clone()));
         let running = Mutex::new(Some(LiveSocket { endpoint, tasks, runtime: Handle::current() }));
-        Ok(Arc::new(Self { local, sockets, handler, core: Arc::new(Core { links, running }) }))
+        Ok(Arc::new(Self { local, sockets, server, core: Arc::new(Core { links, running }) }))
     }
 
     /// Accepts peers and passes their requests to `handler`. Does nothing if the transport is
@@ -112,7 +109,8 @@ impl IrohTransport {
     pub fn serve(&self, handler: Arc<dyn Handler>) {
         let running = lock(&self.core.running);
         if running.is_some() {
-            self.handler.set(handler);
+            let before = lock(&self.server.handler).replace(handler);
+            assert!(before.is_none(), "a handler is already installed");
         }
     }
 
@@ -125,7 +123,7 @@ impl IrohTransport {
 
     async fn close_endpoint(&self) {
         let running = lock(&self.core.running).take();
-        self.handler.empty();
+        *lock(&self.server.handler) = None;
         let Some(LiveSocket { endpoint, mut tasks, .. }) = running else {
             return;
         };
@@ -160,7 +158,8 @@ impl Transport for IrohTransport {
             ensure!(bytes <= BODY_BYTES_MAX, TooLargeSnafu { bytes, limit: BODY_BYTES_MAX });
             let after = deadline.min(DEADLINE_MAX);
             let deadline = Instant::now() + after;
-            let link = timeout_at(deadline, core.link(peer, purpose)).await;
+            let link = core.links.get((peer, purpose), |entry| core.dial(entry));
+            let link = timeout_at(deadline, link).await;
             let link = link.map_err(|_| NetError::Deadline { peer, after, sent: false })??;
             link.call(body, deadline, after).await
         })
@@ -179,22 +178,19 @@ impl Transport for IrohTransport {
     }
 }
 
-impl Core {
-    /// Returns the link to `to`. If none exists, a single task dials on behalf of all waiting
-    /// callers.
-    async fn link(&self, to: PeerAddr, purpose: Purpose) -> Result<Arc<Link>, NetError> {
-        let outcome = self.links.find_or_begin(to, purpose, |entry| self.dial(to, purpose, entry));
-        outcome?.wait().await
+impl fmt::Debug for IrohTransport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("IrohTransport").field("local", &self.local).finish_non_exhaustive()
     }
+}
 
-    /// Starts the task that dials and then runs the link.
-    fn dial(&self, to: PeerAddr, purpose: Purpose, entry: LinkEntry) -> Result<(), NetError> {
-        let mut running = lock(&self.running);
-        let running = running.as_mut().ok_or(NetError::Closed)?;
-        while running.tasks.try_join_next().is_some() {}
-        let task = dial::run(running.endpoint.clone(), to, purpose, entry);
-        running.tasks.spawn_on(task, &running.runtime);
-        Ok(())
+impl Core {
+    /// Starts the task that dials and then runs a link, unless the transport is closed.
+    fn dial(&self, entry: LinkEntry) {
+        if let Some(LiveSocket { endpoint, tasks, runtime }) = &mut *lock(&self.running) {
+            while tasks.try_join_next().is_some() {}
+            tasks.spawn_on(entry.run(endpoint.clone()), runtime);
+        }
     }
 }
 

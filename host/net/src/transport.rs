@@ -39,7 +39,9 @@ pub trait Transport: Send + Sync + 'static {
     /// Returns the peers that have closed a connection gracefully since the last call. They are
     /// shutting down, so requests to them would time out. The list is empty for a connectionless
     /// transport.
-    fn left(&self) -> Vec<PeerAddr>;
+    fn left(&self) -> Vec<PeerAddr> {
+        vec![]
+    }
 
     /// Returns a counter that increases with every packet received from a peer, including
     /// acknowledgements. A live peer sends at least one packet every

@@ -188,10 +188,6 @@ impl Transport for SimTransport {
             }
         })
     }
-
-    fn left(&self) -> Vec<PeerAddr> {
-        vec![]
-    }
 }
 
 /// Returns true if `request` holds writes and `reply` rejects any of them for a temporary reason.

@@ -43,10 +43,6 @@ impl Transport for Scripted {
         self.socket.local()
     }
 
-    fn left(&self) -> Vec<PeerAddr> {
-        vec![]
-    }
-
     fn request(
         &self,
         to: &PeerAddr,

@@ -172,10 +172,6 @@ mod tests {
             })
         }
 
-        fn left(&self) -> Vec<PeerAddr> {
-            vec![]
-        }
-
         fn packets_from(&self, _: &PeerAddr, _: Purpose) -> u64 {
             let alive = if self.is_first_dead { Duration::ZERO } else { self.started.elapsed() };
             (alive.as_millis() / (KEEP_ALIVE_INTERVAL + self.round_trip).as_millis()) as u64

@@ -6,6 +6,8 @@ use iroh::endpoint::{Connection, ConnectionError, VarInt};
 use snafu::Snafu;
 
 use crate::error::Cause;
+use crate::frame::FrameError;
+use crate::limits::REASON_BYTES_MAX;
 
 /// The code in the last packet of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,13 +21,13 @@ pub enum CloseCode {
     Malformed = 3,
     /// Too many connections exist, or the peer's hello took too long. The peer should retry later.
     Busy = 4,
-    /// The peer stopped reading its replies for too long.
+    /// The peer stopped reading for too long.
     Stalled = 5,
     /// The peer must reconnect and pass the admission check again.
     Dismissed = 6,
 }
 
-/// A connection failure that has no corresponding QUIC error.
+/// The reason that this process stops using a connection.
 #[derive(Debug, Snafu)]
 pub(super) enum ConnectionEnd {
     /// The peer accepted no data for `WRITE_STALL_MAX`.
@@ -34,22 +36,33 @@ pub(super) enum ConnectionEnd {
     /// No packet arrived, although QUIC's idle timer has not expired.
     #[snafu(display("peer stopped responding"))]
     Silent,
-    /// The peer finished its stream and left the connection open.
+    /// A read or write failed, because the stream or the whole connection is closed.
     #[snafu(display("peer closed the stream"))]
-    Stream,
+    Lost,
     /// Connecting and being admitted took longer than `DIAL_TIMEOUT`.
     #[snafu(display("connection attempt timed out"))]
     Timeout,
-    /// The first frame was not a welcome frame.
-    #[snafu(display("peer did not complete the handshake"))]
-    Unwelcome,
+    #[snafu(display("{source}"), context(false))]
+    Malformed { source: FrameError },
+    /// The server does not admit the peer, or no longer does.
+    #[snafu(display("{reason}"))]
+    Rejected { code: CloseCode, reason: String },
 }
 
-/// Returns the cause of a failed read or write on a connection.
-pub(super) fn cause_of(connection: &Connection) -> Cause {
-    match connection.close_reason() {
-        Some(error) => Arc::new(error),
-        None => Arc::new(ConnectionEnd::Stream),
+impl ConnectionEnd {
+    /// Closes the connection and sends this reason to the peer. Returns the underlying error.
+    pub fn close(self, connection: &Connection) -> Cause {
+        let reason = self.to_string();
+        let (code, cause): (_, Cause) = match self {
+            Self::Malformed { source } => (CloseCode::Malformed, Arc::new(source)),
+            Self::Rejected { code, .. } => (code, Arc::new(self)),
+            Self::Stalled => (CloseCode::Stalled, Arc::new(self)),
+            Self::Lost if let Some(error) = connection.close_reason() => return Arc::new(error),
+            Self::Lost | Self::Silent | Self::Timeout => (CloseCode::Closing, Arc::new(self)),
+        };
+        let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
+        connection.close(code.to_varint(), reason.as_bytes());
+        cause
     }
 }
 
@@ -64,6 +77,11 @@ pub(super) fn is_graceful_close(cause: &Cause) -> bool {
 }
 
 impl CloseCode {
+    /// Returns a rejection with this code.
+    pub(super) fn because(self, reason: impl Into<String>) -> ConnectionEnd {
+        ConnectionEnd::Rejected { code: self, reason: reason.into() }
+    }
+
     /// Returns the code as a QUIC variable-length integer.
     pub fn to_varint(self) -> VarInt {
         VarInt::from_u32(u32::from(self as u8))
@@ -72,14 +90,8 @@ impl CloseCode {
     /// Returns the peer's close code and reason, or `None` if the connection was closed locally or
     /// the code is unknown.
     pub fn of(error: &ConnectionError) -> Option<(Self, String)> {
-        const CODES: [CloseCode; 6] = [
-            CloseCode::Closing,
-            CloseCode::Refused,
-            CloseCode::Malformed,
-            CloseCode::Busy,
-            CloseCode::Stalled,
-            CloseCode::Dismissed,
-        ];
+        use CloseCode::*;
+        const CODES: [CloseCode; 6] = [Closing, Refused, Malformed, Busy, Stalled, Dismissed];
         let ConnectionError::ApplicationClosed(close) = error else {
             return None;
         };

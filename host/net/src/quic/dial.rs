@@ -8,60 +8,25 @@ use std::{io, net::SocketAddr, sync::Arc};
 use bytes::Bytes;
 use iroh::{
     Endpoint, EndpointAddr, EndpointId,
-    endpoint::{Connection, ConnectionError, RecvStream, SendStream, VarInt},
+    endpoint::{Connection, ConnectionError, SendStream, VarInt},
 };
-use tokio_real::{
-    io::AsyncReadExt,
-    net::lookup_host,
-    time::{Instant, timeout},
-};
+use tokio_real::net::lookup_host;
 
-use super::{
-    close::{CloseCode, ConnectionEnd, cause_of},
-    link::{Link, WelcomedStream},
-    links::LinkEntry,
-};
+use super::close::{CloseCode, ConnectionEnd};
+use super::reader::FrameReader;
 use crate::address::Address;
 use crate::error::{Cause, NetError};
-use crate::frame::{Frame, FrameDecoder, FrameKind, encode_frames};
-use crate::limits::{
-    DIAL_TIMEOUT, FRAME_HEADER_BYTES, HELLO_BYTES_MAX, IDLE_TIMEOUT, RECEIVE_WINDOW_BYTES,
-    REPLY_BYTES_MAX,
-};
+use crate::frame::{Frame, FrameKind, encode_frames};
+use crate::limits::{FRAME_HEADER_BYTES, RECEIVE_WINDOW_BYTES, REPLY_BYTES_MAX};
 use crate::peer::PeerAddr;
 use crate::transport::Purpose;
 
-/// Runs one link: dials, notifies waiting callers, and transfers data until the link closes.
-pub(super) async fn run(endpoint: Endpoint, to: PeerAddr, purpose: Purpose, entry: LinkEntry) {
-    let begun = Instant::now();
-    let opened = match timeout(DIAL_TIMEOUT, open(&endpoint, to, purpose)).await {
-        Ok(opened) => opened,
-        Err(_) => Err(unreachable(to, Arc::new(ConnectionEnd::Timeout))),
-    };
-    if opened.is_err() && begun.elapsed() >= IDLE_TIMEOUT {
-        entry.record_unanswered_dial(begun);
-    }
-    // A link must not keep the socket alive, because `close` waits for this task and then releases
-    // the socket.
-    drop(endpoint);
-    match opened {
-        Ok(opened) => {
-            let link = Arc::new(Link::new(to, opened.connection.clone()));
-            entry.report(Ok(link.clone()));
-            link.clone().run(opened).await;
-            if link.was_closed_by_peer() {
-                entry.record_departure();
-            }
-        }
-        Err(error) => entry.report(Err(error)),
-    }
-}
-
-async fn open(
+/// Returns a connection and its stream, once the peer has admitted this process.
+pub(super) async fn open(
     endpoint: &Endpoint,
     to: PeerAddr,
     purpose: Purpose,
-) -> Result<WelcomedStream, NetError> {
+) -> Result<(Connection, SendStream, FrameReader), NetError> {
     let id = EndpointId::from_bytes(to.id.as_bytes());
     let id = id.map_err(|error| unreachable(to, Arc::new(error)))?;
     let sockets = resolve(to.addr).await.map_err(|error| unreachable(to, Arc::new(error)))?;
@@ -69,14 +34,8 @@ async fn open(
     let connection = endpoint.connect(addr, purpose.alpn()).await;
     let connection = connection.map_err(|error| unreachable(to, Arc::new(error)))?;
     match greet(&connection, purpose).await {
-        Ok((send, recv, decoder)) => {
-            connection.set_receive_window(VarInt::from_u32(RECEIVE_WINDOW_BYTES));
-            Ok(WelcomedStream { connection, send, recv, decoder })
-        }
-        Err(cause) => {
-            connection.close(CloseCode::Closing.to_varint(), b"");
-            Err(refused_or_unreachable(to, cause))
-        }
+        Ok((send, frames)) => Ok((connection, send, frames)),
+        Err(end) => Err(refused_or_unreachable(to, end.close(&connection))),
     }
 }
 
@@ -92,26 +51,16 @@ async fn resolve(addr: Address) -> io::Result<Vec<SocketAddr>> {
 async fn greet(
     connection: &Connection,
     purpose: Purpose,
-) -> Result<(SendStream, RecvStream, FrameDecoder), Cause> {
-    let lost = || cause_of(connection);
-    let (mut send, mut recv) = connection.open_bi().await.map_err(|_| lost())?;
+) -> Result<(SendStream, FrameReader), ConnectionEnd> {
+    let (mut send, recv) = connection.open_bi().await.map_err(|_| ConnectionEnd::Lost)?;
     let body = Bytes::copy_from_slice(&[purpose.to_byte()]);
     let hello = Frame { id: 0, kind: FrameKind::Hello, body };
-    send.write_all_chunks(&mut encode_frames([hello])).await.map_err(|_| lost())?;
-    let mut decoder = FrameDecoder::new(HELLO_BYTES_MAX);
-    loop {
-        if let Some(frame) = decoder.next().map_err(|error| Arc::new(error) as Cause)? {
-            if frame.kind != FrameKind::Welcome {
-                return Err(Arc::new(ConnectionEnd::Unwelcome));
-            }
-            decoder.set_limit(FRAME_HEADER_BYTES + REPLY_BYTES_MAX);
-            return Ok((send, recv, decoder));
-        }
-        let read = recv.read_buf(decoder.space()).await.map_err(|_| lost())?;
-        if read == 0 {
-            return Err(lost());
-        }
-    }
+    send.write_all_chunks(&mut encode_frames([hello])).await.map_err(|_| ConnectionEnd::Lost)?;
+    let mut frames = FrameReader::new(recv);
+    frames.next(&[FrameKind::Welcome]).await?;
+    frames.decoder.set_limit(FRAME_HEADER_BYTES + REPLY_BYTES_MAX);
+    connection.set_receive_window(VarInt::from_u32(RECEIVE_WINDOW_BYTES));
+    Ok((send, frames))
 }
 
 fn refused_or_unreachable(peer: PeerAddr, cause: Cause) -> NetError {
@@ -122,6 +71,6 @@ fn refused_or_unreachable(peer: PeerAddr, cause: Cause) -> NetError {
     }
 }
 
-fn unreachable(peer: PeerAddr, source: Cause) -> NetError {
+pub(super) fn unreachable(peer: PeerAddr, source: Cause) -> NetError {
     NetError::Unreachable { peer, source }
 }

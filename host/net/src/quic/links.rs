@@ -10,14 +10,19 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use tokio_real::{sync::watch, time::Instant};
+use iroh::Endpoint;
+use tokio_real::sync::watch;
+use tokio_real::time::{Instant, timeout};
 
-use super::{link::Link, lock::lock, silent_dials::SilentDials};
+use super::{close::ConnectionEnd, dial, link::Link, lock::lock, silent_dials::SilentDials};
 use crate::error::NetError;
+use crate::limits::{DIAL_TIMEOUT, IDLE_TIMEOUT};
 use crate::peer::PeerAddr;
 use crate::transport::Purpose;
 
-type Outcome = Option<Result<Arc<Link>, NetError>>;
+type Dialed = Result<Arc<Link>, NetError>;
+/// `None` while the link is connecting.
+type Outcome = Option<Dialed>;
 type Key = (PeerAddr, Purpose);
 
 /// All links, whether connecting or established.
@@ -29,10 +34,6 @@ pub(super) struct Links {
     pub silent_dials: SilentDials,
 }
 
-/// A request's handle to a connecting or established link.
-#[derive(Debug)]
-pub(super) struct LinkWaiter(watch::Receiver<Outcome>);
-
 /// The link task's handle to a connecting or established link. The entry is freed when the task
 /// exits.
 #[derive(Debug)]
@@ -43,25 +44,22 @@ pub(super) struct LinkEntry {
 }
 
 impl Links {
-    /// Finds a usable entry, or creates one and calls `begin` to start its task.
-    pub fn find_or_begin(
-        self: &Arc<Self>,
-        to: PeerAddr,
-        purpose: Purpose,
-        begin: impl FnOnce(LinkEntry) -> Result<(), NetError>,
-    ) -> Result<LinkWaiter, NetError> {
-        let key = (to, purpose);
-        let mut links = lock(&self.entries);
-        if let Some(entry) = links.get(&key)
-            && is_usable(&entry.borrow())
-        {
-            return Ok(LinkWaiter(entry.clone()));
-        }
-        let (outcome, entry) = watch::channel(None);
-        links.insert(key, entry.clone());
-        drop(links);
-        begin(LinkEntry { links: self.clone(), key, outcome })?;
-        Ok(LinkWaiter(entry))
+    /// Waits for a link. If none exists, passes a new entry to `dial`, which must run it in a task.
+    /// Returns `Closed` if the entry is dropped before it connects.
+    pub async fn get(self: &Arc<Self>, key: Key, dial: impl FnOnce(LinkEntry)) -> Dialed {
+        let mut entry = {
+            let mut entries = lock(&self.entries);
+            let usable = entries.get(&key).filter(|entry| is_usable(&entry.borrow())).cloned();
+            usable.unwrap_or_else(|| {
+                let (outcome, entry) = watch::channel(None);
+                entries.insert(key, entry.clone());
+                drop(entries);
+                dial(LinkEntry { links: self.clone(), key, outcome });
+                entry
+            })
+        };
+        let outcome = entry.wait_for(Option::is_some).await;
+        outcome.ok().and_then(|outcome| outcome.clone()).unwrap_or(Err(NetError::Closed))
     }
 
     /// Returns the live link to a peer, if there is one.
@@ -85,28 +83,30 @@ fn is_usable(outcome: &Outcome) -> bool {
     }
 }
 
-impl LinkWaiter {
-    /// Waits for the connection attempt to finish. Returns `Closed` if its task was stopped first.
-    pub async fn wait(mut self) -> Result<Arc<Link>, NetError> {
-        let outcome = self.0.wait_for(Option::is_some).await;
-        outcome.ok().and_then(|outcome| outcome.clone()).unwrap_or(Err(NetError::Closed))
-    }
-}
-
 impl LinkEntry {
-    /// Reports the outcome to all waiting requests.
-    pub fn report(&self, outcome: Result<Arc<Link>, NetError>) {
-        self.outcome.send_replace(Some(outcome));
-    }
-
-    /// Records that the dial started at `begun` received no response.
-    pub fn record_unanswered_dial(&self, begun: Instant) {
-        self.links.silent_dials.record(self.key.0.id, begun);
-    }
-
-    /// Records that the peer closed the link gracefully.
-    pub fn record_departure(&self) {
-        lock(&self.links.left).insert(self.key.0);
+    /// Dials, notifies the waiting requests, and transfers data until the link closes.
+    pub async fn run(self, endpoint: Endpoint) {
+        let ((to, purpose), begun) = (self.key, Instant::now());
+        let opened = timeout(DIAL_TIMEOUT, dial::open(&endpoint, to, purpose)).await;
+        // A link must not keep the socket alive, because `close` waits for this task and then
+        // releases the socket.
+        drop(endpoint);
+        match opened.unwrap_or(Err(dial::unreachable(to, Arc::new(ConnectionEnd::Timeout)))) {
+            Ok((connection, send, frames)) => {
+                let link = Arc::new(Link::new(to, connection));
+                self.outcome.send_replace(Some(Ok(link.clone())));
+                link.run(send, frames).await;
+                if link.was_closed_by_peer() {
+                    lock(&self.links.left).insert(to);
+                }
+            }
+            Err(error) => {
+                if begun.elapsed() >= IDLE_TIMEOUT {
+                    self.links.silent_dials.record(to.id, begun);
+                }
+                self.outcome.send_replace(Some(Err(error)));
+            }
+        }
     }
 }
 

@@ -21,16 +21,12 @@ use tokio_real::{
     time::timeout,
 };
 
-use super::lock::lock;
+use super::{close::ConnectionEnd, lock::lock};
 use crate::frame::{Frame, encode_frames};
 use crate::limits::{STREAM_BYTES_MAX, WRITE_STALL_MAX};
 
 /// A frame and its share of the byte budget.
-#[derive(Debug)]
-pub(super) struct QueuedFrame {
-    pub frame: Frame,
-    pub space: OwnedSemaphorePermit,
-}
+type QueuedFrame = (Frame, OwnedSemaphorePermit);
 
 /// The queue of frames waiting to be written to a stream.
 #[derive(Debug)]
@@ -40,15 +36,6 @@ pub(super) struct Outbox {
     /// The `is_alone` argument of the most recent call to [`Self::push`].
     is_alone: AtomicBool,
     space: Arc<Semaphore>,
-}
-
-/// Why a writer stopped.
-#[derive(Debug)]
-pub(super) enum WriteEnd {
-    /// The connection was lost; its close reason gives the cause.
-    Lost,
-    /// The peer has stopped reading.
-    Stalled,
 }
 
 impl Outbox {
@@ -62,20 +49,16 @@ impl Outbox {
         }
     }
 
-    /// Waits for buffer space for a body of `bytes`. Returns `None` once the outbox is closed.
-    pub async fn space(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        self.space.clone().acquire_many_owned(share(bytes)).await.ok()
-    }
-
-    /// Queues a frame. `is_alone` indicates that the stream has no other request in flight, so the
-    /// writer need not wait for more frames.
-    pub fn push(&self, frame: Frame, space: OwnedSemaphorePermit, is_alone: bool) {
+    /// Waits for buffer space and queues a frame, unless the outbox is closed. `is_alone` indicates
+    /// that the stream has no other request in flight, so the writer need not wait for more frames.
+    pub async fn push(&self, frame: Frame, is_alone: bool) {
+        let space = self.space.clone().acquire_many_owned(share(frame.body.len()));
+        let Ok(space) = space.await else { return };
         self.is_alone.store(is_alone, Ordering::Relaxed);
         let mut queue = lock(&self.queue);
-        queue.push(QueuedFrame { frame, space });
-        let is_first = queue.len() == 1;
-        drop(queue);
-        if is_first {
+        queue.push((frame, space));
+        if queue.len() == 1 {
+            drop(queue);
             self.filled.notify_one();
         }
     }
@@ -102,30 +85,25 @@ impl Outbox {
         }
     }
 
-    /// Writes until the stream closes. `keep` sees each frame just before it is sent and may drop
-    /// it.
+    /// Writes until the stream closes. `keep` receives each frame's id just before the frame is
+    /// sent, and returns false to drop it.
     pub async fn write_to(
         &self,
-        stream: &mut SendStream,
-        mut keep: impl FnMut(&mut Vec<QueuedFrame>),
-    ) -> WriteEnd {
+        mut stream: SendStream,
+        keep: impl Fn(u64) -> bool,
+    ) -> ConnectionEnd {
         loop {
-            let mut batch = self.take().await;
-            keep(&mut batch);
+            let batch = self.take().await.into_iter().filter(|(frame, _)| keep(frame.id));
             // These permits are released at the end of the iteration, once the whole batch is
             // written.
-            let mut permits = Vec::with_capacity(batch.len());
-            let mut chunks =
-                encode_frames(batch.into_iter().map(|QueuedFrame { frame, space }| {
-                    permits.push(space);
-                    frame
-                }));
+            let (frames, _permits): (Vec<_>, Vec<_>) = batch.unzip();
+            let mut chunks = encode_frames(frames);
             let mut rest = &mut chunks[..];
             while !rest.is_empty() {
                 match timeout(WRITE_STALL_MAX, stream.write_many_chunks(&mut rest)).await {
                     Ok(Ok(_)) => {}
-                    Ok(Err(_)) => return WriteEnd::Lost,
-                    Err(_) => return WriteEnd::Stalled,
+                    Ok(Err(_)) => return ConnectionEnd::Lost,
+                    Err(_) => return ConnectionEnd::Stalled,
                 }
             }
         }

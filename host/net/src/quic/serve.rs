@@ -8,9 +8,8 @@ use std::{panic::AssertUnwindSafe, sync::Arc};
 
 use bytes::Bytes;
 use futures::FutureExt;
-use iroh::endpoint::{Connection, RecvStream, SendStream};
+use iroh::endpoint::{Connection, SendStream};
 use tokio_real::{
-    io::AsyncReadExt,
     select,
     sync::{OwnedSemaphorePermit, Semaphore},
     task::JoinSet,
@@ -18,28 +17,15 @@ use tokio_real::{
 use tracing::debug;
 
 use super::{
-    close::CloseCode,
-    outbox::{Outbox, WriteEnd, share},
+    close::{CloseCode, ConnectionEnd},
+    outbox::{Outbox, share},
+    reader::FrameReader,
     silent_dials::SilentDials,
 };
 use crate::error::NoReplyCause;
-use crate::frame::{Frame, FrameDecoder, FrameError, FrameKind};
-use crate::limits::{
-    REPLY_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX, STREAM_BYTES_MAX, TENANT_BYTES_MAX,
-    TENANT_REQUESTS_MAX,
-};
+use crate::frame::{Frame, FrameKind};
+use crate::limits::{REPLY_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX, STREAM_BYTES_MAX};
 use crate::transport::{Handler, Origin, Purpose};
-
-/// A stream from an admitted peer.
-#[derive(Debug)]
-pub(super) struct Stream {
-    pub purpose: Purpose,
-    pub send: SendStream,
-    pub recv: RecvStream,
-    pub decoder: FrameDecoder,
-    /// The in-flight request limits shared by all of the tenant's streams.
-    pub tenant: Option<Arc<InFlight>>,
-}
 
 /// Limits on the number and total size of in-flight requests.
 #[derive(Debug)]
@@ -58,15 +44,8 @@ struct StreamState {
     handler: Arc<dyn Handler>,
     outbox: Outbox,
     in_flight: InFlight,
+    /// The limits shared by all of the tenant's streams.
     tenant: Option<Arc<InFlight>>,
-}
-
-/// The reason that the server stopped serving a stream.
-enum ServeEnd {
-    Lost,
-    Stalled,
-    Dismissed,
-    Malformed(FrameError),
 }
 
 /// A guard that closes a connection regardless of how the connection's task exits.
@@ -75,86 +54,55 @@ struct CloseOnDrop(Connection);
 /// Serves until the connection ends or the task is aborted.
 pub(super) async fn run(
     connection: Connection,
-    stream: Stream,
+    (send, mut frames): (SendStream, FrameReader),
     from: Origin,
+    purpose: Purpose,
     handler: Arc<dyn Handler>,
-    silent_dials: SilentDials,
+    tenant: Option<Arc<InFlight>>,
+    silent_dials: &SilentDials,
 ) {
     let connection = CloseOnDrop(connection);
-    let Stream { purpose, mut send, mut recv, decoder, tenant } = stream;
-    let stream_state = Arc::new(StreamState {
-        from,
-        purpose,
-        handler,
-        outbox: Outbox::new(),
-        in_flight: InFlight::new(REQUESTS_IN_FLIGHT_MAX, STREAM_BYTES_MAX),
-        tenant,
-    });
-    let mut writer = JoinSet::new();
-    let writing = stream_state.clone();
-    writer.spawn(async move { writing.outbox.write_to(&mut send, |_| {}).await });
-    let mut answers = JoinSet::new();
-    let mut dismissed = stream_state.handler.dismissed(from.id, purpose);
+    let in_flight = InFlight::new(REQUESTS_IN_FLIGHT_MAX, STREAM_BYTES_MAX);
+    let outbox = Outbox::new();
+    let state = Arc::new(StreamState { from, purpose, handler, outbox, in_flight, tenant });
+    let (mut writer, mut answers, writing) = (JoinSet::new(), JoinSet::new(), state.clone());
+    writer.spawn(async move { writing.outbox.write_to(send, |_| true).await });
+    let mut dismissed = state.handler.dismissed(from.id, purpose);
+    let reconnect = CloseCode::Dismissed.because("reconnect required");
     // A reader waiting for a slot does not notice a closed connection, so also wait for the
     // connection to close.
     let end = select! {
         biased;
-        end = read(&stream_state, &mut recv, decoder, &mut answers) => end,
-        end = writer.join_next() => match end {
-            Some(Ok(WriteEnd::Stalled)) => ServeEnd::Stalled,
-            _ => ServeEnd::Lost,
-        },
-        _ = connection.0.closed() => ServeEnd::Lost,
-        () = &mut dismissed => ServeEnd::Dismissed,
-        () = silent_dials.wait_for(from.id), if purpose != Purpose::Client => ServeEnd::Dismissed,
+        Err(end) = read(&state, &mut frames, &mut answers) => end,
+        Some(end) = writer.join_next() => end.unwrap_or(ConnectionEnd::Lost),
+        _ = connection.0.closed() => ConnectionEnd::Lost,
+        () = &mut dismissed => reconnect,
+        () = silent_dials.wait_for(from.id), if purpose != Purpose::Client => reconnect,
     };
-    let (code, reason) = match end {
-        ServeEnd::Malformed(error) => (CloseCode::Malformed, error.to_string()),
-        ServeEnd::Stalled => (CloseCode::Stalled, "peer is not reading replies".to_owned()),
-        ServeEnd::Dismissed => (CloseCode::Dismissed, "reconnect required".to_owned()),
-        ServeEnd::Lost => (CloseCode::Closing, String::new()),
-    };
-    debug!(from = %from.id, ?purpose, ?code, reason, "connection closed");
-    connection.0.close(code.to_varint(), reason.as_bytes());
+    let reason = end.close(&connection.0);
+    debug!(from = %from.id, ?purpose, %reason, "connection closed");
     writer.shutdown().await;
     answers.shutdown().await;
 }
 
+/// Starts a task for each request until the stream fails.
 async fn read(
-    stream_state: &Arc<StreamState>,
-    recv: &mut RecvStream,
-    mut decoder: FrameDecoder,
+    state: &Arc<StreamState>,
+    frames: &mut FrameReader,
     answers: &mut JoinSet<()>,
-) -> ServeEnd {
+) -> Result<(), ConnectionEnd> {
     loop {
-        loop {
-            let frame = match decoder.next() {
-                Ok(Some(frame)) => frame,
-                Ok(None) => break,
-                Err(error) => return ServeEnd::Malformed(error),
-            };
-            let kind = frame.kind;
-            if kind != FrameKind::Request {
-                return ServeEnd::Malformed(FrameError::OutOfPlace { kind });
-            }
-            let Some(place) = stream_state.place(frame.body.len()).await else {
-                return ServeEnd::Lost;
-            };
-            answers.spawn(answer(stream_state.clone(), frame, place));
-        }
+        let frame = frames.next(&[FrameKind::Request]).await?;
+        let place = state.place(frame.body.len()).await.ok_or(ConnectionEnd::Lost)?;
+        answers.spawn(answer(state.clone(), frame, place));
         while answers.try_join_next().is_some() {}
-        match recv.read_buf(decoder.space()).await {
-            Ok(0) | Err(_) => return ServeEnd::Lost,
-            Ok(_) => {}
-        }
     }
 }
 
 /// Handles one request, queues its reply, and then releases the slot.
-async fn answer(stream_state: Arc<StreamState>, frame: Frame, place: (Permits, Option<Permits>)) {
+async fn answer(state: Arc<StreamState>, frame: Frame, place: (Permits, Option<Permits>)) {
     let Frame { id, body, .. } = frame;
-    let handling =
-        async { stream_state.handler.handle(stream_state.from, stream_state.purpose, body).await };
+    let handling = async { state.handler.handle(state.from, state.purpose, body).await };
     // This is unwind safe: the only data that the handler shares with this task is the stream
     // state, which it does not modify.
     let reply = AssertUnwindSafe(handling).catch_unwind().await;
@@ -163,11 +111,8 @@ async fn answer(stream_state: Arc<StreamState>, frame: Frame, place: (Permits, O
         Ok(_) => failure(NoReplyCause::ReplyTooLarge),
         Err(_) => failure(NoReplyCause::HandlerFailed),
     };
-    if let Some(space) = stream_state.outbox.space(body.len()).await {
-        let is_alone =
-            stream_state.in_flight.requests.available_permits() == REQUESTS_IN_FLIGHT_MAX - 1;
-        stream_state.outbox.push(Frame { id, kind, body }, space, is_alone);
-    }
+    let is_alone = state.in_flight.requests.available_permits() == REQUESTS_IN_FLIGHT_MAX - 1;
+    state.outbox.push(Frame { id, kind, body }, is_alone).await;
     drop(place);
 }
 
@@ -187,11 +132,7 @@ impl StreamState {
 }
 
 impl InFlight {
-    pub fn of_tenant() -> Self {
-        Self::new(TENANT_REQUESTS_MAX, TENANT_BYTES_MAX)
-    }
-
-    fn new(requests: usize, bytes: usize) -> Self {
+    pub fn new(requests: usize, bytes: usize) -> Self {
         Self {
             requests: Arc::new(Semaphore::new(requests)),
             bytes: Arc::new(Semaphore::new(bytes)),

@@ -105,10 +105,6 @@ impl Transport for NoNetwork {
     ) -> BoxFuture<Result<Bytes, NetError>> {
         Box::pin(async { Err(NetError::Closed) })
     }
-
-    fn left(&self) -> Vec<PeerAddr> {
-        vec![]
-    }
 }
 
 impl KeyValueStore for ShardedRaftNode {
