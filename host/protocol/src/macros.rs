@@ -4,7 +4,7 @@
 macro_rules! requests {
     ($(
         $(#[$doc:meta])*
-        $name:ident
+        $access:ident $name:ident
         $({ $($(#[$field_doc:meta])* $field:ident: $field_type:ty),* $(,)? })?
         $(($inner:ident: $inner_type:ty))?
         $([$shard:expr])?
@@ -47,6 +47,13 @@ macro_rules! requests {
         }
 
         impl Request {
+            /// Returns true if the request modifies data or configuration.
+            pub fn is_mutation(&self) -> bool {
+                match self {
+                    $(Request::$name { .. } => is_write!($access),)*
+                }
+            }
+
             /// Returns the shard that the request targets, if any.
             #[allow(unused_variables, reason = "each arm binds all fields")]
             pub fn shard(&self) -> Option<ShardId> {
@@ -76,6 +83,16 @@ macro_rules! requests {
                 $(reply_type!(@like $other);)?
             }
         )*
+    };
+}
+
+/// Interprets the first word of a row.
+macro_rules! is_write {
+    (read) => {
+        false
+    };
+    (write) => {
+        true
     };
 }
 
@@ -149,4 +166,4 @@ macro_rules! target_shard {
     ($name:ident $value:ident $($fields:tt)*) => { target_shard!($($fields)*) };
 }
 
-pub(crate) use {reply_type, request_type, requests, target_shard};
+pub(crate) use {is_write, reply_type, request_type, requests, target_shard};

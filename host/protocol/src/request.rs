@@ -2,7 +2,8 @@
 //!
 //! Each row generates a request type that implements [`TypedRequest`], and its variants of
 //! [`Request`], [`Response`] and [`Incoming`]. The row order defines the wire format, so append new
-//! rows at the end.
+//! rows at the end. A row starts with `write` if the request modifies data or configuration, and
+//! with `read` otherwise. The rest of the row is one of the following:
 //!
 //! ```text
 //! Name { fields } -> Variant(Type);    the reply is Type
@@ -35,7 +36,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::ErrorReply;
 use crate::info;
-use crate::macros::{reply_type, request_type, requests, target_shard};
+use crate::macros::{is_write, reply_type, request_type, requests, target_shard};
 use crate::metrics::NodeMetrics;
 use crate::parameters::{self, ChangesRequest, Consistency, JoinProof, ScanRequest};
 
@@ -57,18 +58,18 @@ pub type Validated<T> = Result<T, Bytes>;
 
 requests! {
     /// Get the cluster's nodes and shard leaders.
-    Cluster -> Cluster(info::ClusterInfo);
+    read Cluster -> Cluster(info::ClusterInfo);
 
     /// Get the current state of this node and its replicas.
-    Status -> Status(info::NodeStatus);
+    read Status -> Status(info::NodeStatus);
 
     /// Change the placement map. Must be sent to the leader of the system group. Returns the map's
     /// epoch and the id of any added node. Replicas move in the background.
-    Place(change: PlacementChange) -> Placed { epoch: u64, node: Option<NodeId> };
+    write Place(change: PlacementChange) -> Placed { epoch: u64, node: Option<NodeId> };
 
     /// Propose a command. Must be sent to the leader. Returns the encoded
     /// [`aspen_core::entry::Outcome`].
-    Write {
+    write Write {
         shard: ShardId,
         /// The id used to deduplicate retries; `None` only for [`Command::OpenSession`].
         request: Option<RequestId>,
@@ -77,7 +78,7 @@ requests! {
 
     /// Read keys at one revision. All keys must belong to `shard`.
     /// Returns one record per key, in order.
-    Get {
+    read Get {
         shard: ShardId,
         /// The keys, at most [`aspen_core::limits::TXN_OPS_MAX`].
         keys: Vec<Key>,
@@ -89,12 +90,12 @@ requests! {
     } -> Records { revision: Revision, records: Vec<Option<Record>> } | Outcome;
 
     /// Read one page of a range.
-    Scan(scan: ScanRequest) [scan.shard] -> Page(Page) | Outcome;
+    read Scan(scan: ScanRequest) [scan.shard] -> Page(Page) | Outcome;
 
     /// Open a consistent view of all shards that the range may span. Must be sent to the leader of
     /// `shard`. The view lasts until a client closes it, it times out while idle, or its node
     /// stops.
-    OpenView {
+    read OpenView {
         /// The shard that holds the entire range, or shard 0 if the range spans several shards.
         shard: ShardId,
         /// The range to be read.
@@ -102,10 +103,10 @@ requests! {
     } -> View(info::ViewInfo);
 
     /// Close this node's part of a view.
-    CloseView { view: ViewId } -> ViewClosed;
+    read CloseView { view: ViewId } -> ViewClosed;
 
     /// Run a cross-shard transaction. Must be sent to the leader of `shard`.
-    CrossShard {
+    write CrossShard {
         /// The coordinator's shard: one of the shards that the transaction touches.
         shard: ShardId,
         /// The id used to deduplicate retries. It must belong to a session on `shard`.
@@ -114,7 +115,7 @@ requests! {
     } as Write;
 
     /// Call a function that may touch keys on any shard. Must be sent to the leader of `shard`.
-    CrossShardCall {
+    write CrossShardCall {
         /// The coordinator's shard, which holds the call's key.
         shard: ShardId,
         /// The id used to deduplicate retries. It must belong to a session on `shard`.
@@ -123,22 +124,22 @@ requests! {
     } as Write;
 
     /// Run a function without side effects.
-    Query(query: parameters::Query) [query.shard] -> Query(QueryReply);
+    read Query(query: parameters::Query) [query.shard] -> Query(QueryReply);
 
     /// List the aliases and their components. Must be sent to the leader.
-    Components -> Components(Vec<info::ComponentInfo>);
+    read Components -> Components(Vec<info::ComponentInfo>);
 
     /// List the functions of a component. Must be sent to the leader.
-    Describe { component: ComponentRef } -> Manifest(Manifest);
+    read Describe { component: ComponentRef } -> Manifest(Manifest);
 
     /// List an alias's current and previous components. Must be sent to the leader.
-    History {
+    read History {
         /// The name of the alias.
         name: Name,
     } -> History(Alias);
 
     /// List the logs of calls that logged output or faulted. Must be sent to the leader of `shard`.
-    CallLogs {
+    read CallLogs {
         shard: ShardId,
         /// Only include entries after this index.
         after: LogIndex,
@@ -147,24 +148,24 @@ requests! {
     } -> CallLogs(Vec<CallRecord>);
 
     /// List per-function statistics. Must be sent to the leader of `shard`.
-    Statistics { shard: ShardId } -> Statistics(Vec<FunctionStatistics>);
+    read Statistics { shard: ShardId } -> Statistics(Vec<FunctionStatistics>);
 
     /// Change a shard's function profile. All replicas must support it. Must be sent to the leader
     /// of `shard`.
-    SwitchProfile { shard: ShardId, profile: ProfileId } -> ProfileSwitched;
+    write SwitchProfile { shard: ShardId, profile: ProfileId } -> ProfileSwitched;
 
     /// Get the current state of a lease. Must be sent to the leader.
-    Lease { shard: ShardId, lease: LeaseId } -> Lease(Option<info::LeaseInfo>);
+    read Lease { shard: ShardId, lease: LeaseId } -> Lease(Option<info::LeaseInfo>);
 
     /// List the schedules of a shard. Must be sent to the leader of `shard`.
-    Schedules { shard: ShardId } -> Schedules(Vec<(Name, Schedule)>);
+    read Schedules { shard: ShardId } -> Schedules(Vec<(Name, Schedule)>);
 
     /// Have every replica hash its state as of the same entry. Must be sent to the leader of
     /// `shard`.
-    Verify { shard: ShardId } -> Verifying { index: LogIndex };
+    read Verify { shard: ShardId } -> Verifying { index: LogIndex };
 
     /// Get the state hash of this node's replica, or its progress if hashing has not finished.
-    Verified {
+    read Verified {
         shard: ShardId,
         /// The log index returned by `Verify`.
         index: LogIndex,
@@ -172,147 +173,96 @@ requests! {
 
     /// Get the log output of one of the caller's own calls. Returns nothing if the call logged
     /// nothing or its output has been evicted. Must be sent to the leader of `shard`.
-    CallLog { shard: ShardId, request: RequestId } as CallLogs;
+    read CallLog { shard: ShardId, request: RequestId } as CallLogs;
 
     /// Get this node's disk usage.
-    Disk -> Disk(info::DiskUse);
+    read Disk -> Disk(info::DiskUse);
 
     /// Read the change log of a shard, and wait for changes if there are none.
-    Changes(changes: ChangesRequest) [changes.shard] -> Changes(info::ChangesPage);
+    read Changes(changes: ChangesRequest) [changes.shard] -> Changes(info::ChangesPage);
 
     /// Get the extent of a shard's change log. Must be sent to the leader of `shard`.
-    ChangeLog { shard: ShardId } -> ChangeLog(ChangeLogStatus);
+    read ChangeLog { shard: ShardId } -> ChangeLog(ChangeLogStatus);
 
     /// Open a historical view of `range` on a shard. Must be sent to the leader of `shard`. The
     /// view has the same lifetime as one from [`Request::OpenView`].
-    OpenHistorical { shard: ShardId, range: KeyRange, at: At } as OpenView;
+    read OpenHistorical { shard: ShardId, range: KeyRange, at: At } as OpenView;
 
     /// Run a function against a historical state of its shard, without side effects. Must be sent
     /// to the leader.
-    QueryHistorical { query: parameters::Query, at: At } [query.shard] as Query;
+    read QueryHistorical { query: parameters::Query, at: At } [query.shard] as Query;
 
     /// Wait until a shard has applied every change to `range` committed at or before `time`. Must
     /// be sent to the leader of `shard`. No revision after the returned one has a change at or
     /// before that time.
-    Watermark { shard: ShardId, range: KeyRange, time: Timestamp }
+    read Watermark { shard: ShardId, range: KeyRange, time: Timestamp }
         -> Watermark { revision: Revision };
 
     /// List a shard's leases with ids greater than `after`. Must be sent to the leader of `shard`.
-    Leases { shard: ShardId, after: LeaseId } -> Leases(info::LeasePage);
+    read Leases { shard: ShardId, after: LeaseId } -> Leases(info::LeasePage);
 
     /// Get part of a component, starting at byte `offset`. Must be sent to the leader of shard 0.
-    Component { component: ComponentHash, offset: u64 } -> ComponentPart(info::ComponentPart);
+    read Component { component: ComponentHash, offset: u64 } -> ComponentPart(info::ComponentPart);
 
     /// Replay the call that produced `revision` twice, once with its original component and once
     /// with `component`, without side effects. Must be sent to the leader of `shard`.
-    ReplayCall { shard: ShardId, revision: Revision, component: ComponentHash }
+    read ReplayCall { shard: ShardId, revision: Revision, component: ComponentHash }
         -> ReplayedCall(Box<info::ReplayedCall>);
 
     /// Get the access list; non-administrators see only the part that concerns them. Epoch 0 means
     /// that there is no list and every ticket has admin access.
-    Access -> Access { epoch: u64, list: Box<AccessList> };
+    read Access -> Access { epoch: u64, list: Box<AccessList> };
 
     /// Change the access list. May be sent to any node. In the reply, `silent` lists the nodes that
     /// have not acknowledged the new list; they serve no clients until they do.
-    ChangeAccess(change: AccessChange) -> AccessChanged { epoch: u64, silent: Vec<NodeId> };
+    write ChangeAccess(change: AccessChange) -> AccessChanged { epoch: u64, silent: Vec<NodeId> };
 
     /// Get per-client usage on this node.
-    Usage -> Usage(Vec<info::ClientUsage>);
+    read Usage -> Usage(Vec<info::ClientUsage>);
 
     /// Get this node's metrics.
-    Metrics -> Metrics(Box<NodeMetrics>);
+    read Metrics -> Metrics(Box<NodeMetrics>);
 
     /// List a shard's quotas and their usage. Must be sent to the leader of `shard`.
-    Quotas { shard: ShardId } -> Quotas(Vec<Quota>);
+    read Quotas { shard: ShardId } -> Quotas(Vec<Quota>);
 
     /// Store a publisher's signature for a component. May be sent to any node.
-    AddSignature { name: Name, signature: Box<Signature> } -> SignatureAdded;
+    write AddSignature { name: Name, signature: Box<Signature> } -> SignatureAdded;
 
     /// Read a page of the audit log: events with a higher number than `after`. May be sent to any
     /// node.
-    Audit { kind: AuditKind, after: u64 } -> Audit(Vec<(u64, AuditEvent)>);
+    read Audit { kind: AuditKind, after: u64 } -> Audit(Vec<(u64, AuditEvent)>);
 
     /// Get an upper bound on the timestamps of a shard's commits so far. Must be sent to the leader
     /// of `shard`.
-    Time { shard: ShardId } -> Time(Timestamp);
+    read Time { shard: ShardId } -> Time(Timestamp);
 
     /// Add a node that supports protocol versions up to `version`. Only an administrator may omit
     /// the proof. The keys in `clients` have administrator access until the cluster has an access
     /// list.
-    Join { address: String, version: u32, proof: Option<JoinProof> }
+    write Join { address: String, version: u32, proof: Option<JoinProof> }
         -> Joined { epoch: u64, node: NodeId, clients: Vec<Caller> };
 
     /// Limit the work units per second that each node spends on a key prefix; `None` removes the
     /// limit. May be sent to any node.
-    SetBudget { prefix: Pattern, units: Option<NonZeroU32> } -> Budgets(Vec<info::BudgetUsage>);
+    write SetBudget { prefix: Pattern, units: Option<NonZeroU32> }
+        -> Budgets(Vec<info::BudgetUsage>);
 
     /// Get the prefix budgets and their usage on this node.
-    Budgets as SetBudget;
+    read Budgets as SetBudget;
 
     /// Get the changes in a shard's catalog log that are more recent than `after`. Must be sent to
     /// the leader of `shard`.
-    CatalogLog { shard: ShardId, after: Timestamp } -> CatalogLog(Vec<CatalogChange>);
+    read CatalogLog { shard: ShardId, after: Timestamp } -> CatalogLog(Vec<CatalogChange>);
 
     /// Get the access policy. May be sent to any node.
-    Policy -> Policy(Box<aspen_core::access::Policy>);
+    read Policy -> Policy(Box<aspen_core::access::Policy>);
 
     /// List the resources that each owner holds on a shard. Must be sent to the leader of `shard`.
-    Holdings { shard: ShardId } -> Holdings(Vec<(Owner, info::Holdings)>);
+    read Holdings { shard: ShardId } -> Holdings(Vec<(Owner, info::Holdings)>);
 }
 
 impl Request {
-    /// Returns true if the request modifies data or configuration.
-    pub fn is_mutation(&self) -> bool {
-        use Request::*;
-        match self {
-            Place(_)
-            | Write { .. }
-            | CrossShard { .. }
-            | CrossShardCall { .. }
-            | SwitchProfile { .. }
-            | ChangeAccess(_)
-            | AddSignature { .. }
-            | Join { .. }
-            | SetBudget { .. } => true,
-            Cluster
-            | Status
-            | Get { .. }
-            | Scan(_)
-            | OpenView { .. }
-            | CloseView { .. }
-            | Query(_)
-            | Components
-            | Describe { .. }
-            | History { .. }
-            | CallLogs { .. }
-            | Statistics { .. }
-            | Lease { .. }
-            | Schedules { .. }
-            | Verify { .. }
-            | Verified { .. }
-            | CallLog { .. }
-            | Disk
-            | Changes(_)
-            | ChangeLog { .. }
-            | OpenHistorical { .. }
-            | QueryHistorical { .. }
-            | Watermark { .. }
-            | Leases { .. }
-            | Component { .. }
-            | ReplayCall { .. }
-            | Access
-            | Usage
-            | Metrics
-            | Quotas { .. }
-            | Audit { .. }
-            | Time { .. }
-            | Budgets
-            | CatalogLog { .. }
-            | Policy
-            | Holdings { .. } => false,
-        }
-    }
-
     /// Replaces the request id of a write.
     pub fn set_id(&mut self, id: RequestId) {
         match self {
