@@ -112,7 +112,7 @@ impl<'a> Index<'a> {
         }
     }
 
-    /// A transaction of the history.
+    /// Returns the transaction at position `at` in the history.
     pub fn transaction(&self, at: usize) -> &'a Transaction {
         &self.history.transactions[at]
     }

@@ -30,7 +30,7 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = WATCH_HELP)]
 pub struct Watch {
-    /// Watch only keys with this prefix, escaped like a key.
+    /// Watch only keys with this prefix. Use \x00 for an arbitrary byte and \\ for a backslash.
     #[arg(allow_negative_numbers = true, value_parser = prefix)]
     pub prefix: Option<KeyRange>,
     /// Where to start: `start` (the oldest retained change), 10m (ago), 2030-01-31T08:00:00Z, r42

@@ -101,7 +101,7 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = SCAN_HELP)]
 pub struct Scan {
-    /// Include only keys with this prefix, escaped like a key.
+    /// Include only keys with this prefix. Use \x00 for an arbitrary byte and \\ for a backslash.
     #[arg(default_value = "", allow_negative_numbers = true, value_parser = prefix)]
     pub prefix: KeyRange,
     /// Maximum number of entries; 0 means no limit.
@@ -142,7 +142,7 @@ pub struct Scan {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  aspen data export order/ > orders.json")]
 pub struct Export {
-    /// Include only keys with this prefix, escaped like a key.
+    /// Include only keys with this prefix. Use \x00 for an arbitrary byte and \\ for a backslash.
     #[arg(default_value = "", allow_negative_numbers = true, value_parser = prefix)]
     pub prefix: KeyRange,
     /// Export as of this time: 10m (ago) or 2030-01-31T08:00:00Z [default: now]

@@ -97,10 +97,8 @@ impl ReplicaOpener {
         let on_call = self.on_call.clone();
         reader.watch_calls(Box::new(move |call, took, fuel| on_call(shard, call, took, fuel)));
         let applied = reader.status().applied;
-        let fitted = log.fit(applied).await;
-        let deleted = fitted.boxed();
-        let deleted =
-            deleted.context(RaftSnafu { what: "cannot reconcile the log with the state" })?;
+        let what = "cannot remove Raft log entries that conflict with the shard's stored data";
+        let deleted = log.fit(applied).await.boxed().context(RaftSnafu { what })?;
         let covered = machine.cover(deleted).await;
         covered.boxed().context(RaftSnafu { what: "cannot build a snapshot" })?;
         reader.await_confirmations();

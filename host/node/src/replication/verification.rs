@@ -2,7 +2,8 @@
 //!
 //! Guarantees that all replicas hash their state at the same log entry, which the leader proposes,
 //! and that any node reports its progress immediately. Retrying is harmless and only adds another
-//! entry. Out of scope: hashing (`aspen-store`) and comparison (`aspen-client`).
+//! entry. Out of scope: computing a state's hash (`aspen-store`), and collecting the replicas'
+//! hashes to check that they are equal (`aspen-client`).
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
