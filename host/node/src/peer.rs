@@ -20,7 +20,7 @@ pub use leader_message::{LeaderReply, LeaderRequest, ViewReply, ViewStep, Viewer
 pub use membership::{MemberTransport, Members, Membership, Operators, removal_notice};
 pub use message::{
     CompileReply, ComponentSource, ConfirmedShard, DigestReply, Envelope, PeerError, PeerMessage,
-    PlacementMap, ReadIndex,
+    PlacementMap,
 };
 pub use raft_network::RaftNetwork;
 pub use snapshot_message::{SnapshotChunk, SnapshotPart, SnapshotPartRequest, SnapshotProgress};

@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use aspen_core::ids::NodeId;
 use aspen_net::limits::IDLE_TIMEOUT;
 use aspen_net::{NetError, PeerAddr, Purpose};
 use aspen_protocol::{ErrorReply, Response};
@@ -70,8 +69,19 @@ impl Link {
             ErrorReply::Deferred => {
                 Attempt::Retry { pause: false, why: silent(refused.to_string()) }
             }
-            ErrorReply::NotLeader { leader } => self.redirected(target, node, leader),
-            ErrorReply::NotHere { .. } => self.misplaced(target, node, refused),
+            ErrorReply::NotLeader { ref leader } => {
+                let why = Reason { is_reported: leader.is_none(), text: refused.to_string() };
+                let leader = leader.as_ref().and_then(|(_, address)| address.parse().ok());
+                Attempt::Retry { pause: !self.table().record_redirect(target, node, leader), why }
+            }
+            // The next attempt goes to one of the replicas in that node's map.
+            ErrorReply::NotHere { epoch, ref replicas } => {
+                self.table().forget(target, node);
+                let replicas = replicas.iter().filter_map(|(_, address)| address.parse().ok());
+                let record = |shard| self.table().record_replicas(shard, epoch, replicas.collect());
+                let is_new = target.shard().is_some_and(record);
+                Attempt::Retry { pause: !is_new, why: silent(refused.to_string()) }
+            }
             ErrorReply::OutcomeUnknown => {
                 self.table().forget(target, node);
                 Attempt::Ambiguous { why: reported(&ErrorReply::OutcomeUnknown) }
@@ -103,34 +113,6 @@ impl Link {
             error if error.is_ambiguous() => Attempt::Ambiguous { why: silent(text) },
             _ => Attempt::Retry { pause: true, why: silent(text) },
         }
-    }
-
-    /// Handles a redirect by trying the indicated leader next.
-    fn redirected(
-        &self,
-        target: Target,
-        node: &PeerAddr,
-        leader: Option<(NodeId, String)>,
-    ) -> Attempt {
-        let refused = ErrorReply::NotLeader { leader: leader.clone() };
-        let why = Reason { is_reported: leader.is_none(), text: refused.to_string() };
-        let leader = leader.and_then(|(_, address)| address.parse().ok());
-        let is_new = self.table().record_redirect(target, node, leader);
-        Attempt::Retry { pause: !is_new, why }
-    }
-
-    /// Handles a response from a node that has no replica of the shard. The next attempt goes to
-    /// one of the replicas in that node's map.
-    fn misplaced(&self, target: Target, node: &PeerAddr, refused: ErrorReply) -> Attempt {
-        let why = silent(refused.to_string());
-        self.table().forget(target, node);
-        let (ErrorReply::NotHere { epoch, replicas }, Some(shard)) = (refused, target.shard())
-        else {
-            return Attempt::Retry { pause: true, why };
-        };
-        let replicas = replicas.iter().filter_map(|(_, address)| address.parse().ok()).collect();
-        let is_new = self.table().record_replicas(shard, epoch, replicas);
-        Attempt::Retry { pause: !is_new, why }
     }
 }
 

@@ -18,7 +18,7 @@ use serde::Serialize;
 use crate::cross_shard::Attempts;
 use crate::functions::AdmissionControl;
 use crate::node::dispatch::Features;
-use crate::peer::{Envelope, LeaderReply, LeaderRequest, PeerError, PeerMessage, ReadIndex};
+use crate::peer::{Envelope, LeaderReply, LeaderRequest, PeerError, PeerMessage};
 use crate::replica::{Replica, ReplicaError};
 use crate::replication::{LeaderServer, LocalNode, confirmed_shards, digests, local_replica};
 use crate::{access, cross_shard, functions, placement, reads};
@@ -55,7 +55,7 @@ async fn dispatch(features: &Features, from: PeerId, body: Bytes) -> Result<Byte
         PeerMessage::Reverted { acknowledged } => {
             reply_or_stopped(replica?.handle_log_reversion(acknowledged).await)
         }
-        PeerMessage::ReadIndex => reply(ReadIndex(replica?.leads().await.ok().map(|at| at.index))),
+        PeerMessage::ReadIndex => reply(replica?.leads().await.ok().map(|at| at.index)),
         PeerMessage::Digests(at) => reply(digests(replica?, at)?),
         PeerMessage::Compile { component, source } => {
             reply(Box::pin(functions::compile(node, replica?, component, source)).await)
@@ -67,7 +67,7 @@ async fn dispatch(features: &Features, from: PeerId, body: Bytes) -> Result<Byte
         PeerMessage::LeadCount if node.is_leaving() => {
             refuse(PeerError::Stopped { reason: "the node is shutting down".into() })
         }
-        PeerMessage::LeadCount => reply(node.lead_count() as u32),
+        PeerMessage::LeadCount => reply(node.lead_count()),
         PeerMessage::Confirmed => reply(confirmed_shards(node)),
         PeerMessage::Profiles => reply(node.functions().profiles()),
         PeerMessage::Moved { address } => {

@@ -17,7 +17,7 @@ use crate::limits::{
 use crate::peer::leader_message::{LeaderReply, LeaderRequest};
 use crate::peer::message::{
     CompileReply, ComponentSource, ConfirmedShard, DigestReply, Envelope, PeerError, PeerMessage,
-    PlacementMap, ReadIndex,
+    PlacementMap,
 };
 use crate::peer::snapshot_message::{SnapshotPart, SnapshotPartRequest};
 
@@ -52,8 +52,7 @@ impl ShardNetwork {
 impl PeerReplica {
     /// Requests the read index from this replica, which must be the leader.
     pub async fn read_index(&self, deadline: Duration) -> Option<u64> {
-        let response = self.send::<ReadIndex>(Purpose::Raft, PeerMessage::ReadIndex, deadline);
-        response.await.ok().and_then(|ReadIndex(index)| index)
+        self.send(Purpose::Raft, PeerMessage::ReadIndex, deadline).await.ok().flatten()
     }
 
     /// Returns the replica's digests at these indexes, or `None` if it does not respond.
@@ -68,9 +67,7 @@ impl PeerReplica {
 
     /// Returns the number of shards the peer leads, or `None` if it does not respond.
     pub async fn lead_count(&self) -> Option<usize> {
-        let response =
-            self.send::<u32>(Purpose::Raft, PeerMessage::LeadCount, PEER_QUERY_WAIT).await;
-        response.ok().map(|count| count as usize)
+        self.send(Purpose::Raft, PeerMessage::LeadCount, PEER_QUERY_WAIT).await.ok()
     }
 
     /// Returns the freshness of the shards the peer leads, or `None` if it does not respond.
@@ -86,11 +83,7 @@ impl PeerReplica {
 
     /// Returns the peer's newest protocol version, or `None` if it does not respond.
     pub async fn protocol(&self) -> Option<u32> {
-        match self.send(Purpose::Raft, PeerMessage::Protocol, PEER_QUERY_WAIT).await {
-            // Protocol version 1 does not support this request.
-            Err(SendError::Peer { source: PeerError::Malformed { .. } }) => Some(1),
-            response => response.ok(),
-        }
+        self.send(Purpose::Raft, PeerMessage::Protocol, PEER_QUERY_WAIT).await.ok()
     }
 
     /// Returns the profiles the peer supports, or `None` if it does not respond.

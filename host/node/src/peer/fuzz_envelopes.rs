@@ -23,7 +23,7 @@ use serde::de::DeserializeOwned;
 
 use super::leader_message::{LeaderReply, LeaderRequest, ViewReply, ViewStep};
 use super::message::PlacementMap;
-use super::message::{ConfirmedShard, DigestReply, Envelope, PeerError, PeerMessage, ReadIndex};
+use super::message::{ConfirmedShard, DigestReply, Envelope, PeerError, PeerMessage};
 use super::snapshot_message::{SnapshotChunk, SnapshotPart, SnapshotPartRequest, SnapshotProgress};
 
 #[global_allocator]
@@ -110,7 +110,7 @@ fn answers() -> Vec<Vec<u8>> {
             Some(log_id(1)),
             true,
         ))),
-        encode(&Ok::<_, PeerError>(ReadIndex(Some(300)))),
+        encode(&Ok::<_, PeerError>(Some(300u64))),
         encode(&Ok::<_, PeerError>(SnapshotProgress::More)),
         encode(&Ok::<_, PeerError>(DigestReply {
             window: Some((1, 300)),
@@ -151,7 +151,7 @@ fn check_answers(bytes: &[u8]) -> Result<(), TestCaseError> {
     type Answer<T> = Result<T, PeerError>;
     check::<Answer<AppendEntriesResponse<aspen_store::TypeConfig>>>(bytes)?;
     check::<Answer<VoteResponse<aspen_store::TypeConfig>>>(bytes)?;
-    check::<Answer<ReadIndex>>(bytes)?;
+    check::<Answer<Option<u64>>>(bytes)?;
     check::<Answer<SnapshotProgress>>(bytes)?;
     check::<Answer<DigestReply>>(bytes)?;
     check::<Answer<Option<SnapshotPart>>>(bytes)?;

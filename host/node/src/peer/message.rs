@@ -35,7 +35,8 @@ pub enum PeerMessage {
     Snapshot(SnapshotChunk),
     /// Requests a snapshot chunk. Returns a `SnapshotPart`, or `None` if there is no snapshot yet.
     SnapshotPart(SnapshotPartRequest),
-    /// Requests the leader's [`ReadIndex`].
+    /// Requests the index that must be applied before a linearizable read. Returns `None` if the
+    /// node is not the leader or no quorum confirms its leadership.
     ReadIndex,
     /// Requests the digests at the given indexes. Returns a [`DigestReply`].
     Digests(Vec<u64>),
@@ -88,11 +89,6 @@ pub struct DigestReply {
     pub at: Vec<Option<Digest>>,
 }
 
-/// The index that must be applied before a linearizable read. `None` if the node is not the leader
-/// or no quorum confirms its leadership.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct ReadIndex(pub Option<u64>);
-
 /// A shard's freshness according to its leader: a time at which a quorum confirmed the leader, and
 /// an index that covers every write acknowledged before then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,7 +119,8 @@ pub enum PeerError {
 
 /// Where a replica finds the component's bytes.
 ///
-/// Guarantees that the reply indicates whether to try another source.
+/// If the bytes are not there, the replica replies with [`CompileReply::Missing`], and the sender
+/// can repeat the request with another source.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ComponentSource {
     /// The component is in the node's compilation cache. On a miss, the node returns

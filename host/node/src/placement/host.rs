@@ -46,7 +46,7 @@ pub async fn host(node: &Arc<LocalNode>, shard: ShardId, epoch: u64) -> bool {
 /// if it has any.
 pub async fn open_replica(node: &Arc<LocalNode>, shard: ShardId) -> Result<(), NodeError> {
     match node.opener().open(shard).await {
-        Ok(replica) => node.slot(shard).put(replica),
+        Ok(replica) => drop(node.set_replica(shard, Some(replica))),
         Err(error) => wait_for_state(node, shard, error)?,
     }
     Ok(())
@@ -105,11 +105,11 @@ pub async fn clear(node: &LocalNode, shard: ShardId) {
 /// Deletes the replica of `shard`, but keeps its Raft vote. The replica must no longer be a member
 /// of its group.
 async fn delete_replica(node: &LocalNode, shard: ShardId) -> Result<(), NodeError> {
-    let slot = node.slot(shard);
-    if let Some(replica) = slot.take() {
+    if let Some(replica) = node.set_replica(shard, None) {
         replica.close().await;
     }
     let deleted = node.opener().delete(shard).await;
-    slot.set_waiting(None);
+    // A recovery that failed in the meantime may have marked the replica as waiting again.
+    node.set_replica(shard, None);
     deleted
 }

@@ -113,7 +113,7 @@ async fn recover_from(
     match opener.open(shard).await {
         Ok(replica) => {
             tracing::info!("{shard} recovered using a snapshot from {address}");
-            node.slot(shard).put(replica);
+            node.set_replica(shard, Some(replica));
             Ok(())
         }
         Err(source) => {

@@ -97,10 +97,7 @@ pub async fn scan(
     let reads = std::mem::take(&mut request.reads);
     let range = request.range.clone();
     let locked = move |locks: &Locks| locks.writer_in(&range);
-    let read = move |view: &dyn View, header: Header| {
-        let (items, more) = page(view, &request)?;
-        Ok(Page { revision: header.revision, items, more })
-    };
+    let read = move |view: &dyn View, header: Header| page(view, header, &request);
     read_validated(node, &replica, reads, locked, read).await
 }
 
@@ -111,13 +108,11 @@ fn scan_view(replica: &Replica, view: ViewId, request: &ScanRequest) -> Result<P
         return Err(ErrorReply::Invalid { reason });
     }
     let view = replica.views.find(view).ok_or(ErrorReply::ViewLost)?;
-    let read = view.read(|view, header| Ok((header.revision, page(view, request)?)));
-    let (revision, (items, more)) = read.map_err(failed)?;
-    Ok(Page { revision, items, more })
+    view.read(|view, header| page(view, header, request)).map_err(failed)
 }
 
 /// Reads one page with the requested number of entries, up to the entry and byte limits.
-fn page(view: &dyn View, request: &ScanRequest) -> Result<(Vec<Item>, bool), HostError> {
+fn page(view: &dyn View, header: Header, request: &ScanRequest) -> Result<Page, HostError> {
     let limit = (request.limit as usize).min(SCAN_ENTRIES_MAX);
     let bytes_max = (request.bytes as usize).min(SCAN_PAGE_BYTES);
     let (mut items, mut bytes, mut more) = (vec![], 0, false);
@@ -134,5 +129,5 @@ fn page(view: &dyn View, request: &ScanRequest) -> Result<(Vec<Item>, bool), Hos
         items.push(Item { key, record });
         true
     })?;
-    Ok((items, more))
+    Ok(Page { revision: header.revision, items, more })
 }

@@ -98,18 +98,16 @@ async fn open_single_shard(
     }
 }
 
-const LEADER_CHANGED: &str = "shard leadership changed";
-
 /// The reason a view of all shards could not be opened.
 enum ViewFailure {
     /// This transaction holds locks in the range on this shard.
     Locked(ShardId, TxnId),
     /// Too many views are open on a shard.
     Full,
-    /// A retryable failure, with its reason.
-    Again(&'static str),
+    /// A shard's leader changed between two steps.
+    LeaderChanged,
     /// These shards did not respond.
-    Silent(Vec<ShardId>),
+    Silent(Vec<String>),
 }
 
 /// Opens a view of all shards.
@@ -141,9 +139,9 @@ async fn open_all_shards(
         let reason = match failure {
             ViewFailure::Full => return Err(too_many_views()),
             ViewFailure::Silent(shards) => {
-                return Err(unavailable(format!("no response from {}", names(&shards))));
+                return Err(unavailable(format!("no response from {}", shards.join(", "))));
             }
-            ViewFailure::Again(why) => why.to_string(),
+            ViewFailure::LeaderChanged => "shard leadership changed".to_string(),
             ViewFailure::Locked(shard, by) => {
                 let unlock = LeaderRequest::View(ViewStep::Unlock(by));
                 // The next attempt will show whether the transaction has finished.
@@ -169,35 +167,26 @@ async fn attempt(
     all(node, ViewStep::Hold(view)).await?;
     let parts = all(node, ViewStep::Pin(view, range.clone(), viewer)).await?;
     let confirmed = all(node, ViewStep::Confirm(view)).await?;
-    if confirmed == parts { Ok(parts) } else { Err(ViewFailure::Again(LEADER_CHANGED)) }
+    if confirmed == parts { Ok(parts) } else { Err(ViewFailure::LeaderChanged) }
 }
 
 /// Runs a step on all shards and returns the address of the node that handled each shard.
 async fn all(node: &LocalNode, step: ViewStep) -> Result<Vec<(ShardId, String)>, ViewFailure> {
-    let one = async |shard| {
-        let answer = send_step(node, shard, &LeaderRequest::View(step.clone())).await;
-        (shard, answer)
-    };
-    let answers = join_all(node.router().all().map(one)).await;
-    let (mut parts, mut silent, mut failure) = (vec![], vec![], None);
-    for (shard, answer) in answers {
+    let step = LeaderRequest::View(step);
+    let answers = join_all(node.router().all().map(|shard| send_step(node, shard, &step))).await;
+    let (mut parts, mut silent) = (vec![], vec![]);
+    for (shard, answer) in node.router().all().zip(answers) {
         match answer {
-            Some(LeaderReply::View { answer: ViewReply::Done, by }) => parts.push((shard, by)),
-            Some(LeaderReply::View { answer, .. }) => {
-                failure = Some(match answer {
-                    ViewReply::Locked(by) => ViewFailure::Locked(shard, by),
-                    ViewReply::Full => ViewFailure::Full,
-                    _ => ViewFailure::Again(LEADER_CHANGED),
-                });
-            }
-            _ => silent.push(shard),
+            Some(LeaderReply::View { answer, by }) => match answer {
+                ViewReply::Done => parts.push((shard, by)),
+                ViewReply::Locked(by) => return Err(ViewFailure::Locked(shard, by)),
+                ViewReply::Full => return Err(ViewFailure::Full),
+                ViewReply::Lost => return Err(ViewFailure::LeaderChanged),
+            },
+            _ => silent.push(shard.to_string()),
         }
     }
-    match failure {
-        Some(failure) => Err(failure),
-        None if !silent.is_empty() => Err(ViewFailure::Silent(silent)),
-        None => Ok(parts),
-    }
+    if silent.is_empty() { Ok(parts) } else { Err(ViewFailure::Silent(silent)) }
 }
 
 /// Sends a step to a shard's leader, retrying if there is no response. A view needs a response from
@@ -214,9 +203,4 @@ async fn send_step(node: &LocalNode, shard: ShardId, step: &LeaderRequest) -> Op
         }
     }
     None
-}
-
-/// Formats the shards' names for an error message.
-fn names(shards: &[ShardId]) -> String {
-    shards.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

@@ -73,23 +73,16 @@ impl Replica {
     /// Returns the voters that could take over immediately because they are responsive and nearly
     /// caught up. Empty during a membership change. Call only on the leader.
     pub fn successors(&self) -> Vec<NodeId> {
+        let (heard, lags) = (self.heard_from(), self.member_lag());
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let (members, me) = (&metrics.membership_config, *self.raft.node_id());
         let is_settled = members.membership().get_joint_config().len() == 1
             && members.log_id().index() <= metrics.last_applied.index();
-        let (Some(matched), Some(heard)) = (&metrics.replication, &metrics.heartbeat) else {
-            return vec![];
-        };
-        let last = metrics.last_log_index.unwrap_or(0);
-        let lately = 3 * self.heartbeat();
-        let can_lead = |id: &u64| {
-            let has = matched.get(id).copied().flatten().map_or(0, |log_id| log_id.index);
-            let heard = heard.get(id).copied().flatten();
-            has + BALANCING_LAG_MAX >= last && heard.is_some_and(|at| at.elapsed() <= lately)
-        };
-        let others = members.membership().voter_ids().filter(|id| *id != me && can_lead(id));
-        if is_settled { others.map(NodeId::new).collect() } else { vec![] }
+        let is_close =
+            |id: &NodeId| lags.iter().any(|(of, lag)| of == id && *lag <= BALANCING_LAG_MAX);
+        let others = members.membership().voter_ids().filter(|id| *id != me).map(NodeId::new);
+        others.filter(|id| is_settled && heard.contains(id) && is_close(id)).collect()
     }
 
     /// Transfers leadership to voter `to`. Returns true if it takes over within `limit`.

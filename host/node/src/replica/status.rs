@@ -1,9 +1,9 @@
 //! Replica status, and quarantine of diverged replicas.
 //!
-//! Guarantees an immediate status, even for a replica that has failed or not yet started. Out of
-//! scope: divergence detection (`digest_check.rs`).
+//! Guarantees an immediate status, even for a replica that has failed.
+//! Out of scope: divergence detection (`digest_check.rs`).
 
-use aspen_core::ids::{LogIndex, NodeId, ShardId};
+use aspen_core::ids::{LogIndex, NodeId};
 use aspen_core::two_phase::Decision;
 use aspen_protocol::ReplicaStatus;
 use aspen_store::Divergence;
@@ -61,11 +61,6 @@ impl Replica {
         members
             .map(|(id, has)| (NodeId::new(*id), last.saturating_sub(has.map_or(0, |it| it.index))))
             .collect()
-    }
-
-    /// Returns the status of a replica that has not started yet because of `reason`.
-    pub fn status_of_waiting(shard: ShardId, reason: String) -> ReplicaStatus {
-        ReplicaStatus { shard, failed: Some(reason), ..ReplicaStatus::default() }
     }
 
     /// Sets the warning that the status shows.

@@ -185,13 +185,9 @@ impl Watcher<'_> {
     /// time.
     fn leave(mut self) -> WaitEnd {
         let mut waiting = self.watchers.waiting();
-        let is_unchanged = waiting.ranges.remove(&self.number).is_some();
-        let through = waiting.through;
-        drop(waiting);
-        match self.woken.try_recv() {
-            Ok(unchanged) => WaitEnd { unchanged, is_woken: true },
-            Err(_) => WaitEnd { unchanged: through, is_woken: !is_unchanged },
-        }
+        waiting.ranges.remove(&self.number);
+        let woken = self.woken.try_recv().ok();
+        WaitEnd { unchanged: woken.unwrap_or(waiting.through), is_woken: woken.is_some() }
     }
 }
 

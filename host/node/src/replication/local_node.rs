@@ -97,39 +97,43 @@ impl LocalNode {
 
     /// Returns the status of the replica of `shard`, if one exists or is expected.
     pub fn shard_status(&self, shard: ShardId) -> Option<ReplicaStatus> {
-        let waiting = || Some(Replica::status_of_waiting(shard, self.waiting(shard)?));
-        self.replica(shard).map(|replica| replica.status()).or_else(waiting)
+        let waiting = |why| ReplicaStatus { shard, failed: Some(why), ..ReplicaStatus::default() };
+        self.replica(shard).map(|it| it.status()).or_else(|| self.waiting(shard).map(waiting))
     }
 
     /// Returns the replica of `shard`, if it runs here.
     pub fn replica(&self, shard: ShardId) -> Option<Arc<Replica>> {
-        self.slots.get(&shard)?.replica()
+        self.slots.get(&shard)?.replica.read().expect("lock poisoned").clone()
     }
 
     /// Returns why the replica of `shard` is not running yet.
     pub fn waiting(&self, shard: ShardId) -> Option<String> {
-        self.slots.get(&shard)?.waiting()
+        self.slots.get(&shard)?.waiting.lock().expect("lock poisoned").clone()
     }
 
     /// Records why the replica of `shard` is not running yet, for status reports.
     pub fn set_waiting(&self, shard: ShardId, why: &str) {
         tracing::warn!("{shard} is {why}");
-        self.slot(shard).set_waiting(Some(why.to_string()));
+        *self.slots[&shard].waiting.lock().expect("lock poisoned") = Some(why.to_string());
     }
 
     /// Returns the lock that is held while the replica of `shard` is opened or deleted.
     pub fn changing(&self, shard: ShardId) -> &Mutex<()> {
-        &self.slot(shard).changing
+        &self.slots[&shard].changing
     }
 
-    /// Returns the replica slot for `shard`, which must exist in the cluster.
-    pub fn slot(&self, shard: ShardId) -> &ReplicaSlot {
-        &self.slots[&shard]
+    /// Installs or removes the replica of `shard`, which is then no longer waiting. Returns the
+    /// previous replica.
+    pub fn set_replica(&self, shard: ShardId, new: Option<Replica>) -> Option<Arc<Replica>> {
+        let ReplicaSlot { replica, waiting, .. } = &self.slots[&shard];
+        let mut replica = replica.write().expect("lock poisoned");
+        *waiting.lock().expect("lock poisoned") = None;
+        std::mem::replace(&mut *replica, new.map(Arc::new))
     }
 
     /// Returns the running local replicas, with the system group last.
     pub fn replicas(&self) -> impl Iterator<Item = Arc<Replica>> {
-        self.slots.values().filter_map(ReplicaSlot::replica)
+        self.slots.values().filter_map(|slot| slot.replica.read().expect("lock poisoned").clone())
     }
 
     /// Returns this node's copy of the placement map.
@@ -216,39 +220,11 @@ impl LocalNode {
 ///
 /// Guarantees that `waiting` is `None` while the replica is running.
 #[derive(Default)]
-pub struct ReplicaSlot {
+struct ReplicaSlot {
     /// Set while the replica is running on this node.
     replica: RwLock<Option<Arc<Replica>>>,
     /// The reason the replica is not running yet.
     waiting: std::sync::Mutex<Option<String>>,
     /// Held while the replica is opened or deleted.
-    pub changing: Mutex<()>,
-}
-
-impl ReplicaSlot {
-    /// Returns the replica, if it runs here.
-    pub fn replica(&self) -> Option<Arc<Replica>> {
-        self.replica.read().expect("lock poisoned").clone()
-    }
-
-    /// Returns why the replica is not running yet.
-    pub fn waiting(&self) -> Option<String> {
-        self.waiting.lock().expect("lock poisoned").clone()
-    }
-
-    /// Records why the replica is not running yet.
-    pub fn set_waiting(&self, why: Option<String>) {
-        *self.waiting.lock().expect("lock poisoned") = why;
-    }
-
-    /// Stores a running replica in the slot.
-    pub fn put(&self, replica: Replica) {
-        *self.replica.write().expect("lock poisoned") = Some(Arc::new(replica));
-        self.set_waiting(None);
-    }
-
-    /// Removes and returns the replica.
-    pub fn take(&self) -> Option<Arc<Replica>> {
-        self.replica.write().expect("lock poisoned").take()
-    }
+    changing: Mutex<()>,
 }

@@ -85,21 +85,16 @@ fn next_address(node: &LocalNode, shard: ShardId, turn: usize) -> Option<String>
 ///
 /// Guarantees that a rejection names the replicas or leader to contact instead, if known.
 pub fn local_replica(node: &LocalNode, shard: ShardId) -> Result<Arc<Replica>, ErrorReply> {
-    match node.replica(shard) {
-        Some(found) => match found.reader.failed() {
-            Some(reason) => Err(ErrorReply::Failed { reason }),
-            None => Ok(found),
-        },
-        None => Err(match node.waiting(shard) {
-            Some(reason) => ErrorReply::Failed { reason },
-            None if shard.get() >= node.router().shards() => {
-                ErrorReply::NotFound { what: format!("shard {shard}") }
-            }
-            None => {
-                let map = node.map();
-                ErrorReply::NotHere { epoch: map.epoch, replicas: map.replicas(shard) }
-            }
-        }),
+    let failed = |reason| Err(ErrorReply::Failed { reason });
+    if let Some(replica) = node.replica(shard) {
+        replica.reader.failed().map_or(Ok(replica), failed)
+    } else if let Some(reason) = node.waiting(shard) {
+        failed(reason)
+    } else if shard.get() >= node.router().shards() {
+        Err(ErrorReply::NotFound { what: format!("shard {shard}") })
+    } else {
+        let map = node.map();
+        Err(ErrorReply::NotHere { epoch: map.epoch, replicas: map.replicas(shard) })
     }
 }
 
