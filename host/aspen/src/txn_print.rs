@@ -81,7 +81,7 @@ pub fn operation(operation: &Operation) -> String {
         Operation::Write(WriteOp::Expire { key, expiry }) => {
             format!("expire {} {}", word(key.as_bytes()), print_expiry(*expiry))
         }
-        Operation::Grant { ttl_ms } | Operation::GrantNamed { ttl_ms } => {
+        Operation::Grant { ttl_ms } => {
             format!("grant ttl {}", print_ms(*ttl_ms))
         }
         Operation::KeepAlive(lease) => format!("keepalive {lease}"),

@@ -218,7 +218,7 @@ impl Words {
             }
             "grant" => {
                 self.keyword("ttl")?;
-                Operation::GrantNamed { ttl_ms: self.ttl()? }
+                Operation::Grant { ttl_ms: self.ttl()? }
             }
             "keepalive" => Operation::KeepAlive(self.lease()?),
             "revoke" => Operation::Revoke(self.lease()?),

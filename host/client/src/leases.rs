@@ -54,7 +54,7 @@ impl Leases<'_> {
     /// `InvalidArgument` if the TTL is out of range.
     pub async fn grant(self, near: impl AsRef<[u8]>, ttl: Duration) -> Result<Lease, Error> {
         let shard = self.client.router().shard(to_key(near)?.as_bytes());
-        let grant = Operation::GrantNamed { ttl_ms: millis(ttl) };
+        let grant = Operation::Grant { ttl_ms: millis(ttl) };
         match self.lease_operation(shard, grant).await? {
             OperationResult::Granted { lease } => Ok(Lease { shard, id: lease }),
             _ => Err(Error::bad_outcome()),

@@ -4,9 +4,9 @@
 //! nothing.
 
 use std::fmt;
-use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
+use snafu::Snafu;
 
 use crate::access::share_of;
 use crate::ids::{LeaseId, Revision, ShardId, TxnId};
@@ -19,95 +19,144 @@ use crate::limits::{
 };
 
 /// Why a command was rejected.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Snafu)]
 pub enum Refusal {
     /// The session expired or was never opened here. The outcome of its in-flight requests is
     /// unknown.
+    #[snafu(display("session does not exist or has expired"))]
     SessionUnknown,
     /// The request is older than the deduplication window. It is not applied again.
+    #[snafu(display("request is older than the deduplication window; its outcome is unknown"))]
     SequenceForgotten,
     /// A key belongs to another shard.
+    #[snafu(display("key belongs to shard {shard}"))]
     WrongShard {
         /// The shard that owns the key.
         shard: ShardId,
     },
-    /// Too many operations in total. Superseded by [`Self::TooManyReadsAndWrites`].
-    TooManyOperations { operations: u64 },
     /// The total size of the transaction's keys and values exceeds the limit.
+    #[snafu(display("transaction is {bytes} bytes; the limit is {TXN_BYTES_MAX}"))]
     TransactionTooLarge { bytes: u64 },
     /// The keys and operands of the read set are too large.
+    #[snafu(display("read set is {bytes} bytes; the limit is {READS_BYTES_MAX}"))]
     ReadsTooLarge { bytes: u64 },
     /// The records returned by the transaction's get operations are too large.
+    #[snafu(display(
+        "transaction results are {bytes} bytes; the limit is {RESULTS_BYTES_MAX}: read fewer keys \
+         per transaction"
+    ))]
     ResultsTooLarge {
         /// The total size of the keys and values, in bytes.
         bytes: u64,
     },
     /// A range that starts at or after its end.
+    #[snafu(display("range start must be less than range end"))]
     RangeInverted,
     /// The range reads cover too many keys.
+    #[snafu(display("range reads cover more than {RANGE_READ_KEYS_MAX} keys"))]
     RangeTooLarge,
     /// A range was read at a revision that this shard has not reached, so the revision must have
     /// come from another shard.
+    #[snafu(display("range was read at a future revision; the shard is at {revision}"))]
     RevisionInFuture {
         /// The shard's revision.
         revision: Revision,
     },
     /// The range read is older than the retained tombstones; repeat the read.
+    #[snafu(display(
+        "a range was read before {oldest}, the oldest revision that can be validated"
+    ))]
     RevisionTooOld {
         /// The oldest revision at which a range read can still be validated.
         oldest: Revision,
     },
     /// The lease does not exist or has expired.
+    #[snafu(display("lease {lease} does not exist or has expired"))]
     LeaseUnknown { lease: LeaseId },
     /// The lease has reached its key limit.
+    #[snafu(display("lease {lease} would have more than {LEASE_KEYS_MAX} keys"))]
     LeaseFull { lease: LeaseId },
     /// The shard has reached its lease limit.
+    #[snafu(display("shard has reached the limit of {LEASES_MAX} leases"))]
     TooManyLeases,
     /// The TTL is zero or too long.
+    #[snafu(display("TTL is {ttl_ms} ms; the valid range is 1 to {LEASE_TTL_MS_MAX}"))]
     TtlOutOfRange { ttl_ms: u64 },
     /// No component has this name or hash.
+    #[snafu(display("no such component"))]
     ComponentUnknown,
     /// The component has no such function.
+    #[snafu(display("the component has no such function"))]
     FunctionUnknown,
     /// The arguments do not match the function's signature.
+    #[snafu(display("arguments do not match the function signature"))]
     BadArguments,
     /// The encoded arguments are too long.
+    #[snafu(display("arguments are {bytes} bytes; the limit is {VALS_BYTES_MAX}"))]
     ArgumentsTooLarge { bytes: u64 },
     /// The component is too large.
+    #[snafu(display("component is {bytes} bytes; the limit is {LARGE_COMPONENT_BYTES_MAX}"))]
     ComponentTooLarge { bytes: u64 },
     /// The shard has reached its component limit.
+    #[snafu(display(
+        "shard has reached the limit of {COMPONENTS_MAX} components or {LARGE_COMPONENTS_MAX} \
+         large components"
+    ))]
     TooManyComponents,
     /// The shard has reached its limit on concurrent multipart uploads.
+    #[snafu(display("{UPLOADS_MAX} other uploads are in progress; try again later"))]
     TooManyUploads,
     /// Parts of the upload are missing or do not match its hash.
+    #[snafu(display("upload has missing or corrupt parts"))]
     UploadIncomplete,
     /// The shard has reached its alias limit.
+    #[snafu(display("shard has reached the limit of {ALIASES_MAX} aliases"))]
     TooManyNames,
     /// The shard has reached its schedule limit.
+    #[snafu(display("shard has reached the limit of {SCHEDULES_MAX} schedules"))]
     TooManySchedules,
     /// The schedule's interval is too short or too long.
+    #[snafu(display(
+        "interval is {every_ms} ms; the valid range is {} to {}",
+        SCHEDULE_INTERVAL_MS.start(), SCHEDULE_INTERVAL_MS.end()
+    ))]
     IntervalOutOfRange { every_ms: u64 },
     /// A scheduled call has read preconditions.
+    #[snafu(display("a scheduled call cannot depend on earlier reads"))]
     ScheduleWithReads,
     /// A cross-shard transaction has locked one of the keys. The command had no effect; the node
     /// retries it when that transaction finishes.
+    #[snafu(display("key is locked by cross-shard transaction {by}"))]
     Locked { by: TxnId },
     /// The cross-shard attempt has already finished without effect.
+    #[snafu(display("transaction attempt was aborted"))]
     AttemptOver,
     /// A cross-shard call ran a component that its alias no longer points to. The node retries the
     /// call.
+    #[snafu(display("active version changed during the call"))]
     ComponentChanged,
     /// The shard has reached its limit on in-flight cross-shard transactions.
+    #[snafu(display(
+        "shard has reached the limit of {PREPARED_MAX} cross-shard transactions in progress"
+    ))]
     TooManyPrepared,
     /// A transaction touches too many shards.
+    #[snafu(display("transaction spans {shards} shards; the limit is {TXN_SHARDS_MAX}"))]
     TooManyShards { shards: u64 },
     /// A cross-shard transaction uses a lease, but leases are local to a shard. TTLs are allowed.
+    #[snafu(display("cross-shard transactions cannot use leases"))]
     LeaseAcrossShards,
     /// A range read spans several shards but does not specify which shard it was read from.
+    #[snafu(display("range reads in a transaction cannot span multiple shards"))]
     RangeAcrossShards,
     /// A cross-shard transaction has a get operation on a key that it has already written.
+    #[snafu(display("cross-shard transaction cannot get key {key} after writing it"))]
     GetAfterWrite { key: Key },
     /// The combined number of reads and writes exceeds the limit.
+    #[snafu(display(
+        "transaction has {reads} reads and {writes} writes; the limit is {TXN_OPS_MAX} in total: \
+         split the transaction"
+    ))]
     TooManyReadsAndWrites {
         /// Number of keys and ranges read, including get operations.
         reads: u64,
@@ -115,8 +164,15 @@ pub enum Refusal {
         writes: u64,
     },
     /// The lease belongs to a different shard.
+    #[snafu(display(
+        "lease {lease} and the key are on different shards: grant a lease on the key's shard"
+    ))]
     LeaseElsewhere { lease: LeaseId },
     /// The writes would store more under a prefix than its quota allows.
+    #[snafu(display(
+        "quota exceeded: {prefix} is limited to {}: delete keys or contact an administrator",
+        quota_limit(*unit, *limit, *share)
+    ))]
     OverQuota {
         prefix: Box<Pattern>,
         unit: QuotaUnit,
@@ -126,18 +182,30 @@ pub enum Refusal {
         share: u64,
     },
     /// The shard has reached its limit on quotas.
+    #[snafu(display("shard has reached the limit of {QUOTAS_MAX} quotas"))]
     TooManyQuotas,
     /// The keys and values that a cross-shard call reads are too large.
+    #[snafu(display("cross-shard call read {bytes} bytes; the limit is {READ_BYTES_MAX}"))]
     CallReadsTooLarge { bytes: u64 },
     /// Another principal granted the lease.
+    #[snafu(display("access denied: lease {lease} belongs to another principal"))]
     LeaseNotOwned { lease: LeaseId },
     /// The caller has exhausted its share of a resource, or the remaining capacity is reserved for
     /// administrators.
+    #[snafu(display("tenant limit exceeded: {resource}"))]
     OverShare { resource: Resource },
     /// A tenant's transaction revokes leases whose combined key count exceeds the limit.
+    #[snafu(display(
+        "revoking these leases would exceed {LEASE_KEYS_MAX} keys or the transaction size limit: \
+         revoke each lease in a separate transaction"
+    ))]
     RevokesTooMany,
     /// The principal that created the schedule was removed, has expired, or lacks a permission that
     /// the schedule requires.
+    #[snafu(display(
+        "the schedule's owner was removed, has expired or is missing a permission: restore access \
+         and run `aspen cluster unpause`, or recreate the schedule"
+    ))]
     AuthorRevoked,
 }
 
@@ -189,194 +257,9 @@ impl Refusal {
     }
 }
 
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::SessionUnknown => write!(f, "session does not exist or has expired"),
-            Self::SequenceForgotten => write!(
-                f,
-                "request is older than the deduplication window; \
-                its outcome is unknown"
-            ),
-            Self::ComponentUnknown => write!(f, "no such component"),
-            Self::FunctionUnknown => write!(f, "the component has no such function"),
-            Self::BadArguments => write!(f, "arguments do not match the function signature"),
-            Self::ArgumentsTooLarge { bytes } => large(f, "arguments are", bytes, VALS_BYTES_MAX),
-            Self::TooManyOperations { operations } => many(f, operations),
-            Self::TooManyReadsAndWrites { reads, writes } => long(f, reads, writes),
-            Self::TransactionTooLarge { bytes } => large(f, "transaction is", bytes, TXN_BYTES_MAX),
-            Self::ComponentTooLarge { bytes } => {
-                large(f, "component is", bytes, LARGE_COMPONENT_BYTES_MAX)
-            }
-            Self::TooManyComponents => {
-                let (all, large) = (COMPONENTS_MAX, LARGE_COMPONENTS_MAX);
-                write!(
-                    f,
-                    "shard has reached the limit of {all} components or {large} large \
-                    components"
-                )
-            }
-            Self::TooManyUploads => {
-                write!(f, "{UPLOADS_MAX} other uploads are in progress; try again later")
-            }
-            Self::UploadIncomplete => write!(f, "upload has missing or corrupt parts"),
-            Self::TooManyNames => full(f, ALIASES_MAX, "aliases"),
-            Self::WrongShard { shard } => write!(f, "key belongs to shard {shard}"),
-            Self::TooManySchedules => full(f, SCHEDULES_MAX, "schedules"),
-            Self::IntervalOutOfRange { every_ms } => {
-                outside(f, "interval is", every_ms, SCHEDULE_INTERVAL_MS)
-            }
-            Self::ScheduleWithReads => write!(f, "a scheduled call cannot depend on earlier reads"),
-            Self::LeaseUnknown { lease } => {
-                write!(f, "lease {lease} does not exist or has expired")
-            }
-            Self::TooManyLeases => full(f, LEASES_MAX, "leases"),
-            Self::LeaseFull { lease } => {
-                write!(f, "lease {lease} would have more than {LEASE_KEYS_MAX} keys")
-            }
-            Self::TtlOutOfRange { ttl_ms } => outside(f, "TTL is", ttl_ms, 1..=LEASE_TTL_MS_MAX),
-            Self::RangeInverted
-            | Self::RangeTooLarge
-            | Self::RevisionInFuture { .. }
-            | Self::RevisionTooOld { .. }
-            | Self::ReadsTooLarge { .. }
-            | Self::ResultsTooLarge { .. } => self.fmt_reads(f),
-            Self::Locked { by } => write!(f, "key is locked by cross-shard transaction {by}"),
-            Self::AttemptOver => write!(f, "transaction attempt was aborted"),
-            Self::ComponentChanged => write!(f, "active version changed during the call"),
-            Self::OverQuota { prefix, unit, limit, share } => over(f, prefix, *unit, limit, share),
-            Self::TooManyQuotas => full(f, QUOTAS_MAX, "quotas"),
-            Self::TooManyPrepared
-            | Self::TooManyShards { .. }
-            | Self::CallReadsTooLarge { .. }
-            | Self::LeaseElsewhere { .. }
-            | Self::LeaseAcrossShards
-            | Self::RangeAcrossShards
-            | Self::GetAfterWrite { .. } => self.fmt_cross_shard(f),
-            Self::LeaseNotOwned { .. }
-            | Self::OverShare { .. }
-            | Self::RevokesTooMany
-            | Self::AuthorRevoked => self.fmt_tenant(f),
-        }
-    }
-}
-
-impl Refusal {
-    /// Formats a refusal caused by a transaction's reads.
-    fn fmt_reads(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::RangeInverted => write!(f, "range start must be less than range end"),
-            Self::RangeTooLarge => {
-                write!(f, "range reads cover more than {RANGE_READ_KEYS_MAX} keys")
-            }
-            Self::RevisionInFuture { revision } => {
-                write!(f, "range was read at a future revision; the shard is at {revision}")
-            }
-            Self::RevisionTooOld { oldest } => {
-                write!(
-                    f,
-                    "a range was read before {oldest}, the oldest revision that can be \
-                    validated"
-                )
-            }
-            Self::ReadsTooLarge { bytes } => large(f, "read set is", bytes, READS_BYTES_MAX),
-            Self::ResultsTooLarge { bytes } => {
-                large(f, "transaction results are", bytes, RESULTS_BYTES_MAX)?;
-                write!(f, ": read fewer keys per transaction")
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Formats a tenant-specific refusal.
-    fn fmt_tenant(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::LeaseNotOwned { lease } => {
-                write!(f, "access denied: lease {lease} belongs to another principal")
-            }
-            Self::OverShare { resource } => write!(f, "tenant limit exceeded: {resource}"),
-            Self::RevokesTooMany => write!(
-                f,
-                "revoking these leases would exceed {LEASE_KEYS_MAX} keys or the transaction size \
-                 limit: revoke each lease in a separate transaction"
-            ),
-            Self::AuthorRevoked => write!(
-                f,
-                "the schedule's owner was removed, has expired or is missing a permission: restore \
-                 access and run `aspen cluster unpause`, or recreate the schedule"
-            ),
-            _ => Ok(()),
-        }
-    }
-
-    /// Formats a refusal specific to cross-shard transactions and calls.
-    fn fmt_cross_shard(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TooManyPrepared => full(f, PREPARED_MAX, "cross-shard transactions in progress"),
-            Self::TooManyShards { shards } => {
-                write!(f, "transaction spans {shards} shards; the limit is {TXN_SHARDS_MAX}")
-            }
-            Self::LeaseAcrossShards => {
-                write!(f, "cross-shard transactions cannot use leases")
-            }
-            Self::GetAfterWrite { key } => {
-                write!(f, "cross-shard transaction cannot get key {key} after writing it")
-            }
-            Self::LeaseElsewhere { lease } => {
-                write!(
-                    f,
-                    "lease {lease} and the key are on different shards: grant a lease on the \
-                    key's shard"
-                )
-            }
-            Self::RangeAcrossShards => {
-                write!(f, "range reads in a transaction cannot span multiple shards")
-            }
-            Self::CallReadsTooLarge { bytes } => {
-                large(f, "cross-shard call read", bytes, READ_BYTES_MAX)
-            }
-            _ => Ok(()),
-        }
-    }
-}
-
-fn over(
-    f: &mut fmt::Formatter<'_>,
-    prefix: &Pattern,
-    unit: QuotaUnit,
-    limit: &u64,
-    share: &u64,
-) -> fmt::Result {
+/// Formats a quota's limit, with the shard's share if that differs.
+fn quota_limit(unit: QuotaUnit, limit: u64, share: u64) -> String {
     let unit = if unit == QuotaUnit::Keys { "keys" } else { "bytes" };
-    write!(f, "quota exceeded: {prefix} is limited to {limit} {unit}")?;
-    if share != limit {
-        write!(f, " ({share} on this shard)")?;
-    }
-    write!(f, ": delete keys or contact an administrator")
-}
-
-fn many(f: &mut fmt::Formatter<'_>, operations: &u64) -> fmt::Result {
-    write!(f, "transaction has {operations} operations; the limit is {TXN_OPS_MAX}")
-}
-
-fn long(f: &mut fmt::Formatter<'_>, reads: &u64, writes: &u64) -> fmt::Result {
-    write!(f, "transaction has {reads} reads and {writes} writes; ")?;
-    write!(f, "the limit is {TXN_OPS_MAX} in total: split the transaction")
-}
-
-fn large(f: &mut fmt::Formatter<'_>, what: &str, bytes: &u64, max: usize) -> fmt::Result {
-    write!(f, "{what} {bytes} bytes; the limit is {max}")
-}
-
-fn full(f: &mut fmt::Formatter<'_>, max: usize, what: &str) -> fmt::Result {
-    write!(f, "shard has reached the limit of {max} {what}")
-}
-
-fn outside(
-    f: &mut fmt::Formatter<'_>,
-    what: &str,
-    ms: &u64,
-    allowed: RangeInclusive<u64>,
-) -> fmt::Result {
-    write!(f, "{what} {ms} ms; the valid range is {} to {}", allowed.start(), allowed.end())
+    let share = if share == limit { String::new() } else { format!(" ({share} on this shard)") };
+    format!("{limit} {unit}{share}")
 }

@@ -23,11 +23,9 @@ pub use lease::{LeaseChanges, LeaseImage, Leases};
 pub use model::Model;
 pub use quota::{Amount, Quota, QuotaLimit, Quotas};
 pub use resident::{Resident, ResidentChanges};
-pub use schedule::{
-    FirstRun, LastRun, NewSchedule, Schedule, ScheduleChange, ScheduledRun, Schedules,
-};
+pub use schedule::{FirstRun, LastRun, NewSchedule, Schedule, ScheduledRun, Schedules};
 pub use session::{RequestStatus, SessionChange, SessionImage, Sessions};
 pub use shard::{Header, State};
 pub use tombstone::{TombstoneChanges, Tombstones};
 pub(crate) use upload::upload_row;
-pub use upload::{UploadChange, UploadId, UploadParts, Uploads};
+pub use upload::{UploadId, UploadParts, Uploads};

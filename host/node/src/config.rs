@@ -145,7 +145,6 @@ pub fn raft_config(timing: &Timing, shards: u16, cluster: u128) -> Result<Config
         // Raft learns that a follower's log has reverted only after that follower has stopped
         // voting; see `peer/raft_network.rs`.
         allow_log_reversion: Some(true),
-        broadcast_submitted_on_append: Some(std::env::var("KS").is_ok()),
         ..Config::default()
     };
     config.validate().boxed().context(RaftSnafu { what: "invalid Raft timing configuration" })

@@ -165,7 +165,7 @@ fn transact(grant: &Grant, transact: &Transact) -> Result<(), Permission> {
     transact.operations().try_for_each(|operation| match operation {
         Operation::Get(key) => grant.read(key),
         Operation::Write(write) => grant.write(write.key()),
-        Operation::Grant { .. } | Operation::GrantNamed { .. } => grant.write_any(),
+        Operation::Grant { .. } => grant.write_any(),
         // Lease ownership is checked when the entry is applied.
         Operation::KeepAlive(_) | Operation::Revoke(_) => grant.write_any(),
     })

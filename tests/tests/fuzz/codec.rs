@@ -98,7 +98,6 @@ fn commands() -> Vec<Command> {
         WriteOp::Delete { key: key("b") }.into(),
         Operation::Get(key("g")),
         Operation::Grant { ttl_ms: 300 },
-        Operation::GrantNamed { ttl_ms: 300 },
     ];
     let otherwise = Some(vec![Operation::Get(key("o"))]);
     let transact = Transact { reads: reads(), then, otherwise, return_values: true };

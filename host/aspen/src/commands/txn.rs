@@ -141,7 +141,7 @@ fn result_json(operation: &Operation, result: &OperationResult) -> Json {
         Operation::Write(WriteOp::Set { .. }) => "set",
         Operation::Write(WriteOp::Delete { .. }) => "delete",
         Operation::Write(WriteOp::Expire { .. }) => "expire",
-        Operation::Grant { .. } | Operation::GrantNamed { .. } => "grant",
+        Operation::Grant { .. } => "grant",
         Operation::KeepAlive(_) => "keepalive",
         Operation::Revoke(_) => "revoke",
     };

@@ -84,7 +84,6 @@ impl ErrorKind {
         match refusal {
             SessionUnknown | SequenceForgotten => Self::OutcomeUnknown,
             WrongShard { .. }
-            | TooManyOperations { .. }
             | TransactionTooLarge { .. }
             | ReadsTooLarge { .. }
             | ResultsTooLarge { .. }

@@ -84,7 +84,7 @@ fn check_leases(
     for operation in operations {
         let named = match operation {
             Operation::Get(_) => None,
-            Operation::Grant { .. } | Operation::GrantNamed { .. } => {
+            Operation::Grant { .. } => {
                 granted += 1;
                 None
             }

@@ -242,9 +242,6 @@ pub fn operate<S: State>(
         }
         Operation::Write(write) => OperationResult::Written { version: writer.write(write)? },
         Operation::Grant { ttl_ms } => {
-            OperationResult::Granted { lease: writer.grant(*ttl_ms, Holder::Client(None)) }
-        }
-        Operation::GrantNamed { ttl_ms } => {
             let shard = Some(shard).filter(|_| !is_injected(Bug::NamelessLease));
             OperationResult::Granted { lease: writer.grant(*ttl_ms, Holder::Client(shard)) }
         }

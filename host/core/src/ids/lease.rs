@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Guarantees that leases on different shards cannot be confused. An id without a shard (0 in the
-//! upper bits) is meaningful only on its own shard. Such an id identifies either the private lease
-//! behind a TTL, which clients never reference, or a lease granted by an early build.
+//! upper bits) is meaningful only on its own shard. Such an id identifies the private lease
+//! behind a TTL, which clients never reference.
 
 use std::fmt;
 use std::str::FromStr;

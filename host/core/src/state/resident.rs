@@ -5,15 +5,15 @@
 
 use bytes::Bytes;
 
-use crate::ids::{Revision, Timestamp};
+use crate::ids::{Name, Revision, Timestamp};
 use crate::state::catalog_log::{CatalogChange, CatalogLog};
 use crate::state::change_log::ChangeLog;
 use crate::state::lease::{LeaseChanges, Leases};
 use crate::state::quota::{Quota, Quotas};
-use crate::state::schedule::{ScheduleChange, Schedules};
+use crate::state::schedule::{Schedule, Schedules};
 use crate::state::session::{SessionChange, Sessions};
 use crate::state::tombstone::{TombstoneChanges, Tombstones};
-use crate::state::upload::{UploadChange, Uploads};
+use crate::state::upload::{UploadId, UploadParts, Uploads};
 use crate::two_phase::{LockChange, Locks};
 
 /// The parts of a shard's state that are held entirely in memory.
@@ -48,8 +48,8 @@ pub struct ResidentChanges {
     /// The current value of [`Tombstones::horizon`].
     pub horizon: Revision,
     pub locks: Vec<LockChange>,
-    pub schedules: Vec<ScheduleChange>,
-    pub uploads: Vec<UploadChange>,
+    pub schedules: Vec<(Name, Option<Schedule>)>,
+    pub uploads: Vec<(UploadId, Option<UploadParts>)>,
     /// The change log's metadata, or `None` if it has not changed.
     pub change_log: Option<ChangeLog>,
     pub quotas: Vec<(Bytes, Option<Quota>)>,

@@ -170,14 +170,6 @@ pub struct Schedules {
     changed: BTreeSet<Name>,
 }
 
-/// A change to persist.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ScheduleChange {
-    pub name: Name,
-    /// The current schedule, or `None` if it was removed.
-    pub schedule: Option<Schedule>,
-}
-
 impl Schedules {
     /// True if a schedule with this name can be stored without exceeding the schedule limit.
     pub fn has_capacity_for(&self, name: &Name) -> bool {
@@ -223,14 +215,10 @@ impl Schedules {
         self.by_name.iter()
     }
 
-    /// Takes the changes since the last call.
-    pub fn take_changes(&mut self) -> Vec<ScheduleChange> {
+    /// Takes the changes since the last call; `None` marks a removed schedule.
+    pub fn take_changes(&mut self) -> Vec<(Name, Option<Schedule>)> {
         let changed = std::mem::take(&mut self.changed).into_iter();
-        let change = |name: Name| {
-            let schedule = self.by_name.get(&name).cloned();
-            ScheduleChange { name, schedule }
-        };
-        changed.map(change).collect()
+        changed.map(|name| (name.clone(), self.get(&name).cloned())).collect()
     }
 
     /// Restores a stored schedule.

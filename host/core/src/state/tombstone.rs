@@ -84,11 +84,6 @@ impl Tombstones {
         }
         self.by_age.insert((revision, key));
     }
-
-    /// Restores the stored horizon.
-    pub fn restore_horizon(&mut self, horizon: Revision) {
-        self.horizon = horizon;
-    }
 }
 
 #[cfg(test)]

@@ -50,14 +50,6 @@ pub struct UploadParts {
     pub owner: Owner,
 }
 
-/// A change to persist.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UploadChange {
-    pub upload: UploadId,
-    /// The stored parts, or `None` if the upload was removed.
-    pub staged: Option<UploadParts>,
-}
-
 impl UploadParts {
     /// True if all bytes are stored.
     pub fn is_whole(&self) -> bool {
@@ -148,11 +140,10 @@ impl Uploads {
         self.uploads.values().map(UploadParts::due).min()
     }
 
-    /// Takes the changes since the last call.
-    pub fn take_changes(&mut self) -> Vec<UploadChange> {
+    /// Takes the changes since the last call; `None` marks a removed upload.
+    pub fn take_changes(&mut self) -> Vec<(UploadId, Option<UploadParts>)> {
         let changed = std::mem::take(&mut self.changed).into_iter();
-        let change = |upload| UploadChange { staged: self.get(&upload).cloned(), upload };
-        changed.map(change).collect()
+        changed.map(|upload| (upload, self.get(&upload).cloned())).collect()
     }
 
     /// Restores a stored upload.

@@ -67,7 +67,7 @@ impl TransactionBuilder {
     pub fn read(self, key: impl AsRef<[u8]>, expected: impl Into<Expectation>) -> Self {
         let expected = expected.into();
         self.with(|builder| {
-            let key = to_key(key.as_ref())?;
+            let key = Key::new(key.as_ref())?;
             builder.read_set.push(Read::Key { key, expected });
             Ok(())
         })
@@ -98,7 +98,7 @@ impl TransactionBuilder {
         expiry: Expiry,
     ) -> Self {
         self.with(|builder| {
-            let key = to_key(key.as_ref())?;
+            let key = Key::new(key.as_ref())?;
             let value = Value::new(value)?;
             builder.write_set.push(WriteOp::Set { key, value, expiry });
             Ok(())
@@ -108,7 +108,7 @@ impl TransactionBuilder {
     /// Removes a key; an absent key is not an error.
     pub fn delete(self, key: impl AsRef<[u8]>) -> Self {
         self.with(|builder| {
-            builder.write_set.push(WriteOp::Delete { key: to_key(key.as_ref())? });
+            builder.write_set.push(WriteOp::Delete { key: Key::new(key.as_ref())? });
             Ok(())
         })
     }
@@ -132,10 +132,6 @@ impl TransactionBuilder {
         }
         self
     }
-}
-
-fn to_key(bytes: &[u8]) -> Result<Key, KeyError> {
-    Key::new(bytes)
 }
 
 #[cfg(test)]

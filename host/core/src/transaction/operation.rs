@@ -17,17 +17,15 @@ pub enum Operation {
     Get(Key),
     /// Writes a key.
     Write(WriteOp),
-    /// A legacy variant of [`Self::GrantNamed`] whose lease id does not encode the shard.
-    Grant { ttl_ms: u64 },
+    /// Grants a lease for `ttl_ms` milliseconds of entry time. Its id encodes the shard.
+    Grant {
+        /// The TTL in milliseconds, from 1 to [`crate::limits::LEASE_TTL_MS_MAX`].
+        ttl_ms: u64,
+    },
     /// Renews a lease for its full TTL.
     KeepAlive(LeaseId),
     /// Revokes a lease and deletes its keys.
     Revoke(LeaseId),
-    /// Grants a lease for `ttl_ms` milliseconds of entry time. Its id encodes the shard.
-    GrantNamed {
-        /// The TTL in milliseconds, from 1 to [`crate::limits::LEASE_TTL_MS_MAX`].
-        ttl_ms: u64,
-    },
 }
 
 /// One write of a write set.
@@ -119,7 +117,7 @@ impl Operation {
         match self {
             Operation::Get(key) => Some(key),
             Operation::Write(write) => Some(write.key()),
-            Operation::Grant { .. } | Operation::GrantNamed { .. } => None,
+            Operation::Grant { .. } => None,
             Operation::KeepAlive(_) | Operation::Revoke(_) => None,
         }
     }
@@ -141,7 +139,7 @@ impl Operation {
 
     pub(super) fn ttl_ms(&self) -> Option<u64> {
         match self {
-            Operation::Grant { ttl_ms } | Operation::GrantNamed { ttl_ms } => Some(*ttl_ms),
+            Operation::Grant { ttl_ms } => Some(*ttl_ms),
             Operation::Write(write) => match write.expiry() {
                 Expiry::After(ttl_ms) => Some(ttl_ms),
                 _ => None,

@@ -35,7 +35,7 @@ fn operate(shard: &mut Shard, then: Vec<Operation>) -> Outcome {
 }
 
 fn grant(shard: &mut Shard) -> LeaseId {
-    match operate(shard, vec![Operation::GrantNamed { ttl_ms: 9_000 }]) {
+    match operate(shard, vec![Operation::Grant { ttl_ms: 9_000 }]) {
         Outcome::Committed { results, .. }
             if let [OperationResult::Granted { lease }] = results[..] =>
         {

@@ -101,7 +101,7 @@ fn quotas_signatures_and_audit_are_pinned() {
         limit: 8,
         share: 2,
     };
-    check(over, "012502612a010802");
+    check(over, "012402612a010802");
     let (component, publisher) = (ComponentHash::new([7; 32]), Caller::new([7; 32]));
     let signature = Box::new(Signature { component, publisher, bytes: "s".into() });
     check(Request::AddSignature { name: name(), signature }, &format!("0124016e{key}{key}0173"));

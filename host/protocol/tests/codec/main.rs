@@ -156,7 +156,7 @@ fn commands() -> [Command; 25] {
         Command::Conclude(Box::new(Outcome::Refused(Refusal::AttemptOver))),
         Command::Resume { gap_ms: 300 },
         Command::Transact(Transact {
-            then: vec![Operation::GrantNamed { ttl_ms: 300 }],
+            then: vec![Operation::Grant { ttl_ms: 300 }],
             ..Transact::default()
         }),
         Command::Decide(Decide {
@@ -245,9 +245,9 @@ fn entries_are_pinned() {
         "05016e0707070707070707070707070707070707070707070707070707070707070707",
         "0cac0202090000010304ac0201000462616e6b016b07070707070707070707070707070707070707\
          070707070707070707070707070166000201000902010268690c",
-        "0e001c",
+        "0e001b",
         "13ac02",
-        "01000105ac020000",
+        "01000102ac020000",
         "0cac0202090000010304ac020000",
         "0dac0202090104010101ac02",
         "1607090103ac0204010001016b017601050603000001",
@@ -320,14 +320,14 @@ fn outcomes_are_pinned() {
     check(Outcome::ProfileSwitched { profile: ProfileId::new(300) }, "0111ac02");
     let refused = encode(&Outcome::Refused(Refusal::Locked { by: txn() }));
     assert!(Outcome::is_refusal(&refused) && !Outcome::is_refusal(&encode(&Outcome::Ticked)));
-    check(Outcome::Refused(Refusal::Locked { by: txn() }), "01001bac020209");
-    check(Outcome::Refused(Refusal::RangeAcrossShards), "010021");
-    check(Outcome::Refused(Refusal::ScheduleWithReads), "01001a");
-    check(Outcome::Refused(Refusal::TooManyUploads), "010015");
-    check(Outcome::Refused(Refusal::UploadIncomplete), "010016");
-    check(Outcome::Refused(Refusal::ComponentChanged), "01001d");
+    check(Outcome::Refused(Refusal::Locked { by: txn() }), "01001aac020209");
+    check(Outcome::Refused(Refusal::RangeAcrossShards), "010020");
+    check(Outcome::Refused(Refusal::ScheduleWithReads), "010019");
+    check(Outcome::Refused(Refusal::TooManyUploads), "010014");
+    check(Outcome::Refused(Refusal::UploadIncomplete), "010015");
+    check(Outcome::Refused(Refusal::ComponentChanged), "01001c");
     let lease = LeaseId::new(2).on(ShardId::new(0));
-    check(Outcome::Refused(Refusal::LeaseElsewhere { lease }), "01002482808080808040");
+    check(Outcome::Refused(Refusal::LeaseElsewhere { lease }), "01002382808080808040");
     check(Outcome::PartStored { bytes: 300 }, "0108ac02");
 }
 

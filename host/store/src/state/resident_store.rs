@@ -9,10 +9,7 @@ use std::sync::Arc;
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::{LeaseId, Name, Owner, Revision, Timestamp};
 use aspen_core::key::Key;
-use aspen_core::state::{
-    LeaseImage, Leases, Resident, ResidentChanges, ScheduleChange, Schedules, Tombstones,
-    UploadChange,
-};
+use aspen_core::state::{LeaseImage, Leases, Resident, ResidentChanges, Schedules, Tombstones};
 use aspen_core::two_phase::LockChange;
 use aspen_core::view::View;
 use bytes::Bytes;
@@ -83,10 +80,10 @@ impl ResidentStore {
             write_row(db, "prepared", "txn", &*txn, prepared.as_deref().map(encode))?;
             write_row(db, "decision", "txn", &*txn, decision.as_ref().map(encode))?;
         }
-        for ScheduleChange { name, schedule } in schedules {
+        for (name, schedule) in schedules {
             write_row(db, "schedule", "name", name.as_str(), schedule.as_ref().map(encode))?;
         }
-        for UploadChange { upload, staged } in &changes.uploads {
+        for (upload, staged) in &changes.uploads {
             write_row(db, "upload", "id", &*encode(upload), staged.as_ref().map(encode))?;
         }
         for (prefix, quota) in &changes.quotas {
@@ -190,6 +187,6 @@ fn load_tombstones(db: &Connection) -> Result<Tombstones, StateFileError> {
         compare(row, 2, &sum(&[key.as_bytes()], &[revision]))?;
         tombstones.restore(key, Revision::new(revision));
     }
-    tombstones.restore_horizon(meta::get(db, HORIZON)?);
+    tombstones.forget(meta::get(db, HORIZON)?);
     Ok(tombstones)
 }
