@@ -28,7 +28,7 @@ struct State {
 
 /// A sequence number in use. Dropping it signals that the outcome is no longer needed.
 pub struct RequestSlot {
-    session: Arc<Session>,
+    pub session: Arc<Session>,
     sequence: u64,
 }
 
@@ -43,19 +43,20 @@ impl Session {
     pub async fn slot(self: &Arc<Self>) -> RequestSlot {
         loop {
             let space = self.space.notified();
-            if let Some(sequence) = self.try_take() {
-                return RequestSlot { session: self.clone(), sequence };
+            if let Some(slot) = self.try_slot() {
+                return slot;
             }
             space.await;
         }
     }
 
-    fn try_take(&self) -> Option<u64> {
+    /// Allocates the next sequence number, unless too many requests are in flight.
+    pub fn try_slot(self: &Arc<Self>) -> Option<RequestSlot> {
         let mut state = self.lock();
         let taken = state.in_flight.len();
         (taken < SESSION_WINDOW).then(|| {
             state.in_flight.push_back(true);
-            state.first + taken as u64
+            RequestSlot { session: self.clone(), sequence: state.first + taken as u64 }
         })
     }
 
@@ -96,9 +97,9 @@ mod tests {
         for _ in 1..SESSION_WINDOW {
             rest.push(session.slot().await);
         }
-        assert!(session.try_take().is_none());
+        assert!(session.try_slot().is_none());
         rest.clear();
-        assert!(session.try_take().is_none(), "the first is still wanted");
+        assert!(session.try_slot().is_none(), "the first is still wanted");
         assert_eq!(first.request().acknowledged, 1);
         drop(first);
         let next = session.slot().await;

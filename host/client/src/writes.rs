@@ -6,20 +6,16 @@
 
 mod delete_range;
 
+use std::time::Duration;
+
 use aspen_core::entry::{Command, Outcome};
-use aspen_core::ids::{Revision, ShardId, Timestamp, Version};
+use aspen_core::ids::{RequestId, Revision, ShardId, Timestamp, Version};
 use aspen_core::transaction::{Expiry, OperationResult, Transact, WriteOp};
-use aspen_protocol::request;
+use aspen_protocol::Request;
 
 use crate::arguments::{to_key, to_value};
 use crate::client::Client;
 use crate::error::Error;
-
-/// The shard that decides a transaction's outcome: its only shard, or its coordinator.
-enum Home {
-    One(ShardId),
-    Many { coordinator: ShardId },
-}
 
 /// A committed write of one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +78,9 @@ impl Client {
     }
 
     async fn write_one(&self, write: WriteOp) -> Result<WriteReply, Error> {
-        let Commit { revision, results, .. } = self.commit(Transact::writes([write])).await?;
+        let shard = self.router().shard(write.key().as_bytes());
+        let Commit { revision, results, .. } =
+            self.commit_on(shard, Transact::writes([write])).await?;
         match results[..] {
             [OperationResult::Written { version } | OperationResult::Deleted { version }] => {
                 Ok(WriteReply { revision, version })
@@ -102,45 +100,30 @@ impl Client {
     /// may have been applied.
     pub async fn commit(&self, command: impl Into<Transact>) -> Result<Commit, Error> {
         let transact: Transact = command.into();
-        let home = self.home(&transact)?;
-        self.commit_at(home, transact).await
+        let (shard, is_only) = self.home(&transact)?;
+        if is_only {
+            return self.commit_on(shard, transact).await;
+        }
+        transact.check()?;
+        let mut request = Request::CrossShard { shard, request: RequestId::default(), transact };
+        to_commit(self.submit(shard, Duration::ZERO, &mut request).await?.0)
     }
 
-    /// Like [`Self::commit`] on a given shard, for commands without keys.
+    /// Like [`Self::commit`] on a given shard.
     pub(crate) async fn commit_on(
         &self,
         shard: ShardId,
         transact: Transact,
     ) -> Result<Commit, Error> {
-        self.commit_at(Home::One(shard), transact).await
-    }
-
-    async fn commit_at(&self, home: Home, transact: Transact) -> Result<Commit, Error> {
         transact.check()?;
-        let outcome = match home {
-            Home::One(shard) => {
-                let command = Command::Transact(transact);
-                self.propose_as(shard, |id| request::Write { shard, request: Some(id), command })
-                    .await?
-            }
-            Home::Many { coordinator: shard } => {
-                let request = |request| request::CrossShard { shard, request, transact };
-                Box::pin(self.propose_as(shard, request)).await?
-            }
-        };
-        match outcome {
-            Outcome::Committed { revision, time, succeeded, results } => {
-                Ok(Commit { revision, time, succeeded, results })
-            }
-            Outcome::Conflict { revision, conflicts } => Err(Error::conflict(revision, conflicts)),
-            Outcome::Refused(refusal) => Err(refusal.into()),
-            _ => Err(Error::bad_outcome()),
-        }
+        let mut write =
+            Request::Write { shard, request: None, command: Command::Transact(transact) };
+        to_commit(self.submit(shard, Duration::ZERO, &mut write).await?.0)
     }
 
-    /// Returns the shard that decides a transaction. A cross-shard transaction is coordinated by a
-    /// shard that it writes to, which saves one log entry.
-    fn home(&self, transact: &Transact) -> Result<Home, Error> {
+    /// Returns the shard that decides a transaction, and true if no other shard is involved. A
+    /// cross-shard transaction is coordinated by a shard that it writes to, which saves one entry.
+    fn home(&self, transact: &Transact) -> Result<(ShardId, bool), Error> {
         let is_empty = transact.reads.is_empty() && transact.operations().next().is_none();
         if is_empty {
             return Err(Error::invalid("transaction is empty"));
@@ -157,6 +140,17 @@ impl Client {
         for shard in shards {
             is_one &= shard.ok_or_else(no_shard)? == first;
         }
-        Ok(if is_one { Home::One(first) } else { Home::Many { coordinator: first } })
+        Ok((first, is_one))
+    }
+}
+
+fn to_commit(outcome: Outcome) -> Result<Commit, Error> {
+    match outcome {
+        Outcome::Committed { revision, time, succeeded, results } => {
+            Ok(Commit { revision, time, succeeded, results })
+        }
+        Outcome::Conflict { revision, conflicts } => Err(Error::conflict(revision, conflicts)),
+        Outcome::Refused(refusal) => Err(refusal.into()),
+        _ => Err(Error::bad_outcome()),
     }
 }

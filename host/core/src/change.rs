@@ -140,8 +140,14 @@ impl Image {
 
 impl From<&Record> for Image {
     fn from(record: &Record) -> Image {
-        let Record { ref value, version, create_revision, mod_revision, lease } = *record;
-        Image { value: Some(value.clone()), version, create_revision, mod_revision, lease }
+        record.clone().into()
+    }
+}
+
+impl From<Record> for Image {
+    fn from(record: Record) -> Image {
+        let Record { value, version, create_revision, mod_revision, lease } = record;
+        Image { value: Some(value), version, create_revision, mod_revision, lease }
     }
 }
 
@@ -153,7 +159,7 @@ impl Changes {
     }
 
     /// Records a change to a key.
-    pub fn add(&mut self, key: &Key, before: Option<&Record>, after: Option<Image>) {
+    pub fn add(&mut self, key: &Key, before: Option<Record>, after: Option<Image>) {
         let before = before.map(Image::from);
         let had_capacity = self.bytes_before <= VALUES_BEFORE_BYTES_MAX;
         self.bytes_before += before.as_ref().map_or(0, Image::bytes);

@@ -75,13 +75,13 @@ impl Flavor for Appender<'_> {
         Ok(())
     }
 
-    #[inline]
+    #[inline(always)]
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
         // Most slices are short varints, for which a call to `memcpy` costs more than the copy.
         match *bytes {
             [a] => self.0.push(a),
-            [a, b] => self.0.extend([a, b]),
-            [a, b, c] => self.0.extend([a, b, c]),
+            [a, b] => self.0.extend_from_slice(&[a, b]),
+            [a, b, c] => self.0.extend_from_slice(&[a, b, c]),
             _ => self.0.extend_from_slice(bytes),
         }
         Ok(())

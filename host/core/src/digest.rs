@@ -8,8 +8,8 @@
 
 use std::fmt;
 
+use seahash::State;
 use serde::{Deserialize, Serialize};
-use smallvec::SmallVec;
 
 /// The value of the hash chain after an entry. Its initial value is zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,35 +34,29 @@ impl fmt::Display for Digest {
 }
 
 /// Collects the parts of one entry and returns the next digest of the chain.
-pub struct DigestBuilder {
-    previous: Digest,
-    /// Hashing the parts together is several times faster than hashing them one by one.
-    parts: SmallVec<[u8; 256]>,
-}
+pub struct DigestBuilder(State);
 
 impl DigestBuilder {
     /// Starts from the previous entry's digest.
     pub fn after(previous: Digest) -> Self {
-        Self { previous, parts: SmallVec::new() }
+        let (b, c, d) = (0x9e37_79b9_7f4a_7c15, 0xc2b2_ae3d_27d4_eb4f, 0x1656_67b1_9e37_79f9);
+        Self(State::new(previous.0, b, c, d))
     }
 
     /// Adds a byte string and its length to the digest.
     pub fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
-        self.number(bytes.len() as u64);
-        self.parts.extend_from_slice(bytes);
-        self
+        self.number(seahash::hash(bytes)).number(bytes.len() as u64)
     }
 
     /// Adds a number to the digest.
     pub fn number(&mut self, number: u64) -> &mut Self {
-        self.parts.extend_from_slice(&number.to_le_bytes());
+        self.0.push(number);
         self
     }
 
     /// Returns the new digest, which covers all parts added so far.
     pub fn finish(&self) -> Digest {
-        let (b, c, d) = (0x9e37_79b9_7f4a_7c15, 0xc2b2_ae3d_27d4_eb4f, 0x1656_67b1_9e37_79f9);
-        Digest(seahash::hash_seeded(&self.parts, self.previous.0, b, c, d))
+        Digest(self.0.clone().finalize())
     }
 }
 
@@ -88,6 +82,6 @@ mod tests {
     fn chain_is_pinned() {
         let first = DigestBuilder::after(Digest::default()).bytes(b"aspen").number(7).finish();
         let second = DigestBuilder::after(first).finish();
-        assert_eq!([first.get(), second.get()], [16983047185772836032, 11668394463193165194]);
+        assert_eq!([first.get(), second.get()], [16565356030184120547, 18115942921765245743]);
     }
 }

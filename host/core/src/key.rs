@@ -23,7 +23,7 @@ pub use escape::{EscapeError, escape, read_escape, unescape};
 pub use pattern::{Pattern, PatternError};
 
 /// A key: 1 to 1,024 arbitrary bytes.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[derive(Clone, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "ByteView")]
 pub struct Key {
     /// The first 16 bytes as zero-padded big-endian integers. Most comparisons are decided by these
@@ -54,6 +54,7 @@ impl Key {
         Key { head: [0; 2], bytes: ByteView::new(&[0]) }
     }
 
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -68,6 +69,15 @@ impl Key {
 impl Serialize for Key {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.bytes.serialize(serializer)
+    }
+}
+
+impl PartialEq for Key {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        let length = self.bytes.len();
+        (self.head, length) == (other.head, other.bytes.len())
+            && (length <= size_of_val(&self.head) || self.bytes == other.bytes)
     }
 }
 
@@ -86,6 +96,7 @@ impl AsRef<[u8]> for Key {
 
 impl TryFrom<ByteView> for Key {
     type Error = KeyError;
+    #[inline]
     fn try_from(bytes: ByteView) -> Result<Self, KeyError> {
         ensure!((1..=KEY_BYTES_MAX).contains(&bytes.len()), KeySnafu { bytes: bytes.len() });
         let (mut head, length) = ([0; 16], bytes.len().min(16));
@@ -143,6 +154,7 @@ impl Value {
         Ok(Self(ByteView::new(bytes)))
     }
 
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -156,6 +168,7 @@ impl AsRef<[u8]> for Value {
 
 impl TryFrom<ByteView> for Value {
     type Error = ValueError;
+    #[inline]
     fn try_from(bytes: ByteView) -> Result<Self, ValueError> {
         ensure!(bytes.len() <= VALUE_BYTES_MAX, ValueSnafu { bytes: bytes.len() });
         Ok(Self(bytes))
@@ -347,5 +360,14 @@ mod tests {
         check(("d"..).into(), true, ("d"..).into());
         assert!(KeyRange::from("d".."e").up_to(&c, false).is_empty());
         assert!(KeyRange::from("a".."b").up_to(&c, true).is_empty());
+    }
+
+    #[test]
+    fn keys_are_equal_only_if_all_their_bytes_are() {
+        let padded = |zeros, last| [vec![0u8; zeros], vec![last]].concat();
+        let all: Vec<_> = (0..24).flat_map(|zeros| [padded(zeros, 0), padded(zeros, 1)]).collect();
+        for (a, b) in all.iter().flat_map(|a| all.iter().map(move |b| (a, b))) {
+            assert_eq!(Key::new(a) == Key::new(b), a == b);
+        }
     }
 }

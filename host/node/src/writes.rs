@@ -8,11 +8,10 @@ use std::sync::Arc;
 
 use aspen_core::codec::encode;
 use aspen_core::entry::{Command, Entry, EntryBatch, Outcome, Upload};
-use aspen_core::ids::{Caller, ShardId};
+use aspen_core::ids::{Caller, RequestId, ShardId};
 use aspen_core::limits::{COMPONENT_BYTES_MAX, ENTRY_BYTES_MAX};
 use aspen_core::refusal::Refusal;
-use aspen_protocol::ErrorReply;
-use aspen_protocol::request::Write;
+use aspen_protocol::{ErrorReply, Request};
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -32,7 +31,7 @@ use crate::replication::{LocalNode, local_leader};
 pub async fn write(
     runner: &FunctionRunner,
     from: &Sender<'_>,
-    (shard, writes): (ShardId, Vec<Write>),
+    (shard, writes): (ShardId, Vec<Request>),
     may_wait: bool,
     waits: &mut Waits,
 ) -> Result<Vec<Result<Bytes, ErrorReply>>, ErrorReply> {
@@ -42,9 +41,12 @@ pub async fn write(
     let (mut entries, mut rejections) = (EntryBatch::default(), Vec::with_capacity(writes.len()));
     let (caller, mut stamp, mut lone_call) = (from.caller(), None, None);
     for write in writes {
-        let rejection = check(runner, from, &replica, &write, may_wait).await.transpose();
+        let Request::Write { request, command, .. } = write else {
+            return Err(ErrorReply::Malformed { reason: "expected only writes".into() });
+        };
+        let rejection =
+            check(runner, from, &replica, request, &command, may_wait).await.transpose();
         if rejection.is_none() {
-            let Write { request, command, .. } = write;
             let stamp = *stamp.get_or_insert_with(|| replica.now());
             // Only functions use the seed, and 0 has the shortest encoding.
             let seed = if matches!(command, Command::Transact(_)) { 0 } else { rand::random() };
@@ -99,7 +101,8 @@ async fn check(
     runner: &FunctionRunner,
     from: &Sender<'_>,
     replica: &Replica,
-    Write { shard, request, command }: &Write,
+    request: Option<RequestId>,
+    command: &Command,
     may_wait: bool,
 ) -> Result<Option<Refusal>, ErrorReply> {
     if !command.is_for_clients() || (request.is_none() && *command != Command::OpenSession) {
@@ -121,7 +124,7 @@ async fn check(
             Ok(None)
         }
         Command::Call(call)
-            if !may_wait && !runner.admission.admit_light(Executor::apply(*shard), call) =>
+            if !may_wait && !runner.admission.admit_light(Executor::apply(replica.id), call) =>
         {
             Err(ErrorReply::Deferred)
         }

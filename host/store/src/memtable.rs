@@ -34,7 +34,7 @@ pub use record_cache::RecordCache;
 #[derive(Clone, Debug, Default)]
 pub struct Memtable {
     /// A value of `None` marks a deleted key.
-    records: IndexMap<Key, Option<Record>>,
+    records: IndexMap<Key, Option<Record>, foldhash::quality::RandomState>,
     /// Each key's position in `records`. The first scan or flush builds this index, so writes do
     /// not pay for sorting unless the shard is scanned.
     sorted: OnceLock<BTreeMap<Key, usize>>,

@@ -81,7 +81,7 @@ impl Replay {
     ) -> io::Result<()> {
         self.state.begin();
         let (shard, router) = (self.file.owner.shard, self.router);
-        let each = |_: &BufferedState, entry: &Entry, applied| each(entry.clone(), applied);
+        let each = |_: &BufferedState, entry: &Entry, applied, _| each(entry.clone(), applied);
         let applied = apply_entry(&mut self.state, functions, shard, router, entry, each);
         applied.map_err(|fault| io::Error::other(chain(&fault)))?;
         self.state.commit().map_err(|fault| io::Error::other(chain(&fault)))?;

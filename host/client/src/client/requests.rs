@@ -11,13 +11,12 @@ use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{RequestId, ShardId};
 use aspen_core::refusal::Refusal;
 use aspen_protocol::{Consistency, ErrorReply, Request, TypedRequest, request};
-use bytes::Bytes;
 use futures::future::try_join_all;
 use tokio::time::timeout;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::link::reply_to;
+use crate::link::{Delivery, reply_to};
 use crate::session::Session;
 
 /// How long a node may take to respond to an upload. The leader compiles for up to 20 s, then waits
@@ -83,16 +82,13 @@ impl Client {
         shard: ShardId,
         command: &Command,
     ) -> Result<Outcome, Error> {
-        let write = |request| {
-            let (request, command) = (Some(request), command.clone());
-            request::Write { shard, request, command }
-        };
+        let mut write = Request::Write { shard, request: None, command: command.clone() };
         let min_timeout = match command {
             Command::Upload(_) => UPLOAD_TIMEOUT,
             Command::FinishUpload { .. } => LARGE_UPLOAD_TIMEOUT,
             _ => Duration::ZERO,
         };
-        Ok(self.propose_within(shard, min_timeout, write).await?.0)
+        Ok(self.submit(shard, min_timeout, &mut write).await?.0)
     }
 
     /// Like [`Self::propose`], but treats a refusal by the shard as an error.
@@ -107,52 +103,42 @@ impl Client {
         }
     }
 
-    /// Like [`Self::propose`], for any kind of request.
-    pub(crate) async fn propose_as<R: TypedRequest<Reply = Bytes>>(
-        &self,
-        shard: ShardId,
-        request: impl FnOnce(RequestId) -> R,
-    ) -> Result<Outcome, Error> {
-        Ok(self.propose_within(shard, Duration::ZERO, request).await?.0)
-    }
-
-    /// Like [`Self::propose_as`], but gives the node at least `min_timeout` to respond. Also
-    /// returns the request id.
-    pub(crate) async fn propose_within<R: TypedRequest<Reply = Bytes>>(
+    /// Like [`Self::propose`], for any request whose reply is an outcome. Assigns the request id
+    /// and returns it. The node has at least `min_timeout` to respond.
+    ///
+    /// Every write runs this future, so it is kept small: rarely needed parts are boxed.
+    pub(crate) async fn submit(
         &self,
         shard: ShardId,
         min_timeout: Duration,
-        request: impl FnOnce(RequestId) -> R,
+        request: &mut Request,
     ) -> Result<(Outcome, RequestId), Error> {
-        let mut session = self.session(shard).await?;
-        let mut slot = session.slot().await;
-        let mut id = slot.request();
-        let mut request: Request = request(id).into();
         loop {
+            let try_slot =
+                || self.inner.sessions.get(&shard)?.try_read().ok()?.as_ref()?.try_slot();
+            let slot = match try_slot() {
+                Some(slot) => slot,
+                None => Box::pin(Box::pin(self.session(shard)).await?.slot()).await,
+            };
+            let id = slot.request();
+            request.set_id(id);
             tracing::debug!(target: "aspen::request", %id, %shard, "sending write");
-            let delivery = self.link().send_to_leader(shard, min_timeout, &request).await;
-            let delivery = delivery.map_err(Error::in_write)?;
-            match reply_to::<R>(delivery.response)
-                .and_then(|bytes| outcome(&bytes))
-                .map_err(Error::in_write)?
-            {
+            let sending = self.link().send_to_leader(shard, min_timeout, request);
+            let Delivery { response, repeated } = sending.await.map_err(Error::in_write)?;
+            let reply = reply_to::<request::Write>(response).and_then(|bytes| outcome(&bytes));
+            match reply.map_err(Error::in_write)? {
                 Outcome::Refused(Refusal::SessionUnknown) => {
-                    self.drop_session(shard, &session).await;
-                    if delivery.repeated {
+                    Box::pin(self.drop_session(shard, &slot.session)).await;
+                    if repeated {
                         return Err(Error::unknown("session expired during the request"));
                     }
-                    drop(slot);
-                    session = self.session(shard).await?;
-                    slot = session.slot().await;
-                    id = slot.request();
-                    request.set_id(id);
                 }
                 Outcome::Refused(Refusal::SequenceForgotten) => {
                     return Err(Error::unknown("request is older than the deduplication window"));
                 }
                 // The session does not record these refusals, so an earlier attempt may still be
                 // applied.
-                Outcome::Refused(refusal) if refusal.is_transient() && delivery.repeated => {
+                Outcome::Refused(refusal) if refusal.is_transient() && repeated => {
                     return Err(Error::unknown(refusal));
                 }
                 outcome => return Ok((outcome, id)),
@@ -164,9 +150,6 @@ impl Client {
         let refused = || ErrorReply::NotFound { what: format!("shard {shard}") };
         let slot = self.inner.sessions.get(&shard);
         let slot = slot.ok_or_else(|| Error::from(refused()))?;
-        if let Some(session) = slot.try_read().ok().and_then(|open| open.clone()) {
-            return Ok(session);
-        }
         // Without a timeout, the requests to a dead shard would time out one after the other.
         let waited = self.link().timeout();
         let late = |_| Error::timed_out(waited, &format!("could not open a session on {shard}"));

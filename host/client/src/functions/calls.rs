@@ -10,7 +10,7 @@ use aspen_core::function::Call;
 use aspen_core::ids::{ComponentHash, ComponentRef, Fuel, RequestId, Revision, ShardId};
 use aspen_core::transaction::Read;
 use aspen_core::val::{Val, decode_vals, encode_vals};
-use aspen_protocol::{Query, TypedRequest, request};
+use aspen_protocol::{Query, Request, request};
 use bytes::Bytes;
 
 use crate::arguments::to_key;
@@ -85,10 +85,7 @@ impl Client {
     ) -> Result<CallReply, Error> {
         let call = to_call(to_component(component)?, function, key, args, reads)?;
         let shard = self.router().shard(call.key.as_bytes());
-        let write = |request| {
-            let (request, command) = (Some(request), Command::Call(call));
-            request::Write { shard, request, command }
-        };
+        let write = Request::Write { shard, request: None, command: Command::Call(call) };
         self.propose_call(shard, write).await
     }
 
@@ -111,17 +108,13 @@ impl Client {
     ) -> Result<CallReply, Error> {
         let call = to_call(to_component(component)?, function, key, args, vec![])?;
         let shard = self.router().shard(call.key.as_bytes());
-        let request = |request| request::CrossShardCall { shard, request, call };
+        let request = Request::CrossShardCall { shard, request: RequestId::default(), call };
         self.propose_call(shard, request).await
     }
 
     /// Proposes a call. If the function faults, fetches its log lines to report the cause.
-    async fn propose_call<R: TypedRequest<Reply = Bytes>>(
-        &self,
-        shard: ShardId,
-        write: impl FnOnce(RequestId) -> R,
-    ) -> Result<CallReply, Error> {
-        let (outcome, request) = self.propose_within(shard, Duration::ZERO, write).await?;
+    async fn propose_call(&self, shard: ShardId, mut write: Request) -> Result<CallReply, Error> {
+        let (outcome, request) = self.submit(shard, Duration::ZERO, &mut write).await?;
         let log = match outcome {
             Outcome::Faulted { .. } => Box::pin(self.functions().fault_log(shard, request)).await,
             _ => vec![],

@@ -58,6 +58,9 @@ pub fn check<'a, S: State>(
     context: &Context,
     writes: impl Iterator<Item = &'a WriteOp>,
 ) -> Result<Option<Refusal>, HostError> {
+    if state.resident().quotas.is_empty() {
+        return Ok(None);
+    }
     check_growth(state, context, &growth(state, writes)?)
 }
 

@@ -78,6 +78,12 @@ fn check_leases(
     context: &Context,
     operations: &[Operation],
 ) -> Result<(), Refusal> {
+    if operations
+        .iter()
+        .all(|it| matches!(it, Operation::Write(it) if it.expiry() == Expiry::Never))
+    {
+        return Ok(());
+    }
     let (leases, Context { shard, owner, .. }) = (&resident.leases, *context);
     let (mut revoked, mut granted) = (BTreeSet::new(), 0);
     let mut attached: BTreeMap<LeaseId, usize> = BTreeMap::new();

@@ -140,18 +140,21 @@ impl<'a, S: State> Writer<'a, S> {
         let version = record.version;
         self.digest.number(1).bytes(key.as_bytes()).bytes(record.value.as_bytes());
         self.digest.number(version.get()).number(lease.get());
-        if let Some(changes) = &mut self.changes {
-            let after = Image::from(&record);
-            let value = after.value.filter(|_| is_new);
-            changes.add(key, before.as_ref(), Some(Image { value, ..after }));
-        }
         let value_before = before.as_ref().map(|before| &before.value);
         self.state.resident_mut().quotas.record(key, value_before, Some(&record.value));
-        self.state.set(key, record);
         if before.is_none() {
             self.header.keys += 1;
             self.state.resident_mut().tombstones.raise(key);
         }
+        if let Some(changes) = &mut self.changes {
+            let after = Image::from(&record);
+            changes.add(
+                key,
+                before,
+                Some(Image { value: after.value.filter(|_| is_new), ..after }),
+            );
+        }
+        self.state.set(key, record);
         self.changed = true;
         version
     }
@@ -159,7 +162,7 @@ impl<'a, S: State> Writer<'a, S> {
     fn remove(&mut self, key: &Key, before: &Record) -> Version {
         self.digest.number(0).bytes(key.as_bytes());
         if let Some(changes) = &mut self.changes {
-            changes.add(key, Some(before), None);
+            changes.add(key, Some(before.clone()), None);
         }
         self.state.remove(key);
         self.header.keys -= 1;

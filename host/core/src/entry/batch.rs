@@ -4,6 +4,7 @@
 //! | 0x80 | count u8 | entry | entry ...
 //! entry:  as `codec::encode` writes it, or
 //!         | 0x81 | seed | request | command |   with the previous entry's stamp, caller and tenant
+//!         | 0x82 | request | key | value |      a put that is otherwise like the previous entry
 //! ```
 //!
 //! Batching amortizes Raft, log and network overhead. Guarantees that the entries are applied in
@@ -14,14 +15,20 @@ use bytes::Bytes;
 
 use crate::access::Tenant;
 use crate::codec::{CodecError, FORMAT, append, decode_first, take};
-use crate::entry::command::Entry;
+use crate::entry::command::{Command, Entry};
 use crate::ids::{Caller, Timestamp};
+use crate::key::{Key, Value};
+use crate::transaction::{Expiry, Operation, Transact, WriteOp};
 
 /// The first byte of a batch; distinct from every message format version.
 const BATCH: u8 = 0x80;
 
 /// The first byte of an entry that omits the fields it shares with the previous entry.
 const CONTINUED: u8 = 0x81;
+
+/// The first byte of an unconditional put that follows another. The decoder updates the previous
+/// entry in place.
+const NEXT_PUT: u8 = 0x82;
 
 /// Encodes up to 255 entries as one Raft payload.
 #[derive(Clone, Debug, Default)]
@@ -30,18 +37,23 @@ pub struct EntryBatch {
     count: usize,
     weight: usize,
     previous: Option<(Timestamp, Caller, Option<Tenant>)>,
+    ends_with_put: bool,
 }
 
 impl EntryBatch {
     pub fn push(&mut self, entry: &Entry) {
         let shared = Some((entry.stamp, entry.caller, entry.tenant.clone()));
-        if self.previous == shared {
-            append(&mut self.encoded, &(CONTINUED, entry.seed, &entry.request, &entry.command));
-        } else {
+        let put = as_put(entry);
+        if self.previous != shared {
             self.encoded.reserve(256);
             append(&mut self.encoded, &(FORMAT, entry));
             self.previous = shared;
+        } else if let Some(put) = put.filter(|_| self.ends_with_put) {
+            append(&mut self.encoded, &(NEXT_PUT, &entry.request, put));
+        } else {
+            append(&mut self.encoded, &(CONTINUED, entry.seed, &entry.request, &entry.command));
         }
+        self.ends_with_put = put.is_some();
         self.count += 1;
         self.weight += entry.command.weight();
     }
@@ -76,6 +88,17 @@ impl EntryBatch {
     }
 }
 
+/// Returns the key and value if the entry is an unconditional put with no options.
+fn as_put(entry: &Entry) -> Option<(&Key, &Value)> {
+    if let Command::Transact(transact) = &entry.command
+        && let Transact { reads, then, otherwise: None, return_values: false } = transact
+        && let [Operation::Write(WriteOp::Set { key, value, expiry: Expiry::Never })] = &then[..]
+    {
+        return (reads.is_empty() && entry.seed == 0).then_some((key, value));
+    }
+    None
+}
+
 /// Counts the entries in the output of [`EntryBatch::finish`] without decoding them.
 pub fn entry_count(bytes: &[u8]) -> usize {
     match bytes {
@@ -107,6 +130,16 @@ impl<'a> EntryReader<'a> {
                 ((entry.seed, entry.request), self.rest) = take(rest)?;
                 (entry.command, self.rest) = take(self.rest)?;
             }
+            (
+                _,
+                [NEXT_PUT, rest @ ..],
+                Some(Entry { request, command: Command::Transact(it), .. }),
+            ) => {
+                let [Operation::Write(WriteOp::Set { key, value, .. })] = &mut it.then[..] else {
+                    return Err(CodecError::Format { format: NEXT_PUT });
+                };
+                ((*request, *key, *value), self.rest) = take(rest)?;
+            }
             (_, rest, current) => {
                 (*current, self.rest) = decode_first(rest).map(|(it, rest)| (Some(it), rest))?;
             }
@@ -126,8 +159,8 @@ pub fn decode_batch(bytes: &[u8]) -> Result<Vec<Entry>, CodecError> {
 mod tests {
     use super::*;
     use crate::codec::encode;
-    use crate::entry::command::Command;
-    use crate::ids::Owner;
+    use crate::ids::{Owner, RequestId, SessionId};
+    use crate::transaction::Read;
 
     fn entry(seed: u64) -> Entry {
         let (stamp, caller) = (Timestamp::new(7), Caller::LOCAL);
@@ -164,6 +197,34 @@ mod tests {
                 assert_eq!(entry_count(&bytes), 4);
                 assert_eq!(decode_batch(&bytes).unwrap(), entries);
             }
+        }
+    }
+
+    #[test]
+    fn consecutive_puts_are_compact_and_inherit_no_options() {
+        let put = |number: u8, expiry, change: fn(&mut Transact)| {
+            let (key, value) = (Key::new([number]).unwrap(), Value::new([number]).unwrap());
+            let mut transact = Transact::writes([WriteOp::Set { key, value, expiry }]);
+            change(&mut transact);
+            let (session, sequence) = (SessionId::new(9), number.into());
+            let request = Some(RequestId { session, sequence, acknowledged: 0 });
+            Entry { request, command: Command::Transact(transact), ..entry(0) }
+        };
+        let plain = |number| put(number, Expiry::Never, |_| {});
+        let compact = [0x82, 1, 9, 2, 0, 1, 2, 1, 2];
+        assert!(batch(&[plain(1), plain(2)]).finish().ends_with(&compact));
+        assert!(decode_batch(&[&[BATCH, 2], &encode(&entry(1))[..], &compact].concat()).is_err());
+        for other in [
+            Entry { seed: 1, ..plain(3) },
+            Entry { caller: Caller::new([9; 32]), ..plain(3) },
+            put(3, Expiry::After(5), |_| {}),
+            put(3, Expiry::Never, |it| it.return_values = true),
+            put(3, Expiry::Never, |it| it.otherwise = Some(vec![])),
+            put(3, Expiry::Never, |it| it.reads.push(Read::key(Key::first(), &None))),
+            put(3, Expiry::Never, |it| it.then.push(Operation::Get(Key::first()))),
+        ] {
+            let entries = [plain(1), plain(2), other, plain(4), plain(5)];
+            assert_eq!(decode_batch(&batch(&entries).finish()).unwrap(), entries);
         }
     }
 

@@ -11,7 +11,7 @@ use crate::ids::number::{SessionId, ShardId, Timestamp};
 
 /// Identifies a request within a session, so that the request is applied only once no matter how
 /// many times it is received.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestId {
     /// The session, which must have been opened on the shard that receives the request.
     pub session: SessionId,

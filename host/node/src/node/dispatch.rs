@@ -37,11 +37,11 @@ impl Features {
 }
 
 /// Executes a batch of requests and returns the result of each, or an error that applies to all of
-/// them. `may_wait` is true if the client sent only one request.
+/// them. `may_wait` is true if the client sent only one request. `requests` must not be empty.
 pub async fn dispatch(
     features: &Features,
     sender: &Sender<'_>,
-    requests: Vec<Request>,
+    mut requests: Vec<Request>,
     may_wait: bool,
     waits: &mut Waits,
 ) -> Result<Vec<Result<Response, ErrorReply>>, ErrorReply> {
@@ -51,25 +51,17 @@ pub async fn dispatch(
         replies.into_iter().map(|reply| reply.map(R::response)).collect()
     }
     // The decoder has verified that a batch holds only gets, only writes, or one other request.
-    let (count, mut gets, mut writes) = (requests.len(), vec![], vec![]);
-    for request in requests {
-        match request.into() {
-            Incoming::Get(it, _) => {
-                gets.reserve_exact(count - gets.len());
-                gets.push(it);
-            }
-            Incoming::Write(it, _) => {
-                writes.reserve_exact(count - writes.len());
-                writes.push(it);
-            }
-            other => return Ok(vec![Box::pin(dispatch_one(features, sender, other)).await]),
-        }
-    }
-    Ok(match writes.first() {
-        Some(&request::Write { shard, .. }) => responses::<request::Write>(
-            writes::write(&features.runner, sender, (shard, writes), may_wait, waits).await?,
+    Ok(match requests[0] {
+        Request::Write { shard, .. } => responses::<request::Write>(
+            writes::write(&features.runner, sender, (shard, requests), may_wait, waits).await?,
         ),
-        None => responses::<request::Get>(reads::get_batch(&features.node, gets, may_wait).await?),
+        Request::Get { .. } => {
+            let get =
+                |it: Request| if let Incoming::Get(it, _) = it.into() { Some(it) } else { None };
+            let gets = requests.into_iter().filter_map(get).collect();
+            responses::<request::Get>(reads::get_batch(&features.node, gets, may_wait).await?)
+        }
+        _ => vec![Box::pin(dispatch_one(features, sender, requests.swap_remove(0).into())).await],
     })
 }
 

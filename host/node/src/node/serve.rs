@@ -128,20 +128,20 @@ async fn identify(
 
 impl<'a> Batch<'a> {
     /// Returns a slot for each request, and the requests that may be executed.
-    async fn admit(&mut self, requests: Vec<(Request, usize)>) -> (Vec<Slot<'a>>, Vec<Request>) {
-        let (count, sender) = (requests.len(), &self.sender);
-        let (mut slots, mut accepted) = (Vec::with_capacity(count), Vec::with_capacity(count));
+    async fn admit(
+        &mut self,
+        mut requests: Vec<(Request, usize)>,
+    ) -> (Vec<Slot<'a>>, Vec<Request>) {
+        let (mut slots, sender) = (Vec::with_capacity(requests.len()), &self.sender);
         let (mut since, mut deferred_bytes) = (Instant::now(), 0);
-        for (mut request, bytes) in requests {
-            let (kind, is_first) = (kind_of(&request), slots.is_empty());
-            let admitted = self.admit_one(&mut request, bytes, is_first).await;
-            let function = self.features.recorder.logs_slow().then(|| function_of(&request));
-            let span = span_of(sender.origin.id, kind, self.shard, &request);
-            let redactor = Redactor::new(sender.grant, sender.caller(), sender.owner(), &request);
-            match admitted {
-                Ok(_) => accepted.push(request),
-                Err(ErrorReply::Deferred) => deferred_bytes += bytes as u64,
-                Err(_) => {}
+        for &mut (ref mut request, bytes) in &mut requests {
+            let (kind, is_first) = (kind_of(request), slots.is_empty());
+            let admitted = self.admit_one(request, bytes, is_first).await;
+            let function = self.features.recorder.logs_slow().then(|| function_of(request));
+            let span = span_of(sender.origin.id, kind, self.shard, request);
+            let redactor = Redactor::new(sender.grant, sender.caller(), sender.owner(), request);
+            if matches!(admitted, Err(ErrorReply::Deferred)) {
+                deferred_bytes += bytes as u64;
             }
             slots.push(Slot { kind, function, span, redactor, admitted });
         }
@@ -153,6 +153,8 @@ impl<'a> Batch<'a> {
             client.account.meter.charge(deferred_bytes / cost::UNIT_BYTES);
         }
         add_elapsed(&mut self.waits.turn, &mut since);
+        let accepted = requests.into_iter().zip(&slots).filter(|(_, slot)| slot.admitted.is_ok());
+        let accepted = accepted.map(|((request, _), _)| request).collect();
         (slots, accepted)
     }
 

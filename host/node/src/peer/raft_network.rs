@@ -113,8 +113,9 @@ type AppendReplies<'a> =
 /// Delays an append request that has no entries by [`COMMIT_WAIT`], because the next request also
 /// carries the commit index. Raft does not expect a response to a dropped request.
 ///
-/// Requests with uncommitted entries advance the commit index only once per [`COMMIT_WAIT`], so that
-/// the follower applies entries in larger batches. Another request follows when they are committed.
+/// Requests with uncommitted entries advance the commit index only once per [`COMMIT_WAIT`], so
+/// that the follower applies entries in larger batches. Another request follows once those entries
+/// are committed.
 fn with_commits_held<S>(input: S) -> impl Stream<Item = S::Item> + Send + Unpin + 'static
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
@@ -267,7 +268,31 @@ fn snapshot_time(bytes: u64) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use openraft::impls::leader_id_adv::LeaderId;
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn commit_index_is_withheld_only_briefly_and_only_if_another_request_follows() {
+        let id = |index| LogId::new(LeaderId { term: 1, node_id: 1 }, index);
+        let request = move |(entry, commit): (Option<u64>, u64)| AppendEntriesRequest {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: None,
+            entries: Vec::from_iter(
+                entry.map(|it| RaftEntry { log_id: id(it), payload: EntryPayload::Blank }),
+            ),
+            leader_commit: Some(id(commit)),
+        };
+        let requests =
+            [(Some(2), 1), (Some(3), 2), (Some(4), 4), (Some(6), 5), (Some(7), 6), (None, 7)];
+        let mut sent = with_commits_held(stream::iter(requests.map(request)));
+        for (position, commit) in [1, 1, 4, 4, 6, 7].into_iter().enumerate() {
+            if position == 4 {
+                tokio::time::sleep(COMMIT_WAIT).await;
+            }
+            assert_eq!(sent.next().await.unwrap().leader_commit, Some(id(commit)));
+        }
+    }
 
     #[test]
     fn snapshot_transfer_is_rate_limited() {

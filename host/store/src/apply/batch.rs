@@ -5,7 +5,7 @@
 
 use std::io;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use aspen_core::apply::AppliedEntry;
 use aspen_core::entry::{Command, Entry};
@@ -89,7 +89,7 @@ impl ApplyWorker {
         entry: RaftEntry,
         is_awaited: bool,
     ) -> Result<(EncodedOutcomes, Option<LogIndex>), HostError> {
-        let (index, mut begun) = (LogIndex::new(entry.log_id.index), Instant::now());
+        let index = LogIndex::new(entry.log_id.index);
         let (shard, calls) = (self.shared.owner.shard, &self.shared.calls);
         let count = weight(&entry);
         self.state.reserve(count);
@@ -97,22 +97,21 @@ impl ApplyWorker {
         let (mut outcomes, mut verify) = (Vec::with_capacity(awaited), None);
         // Reserve enough space for the encoded outcomes of plain writes.
         let mut buffer = BytesMut::with_capacity(24 * awaited);
-        let each = |state: &BufferedState, entry: &Entry, AppliedEntry { outcome, called }| {
-            if let Some(id) = entry.request {
-                let entry = index.get();
-                tracing::debug!(target: "aspen::request", %id, %shard, entry, "applied");
-            }
-            if matches!(entry.command, Command::Verify) {
-                verify = Some(index);
-            }
-            let now = Instant::now();
-            record_call(calls, now - begun, (index, state.header().clock), entry, called);
-            if is_awaited {
-                buffer.extend_from_slice(&outcome);
-                outcomes.push(buffer.split().freeze());
-            }
-            begun = now;
-        };
+        let each =
+            |state: &BufferedState, entry: &Entry, AppliedEntry { outcome, called }, took| {
+                if let Some(id) = entry.request {
+                    let entry = index.get();
+                    tracing::debug!(target: "aspen::request", %id, %shard, entry, "applied");
+                }
+                if matches!(entry.command, Command::Verify) {
+                    verify = Some(index);
+                }
+                record_call(calls, took, (index, state.header().clock), entry, called);
+                if is_awaited {
+                    buffer.extend_from_slice(&outcome);
+                    outcomes.push(buffer.split().freeze());
+                }
+            };
         apply_entry(&mut self.state, &*self.functions, shard, self.router, entry, each)?;
         self.shared.batched.fetch_add(count as u64 - 1, Ordering::Relaxed);
         Ok((EncodedOutcomes(outcomes), verify))

@@ -3,8 +3,10 @@
 //! Guarantees that an entry is applied only once. An attempt to apply an entry at or before the
 //! last applied index is a fault. Out of scope: command semantics (`aspen-core`).
 
+use std::time::{Duration, Instant};
+
 use aspen_core::apply::AppliedEntry;
-use aspen_core::entry::{Entry, EntryReader};
+use aspen_core::entry::{Command, Entry, EntryReader};
 use aspen_core::function::Functions;
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
@@ -15,13 +17,14 @@ use crate::buffer::BufferedState;
 use crate::types::{Proposal, RaftEntry, StoredMembership};
 
 /// Applies one Raft entry, calling `each` with the state and result after each Aspen entry in it.
+/// `each` also receives the time that the entry took if it is a call, and zero otherwise.
 pub fn apply_entry(
     state: &mut BufferedState,
     functions: &dyn Functions,
     shard: ShardId,
     router: ShardRouter,
     entry: RaftEntry,
-    mut each: impl FnMut(&BufferedState, &Entry, AppliedEntry),
+    mut each: impl FnMut(&BufferedState, &Entry, AppliedEntry, Duration),
 ) -> Result<(), HostError> {
     let log_id = entry.log_id;
     if state.applied().is_some_and(|applied| applied.index >= log_id.index) {
@@ -37,9 +40,11 @@ pub fn apply_entry(
             let mut entries = EntryReader::new(&bytes);
             let malformed = |error| HostError::new("decoding the entry", error);
             while let Some(entry) = entries.read().map_err(malformed)? {
+                let is_call = matches!(entry.command, Command::Call(_) | Command::RunSchedule(_));
+                let begun = is_call.then(Instant::now);
                 let applied = aspen_core::apply::apply(state, functions, shard, router, entry)?;
                 state.count_outcome(applied.outcome.len());
-                each(state, entry, applied);
+                each(state, entry, applied, begun.map_or(Duration::ZERO, |it| it.elapsed()));
             }
         }
     }

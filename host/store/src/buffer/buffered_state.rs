@@ -173,7 +173,7 @@ impl BufferedState {
 
     fn close_changes(&mut self) {
         if let Some(batch) = self.open_changes.take() {
-            self.unwritten_change_bytes += batch.bytes() + RECORD_OVERHEAD_BYTES;
+            self.unwritten_change_bytes += batch.encoded().len() + RECORD_OVERHEAD_BYTES;
             self.changes.push(Arc::new(batch));
         }
     }
@@ -280,7 +280,7 @@ impl State for BufferedState {
         self.change_buffer = set.changes;
         self.change_buffer.clear();
         self.change_buffer.shrink_to(16);
-        if self.open_changes.bytes() >= CHANGE_ROW_BYTES {
+        if self.open_changes.encoded().len() >= CHANGE_ROW_BYTES {
             self.close_changes();
         }
     }

@@ -6,9 +6,9 @@
 
 use std::sync::OnceLock;
 
-use aspen_core::change::ChangeSet;
-use aspen_core::codec::{append, encode};
-use aspen_core::ids::{Revision, Timestamp};
+use aspen_core::change::{Cause, ChangeSet};
+use aspen_core::codec::{CodecError, append, take};
+use aspen_core::ids::{Caller, Revision, Timestamp};
 
 use crate::limits::CHANGE_ROW_BYTES;
 
@@ -19,8 +19,10 @@ pub struct ChangeBatch {
     pub last: Revision,
     /// The latest commit time. Commit times are not monotonic in revision order.
     pub latest: Timestamp,
-    count: usize,
-    /// The concatenated postcard encodings of the change sets.
+    /// The commit time and caller of the last change set, if a transaction caused it.
+    origin: Option<(Timestamp, Caller)>,
+    /// For each change set, the postcard encoding of an optional header (shard, revision, time and
+    /// cause) and of the changes. `None` stands for the previous header with the next revision.
     encoded: Vec<u8>,
     decoded: OnceLock<Vec<ChangeSet>>,
 }
@@ -28,18 +30,25 @@ pub struct ChangeBatch {
 impl ChangeBatch {
     /// Appends a change set. The batch must not have been read yet.
     pub fn push(&mut self, set: &ChangeSet) {
-        if self.count == 0 {
+        if self.encoded.is_empty() {
             self.first = set.revision;
         }
+        let is_next = set.revision == self.last.next();
         (self.last, self.latest) = (set.revision, self.latest.max(set.time));
-        self.count += 1;
-        append(&mut self.encoded, set);
+        let origin = match set.cause {
+            Cause::Transaction { caller } => Some((set.time, caller)),
+            _ => None,
+        };
+        let is_implied = is_next && origin.is_some() && origin == self.origin;
+        let header = (!is_implied).then_some((set.shard, set.revision, set.time, &set.cause));
+        append(&mut self.encoded, &(header, &set.changes));
+        self.origin = origin;
     }
 
     /// Moves the change sets into a batch with no spare capacity. Returns `None` if there are no
     /// change sets.
     pub fn take(&mut self) -> Option<ChangeBatch> {
-        (self.count > 0).then(|| {
+        (!self.encoded.is_empty()).then(|| {
             let mut batch = std::mem::take(self);
             // Keep the buffer, so that the next batch does not have to grow it again.
             let exact = batch.encoded.clone();
@@ -50,50 +59,50 @@ impl ChangeBatch {
         })
     }
 
-    /// Returns the length of the encoded change sets.
-    pub fn bytes(&self) -> usize {
-        self.encoded.len()
+    pub fn encoded(&self) -> &[u8] {
+        &self.encoded
     }
 
     /// Returns the change sets.
     pub fn sets(&self) -> &[ChangeSet] {
-        self.decoded.get_or_init(|| {
-            let mut bytes = postcard::Deserializer::from_bytes(&self.encoded);
-            let next = |_| {
-                serde::Deserialize::deserialize(&mut bytes)
-                    .expect("the batch was encoded by `push`")
-            };
-            (0..self.count).map(next).collect()
-        })
+        self.decoded.get_or_init(|| Self::decode(&self.encoded).expect("`push` encoded the batch"))
     }
 
-    /// Encodes all the batches' change sets as a single list, as [`encode`] would.
-    pub fn join(batches: &[&ChangeBatch]) -> Vec<u8> {
-        // postcard encodes a list as its length followed by its items (see "seq" in its wire
-        // format).
-        let length = encode(&batches.iter().map(|batch| batch.count).sum::<usize>());
-        let items = batches.iter().map(|batch| &batch.encoded[..]);
-        std::iter::once(&length[..]).chain(items).collect::<Vec<_>>().concat()
+    /// Decodes one or more concatenated batches.
+    pub fn decode(mut bytes: &[u8]) -> Result<Vec<ChangeSet>, CodecError> {
+        let mut sets = Vec::<ChangeSet>::new();
+        while !bytes.is_empty() {
+            let ((header, changes), rest) = take(bytes)?;
+            let after = |it: &ChangeSet| (it.shard, it.revision.next(), it.time, it.cause.clone());
+            let header = Option::or_else(header, || sets.last().map(after));
+            let source = postcard::Error::DeserializeBadOption;
+            let (shard, revision, time, cause) = header.ok_or(CodecError::Malformed { source })?;
+            sets.push(ChangeSet { shard, revision, time, cause, changes });
+            bytes = rest;
+        }
+        Ok(sets)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use aspen_core::change::Cause;
     use aspen_core::ids::ShardId;
 
     use super::*;
 
     #[test]
-    fn batches_hold_their_change_sets_and_concatenate_into_an_encoded_list() {
+    fn batches_hold_their_change_sets_and_can_be_concatenated() {
         let set = |number| ChangeSet {
             shard: ShardId::new(1),
             revision: Revision::new(number),
-            time: Timestamp::new(1_000 - number),
-            cause: Cause::Expiry,
+            time: Timestamp::new(1_000 - number / 4 * 4),
+            cause: match number % 7 {
+                0 => Cause::Expiry,
+                _ => Cause::Transaction { caller: Caller::new([number as u8 / 5; 32]) },
+            },
             changes: vec![],
         };
-        let sets: Vec<ChangeSet> = (1..=200).map(set).collect();
+        let sets: Vec<ChangeSet> = (1..=200).filter(|number| *number != 101).map(set).collect();
         let mut open = ChangeBatch::default();
         let [early, late] = [&sets[..3], &sets[3..]].map(|sets| {
             sets.iter().for_each(|set| open.push(set));
@@ -102,6 +111,9 @@ mod tests {
         assert!(open.take().is_none());
         assert_eq!((late.first.get(), late.last.get(), late.latest.get()), (4, 200, 996));
         assert_eq!(late.sets(), &sets[3..]);
-        assert_eq!(ChangeBatch::join(&[&early, &late]), encode(&sets));
+        assert_eq!(ChangeBatch::decode(&[early.encoded(), late.encoded()].concat()).unwrap(), sets);
+        assert!(late.encoded().len() < 32 * late.sets().len(), "repeated callers are omitted");
+        let repeat = &early.encoded()[1 + aspen_core::codec::encoded_len(&sets[0])..];
+        assert!(ChangeBatch::decode(repeat).is_err(), "the first change set needs a header");
     }
 }

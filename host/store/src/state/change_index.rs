@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! row     last revision, time, segment, start, length, hash of the block
-//! block   length of the rest (4 bytes, little-endian), encoded list of change sets
+//! block   length of the rest (4 bytes, little-endian), change sets (`ChangeBatch`)
 //! ```
 //!
 //! Each row stores the highest timestamp so far, so row timestamps are monotonic even if change set
@@ -17,7 +17,6 @@ use std::sync::Arc;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
-use aspen_core::codec::decode;
 use aspen_core::ids::{Revision, Timestamp};
 use rusqlite::{Connection, Params, Row, params_from_iter};
 use snafu::{ResultExt, ensure};
@@ -60,17 +59,16 @@ pub fn write(
     writer.close_if_expiring(find(db, OLDEST, [])?.map(|block| block.extent));
     let mut time = find(db, NEWEST, [])?.map_or(0, |block| block.time);
     let mut batches = batches.iter().filter(|batch| batch.last > horizon).peekable();
-    let (mut group, mut bytes) = (vec![], 0);
+    let mut content = vec![0; BLOCK_HEADER_BYTES];
     while let Some(batch) = batches.next() {
-        bytes += batch.bytes();
         time = time.max(batch.latest.get());
-        group.push(&**batch);
+        content.extend_from_slice(batch.encoded());
+        let bytes = content.len() - BLOCK_HEADER_BYTES;
         if bytes >= CHANGE_ROW_BYTES || batches.peek().is_none() {
-            let sets = ChangeBatch::join(&group);
-            let content = [&(sets.len() as u32).to_le_bytes()[..], &sets].concat();
+            content[..BLOCK_HEADER_BYTES].copy_from_slice(&(bytes as u32).to_le_bytes());
             let (extent, hash) = (writer.append(&content, throttle)?, seahash::hash(&content));
             Block { last: batch.last.get(), time, extent, hash }.store(db)?;
-            (group, bytes) = (vec![], 0);
+            content.truncate(BLOCK_HEADER_BYTES);
         }
     }
     Ok(writer.sync(throttle)?)
@@ -118,7 +116,7 @@ pub fn read(
 ) -> Result<(), StateFileError> {
     scan(db, revision.get(), |block| {
         let sets: Vec<ChangeSet> =
-            decode(&block.read(dir)?[BLOCK_HEADER_BYTES..]).context(RowFormatSnafu)?;
+            ChangeBatch::decode(&block.read(dir)?[BLOCK_HEADER_BYTES..]).context(RowFormatSnafu)?;
         Ok(sets.into_iter().all(&mut *visit))
     })
 }

@@ -27,7 +27,7 @@ enum Step {
     Remove(Key),
     /// The batch ends, and another begins.
     Batch,
-    /// A reader holds the current memtables, which prevents merging them.
+    /// A reader keeps the current view, which later writes and flushes must not change.
     Read,
     BeginFlush,
     Write,
@@ -76,8 +76,11 @@ fn check(view: &dyn View, model: &Model, range: &KeyRange, limit: usize) {
     for reverse in [false, true] {
         let expected = scan(model, range, reverse, limit);
         assert_eq!(scan(view, range, reverse, limit), expected, "{range:?} {reverse} {limit}");
-        for (key, record) in expected {
-            assert_eq!(view.get(&Key::new(key).unwrap()).unwrap(), Some(record));
+    }
+    let bytes = [0, b'a', 0xff];
+    for pair in bytes.into_iter().flat_map(|first| bytes.map(|second| [first, second])) {
+        for key in [&pair[..1], &pair].map(|key| Key::new(key).unwrap()) {
+            assert_eq!(view.get(&key).unwrap(), model.get(&key).unwrap(), "{key}");
         }
     }
 }
@@ -170,7 +173,7 @@ proptest! {
 
     #[test]
     fn storage_memtables_over_a_file_match_the_model(
-        steps in vec(step(), 1..60),
+        steps in vec(step(), 1..150),
         range in range(),
         limit in prop_oneof![Just(usize::MAX), 1..4usize],
     ) {
@@ -204,7 +207,7 @@ proptest! {
                     state.begin();
                 }
                 Step::Read => {
-                    readers.push((lock(&reader.shared.live).memtables(), committed.clone()));
+                    readers.push((reader.shared.begin_read().unwrap(), committed.clone()));
                 }
                 Step::BeginFlush if flush.is_none() && is_between => flush = Some(state.flush()),
                 Step::Write => {
@@ -222,6 +225,7 @@ proptest! {
             check(&state, &model, &range, limit);
             let read = |view: &dyn View, _| { check(view, &committed, &range, limit); Ok(()) };
             reader.read(read).unwrap();
+            readers.iter().for_each(|(old, model)| check(&old.view(), model, &range, limit));
         }
     }
 }
