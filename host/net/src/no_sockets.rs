@@ -1,7 +1,7 @@
 //! A stub that replaces the socket transport in the simulator, which has no sockets.
 //!
 //! Guarantees that it is never instantiated: binding fails, so no other method is called. The stub
-//! allows the client to compile unchanged for the simulator, without iroh. Out of scope: `serve`,
+//! allows the client to compile unchanged for the simulator, without iroh. This type omits `serve`,
 //! which only servers call. The real transport is in `quic.rs`.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};

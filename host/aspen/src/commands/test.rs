@@ -61,7 +61,7 @@ pub async fn run(options: &Test) -> Result<(), Failure> {
     let private = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o700)).tempdir();
     let private = private.map_err(|error| failed("create a temporary directory", &error))?;
     let socket = private.path().join("engine");
-    listen(&socket, engine.clone()).map_err(|error| failed("listen for the tests", &error))?;
+    listen(&socket, engine.clone()).map_err(|error| failed("listen on the test socket", &error))?;
     runner.args(args).env("ASPEN_TEST_SOCKET", &socket).kill_on_drop(true);
     if let Some(dir) = target_dir {
         // The runner starts in the project's directory.

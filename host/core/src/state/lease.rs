@@ -132,8 +132,8 @@ impl Leases {
         now.after(ttl_ms)
     }
 
-    /// Compensates leases for an outage from entry time `stopped` to `now` by restoring the TTL
-    /// that remained at `stopped`, up to [`LEASE_RESUME_MS`].
+    /// Extends leases after an outage. Each lease regains the TTL that it had left when the outage
+    /// began (`stopped`), up to [`LEASE_RESUME_MS`].
     pub fn resume(&mut self, stopped: Timestamp, now: Timestamp) {
         let first = (stopped.after(1), LeaseId::NONE);
         let end = (now.after(LEASE_RESUME_MS), LeaseId::NONE);

@@ -11,7 +11,7 @@
 //!
 //! Guarantees that validation and operations form one atomic step at one log position. Every kind
 //! of write (see `write_command.rs`) is converted to this type, so a single rule assigns all
-//! versions and revisions. Out of scope: applying it (`apply/transact.rs`).
+//! versions and revisions. Transactions are applied in `apply/transact.rs`.
 
 use std::collections::BTreeSet;
 

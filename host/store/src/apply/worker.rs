@@ -142,6 +142,7 @@ impl ApplyWorker {
         drop(self.flusher.replace(state));
         files::remove_database(&current.path)
     }
+
     /// Flushes the remaining memtables, unless the replica has failed, and closes the state file.
     async fn finish(mut self) {
         while self.flusher.is_running() {

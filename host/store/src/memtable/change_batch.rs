@@ -22,7 +22,8 @@ pub struct ChangeBatch {
     /// The commit time and caller of the last change set, if a transaction caused it.
     origin: Option<(Timestamp, Caller)>,
     /// For each change set, the postcard encoding of an optional header (shard, revision, time and
-    /// cause) and of the changes. `None` stands for the previous header with the next revision.
+    /// cause) and of the changes. The header is omitted if it is the same as the previous one, with
+    /// the revision incremented by one.
     encoded: Vec<u8>,
     decoded: OnceLock<Vec<ChangeSet>>,
 }
