@@ -104,6 +104,7 @@ async fn cluster_closure_reads_a_consistent_view_and_detects_conflicts() {
     }
     a_change_is_noticed_at_the_next_read(&client).await;
     a_conflict_is_not_mixed_with_later_reads(&client).await;
+    a_late_retry_sees_writes_made_during_its_backoff(&client).await;
     a_scan_sees_own_writes_and_phantoms(&client).await;
     giving_up_writes_nothing(&client).await;
     store.close().await;
@@ -151,6 +152,21 @@ async fn a_conflict_is_not_mixed_with_later_reads(client: &Client) {
     });
     let done = done.await.unwrap();
     assert_eq!((done.attempts, done.value), (2, b"second".to_vec()));
+}
+
+async fn a_late_retry_sees_writes_made_during_its_backoff(client: &Client) {
+    let mut attempts = client.attempts();
+    for _ in 0..2 {
+        let t = attempts.begin().await.unwrap();
+        t.get("hot").await.unwrap();
+        client.put("hot", "conflict").await.unwrap();
+        t.put("hot", "lost");
+        assert!(attempts.end(&t, Ok(())).await.unwrap().is_none());
+    }
+    client.put("hot", "later").await.unwrap();
+    let t = attempts.begin().await.unwrap();
+    assert_eq!(t.get("hot").await.unwrap().unwrap().as_bytes(), b"later");
+    client.delete("hot").await.unwrap();
 }
 
 async fn a_scan_sees_own_writes_and_phantoms(client: &Client) {

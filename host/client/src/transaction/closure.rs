@@ -103,6 +103,11 @@ impl Attempts {
                 format!("transaction failed with a conflict on all {ATTEMPTS_MAX} attempts"),
             ));
         }
+        // After a longer backoff, the records from the last conflict are probably outdated. Reusing
+        // them would make every attempt fail for as long as another client keeps writing.
+        if self.started > 1 {
+            self.known.clear();
+        }
         self.started += 1;
         Ok(Transaction::new(self.client.clone(), std::mem::take(&mut self.known)))
     }

@@ -7,8 +7,8 @@
 //!
 //! This is group commit, triggered as in Nagle's algorithm (RFC 896). Guarantees that a batch is
 //! proposed immediately if the shard is idle or the batch is half full, that no batch waits longer
-//! than [`BATCH_WAIT`], and that each caller gets its own outcomes. Each batch has a dedicated task,
-//! because any caller may be canceled. Out of scope: batch encoding (`aspen_core::entry`).
+//! than [`BATCH_WAIT`], and that each caller gets its own outcomes. Each batch has a dedicated
+//! task, because any caller may be canceled. Out of scope: batch encoding (`aspen_core::entry`).
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
