@@ -16,7 +16,7 @@ pub enum Bug {
     SkipReadValidation,
     /// A repeated request is applied again.
     ForgetSessions,
-    /// A call's cost depends on earlier calls on the same machine, as if its heap were reused.
+    /// A replica reuses a function's instance without restoring its memory.
     ReuseInstance,
     /// Leases and sessions expire by the clock of the replica that applies the entry.
     LocalClockExpiry,

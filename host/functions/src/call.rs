@@ -1,60 +1,81 @@
-//! Executes one function call: creates an instance, passes the arguments, and collects the result
+//! Executes one function call: obtains an instance, passes the arguments, and collects the result
 //! and fuel usage.
 //!
-//! Guarantees that a call's result depends only on its input and view. Each call gets a fresh
-//! instance, so no state leaks between calls. A guest failure is a [`CallEnd`]; a machine-specific
-//! failure is a [`HostError`]. `call/arguments.rs` checks arguments, `call/convert.rs` converts
-//! values, and `call/call_fault.rs` classifies errors.
+//! Guarantees that a call's result depends only on its input and view. Each call gets a new or
+//! reset instance, so no state leaks between calls. A guest failure is a [`CallEnd`]; a
+//! machine-specific failure is a [`HostError`]. `call/arguments.rs` checks arguments,
+//! `call/convert.rs` converts values, `call/call_fault.rs` classifies errors, and `call/pool.rs`
+//! holds idle instances.
 
 use aspen_core::function::{CallEnd, CallInput, CallResult, GuestFault, Type};
 use aspen_core::ids::Fuel;
 use aspen_core::val::{Val, encode_vals};
 use aspen_core::view::{HostError, View};
 use bytes::Bytes;
+use wasmtime::Store;
 use wasmtime::component::{Func, Instance, Val as GuestVal};
-use wasmtime::{Engine, Store};
 
 use self::arguments::{Arguments, value_fuel};
 use self::call_fault::{CallState, call_fault, cause};
 use self::convert::lift;
+use self::pool::{IdleInstance, KeptInstance, Slot};
 use crate::compile::compiler::{Function, ReadyComponent};
 use crate::host::call_data::CallData;
 use crate::host::call_stop::CallStop;
 use crate::profile::class::Class;
 use crate::profile::limits::{COPY_OUT_MAX, WASM_PAGE_BYTES};
 use crate::profile::prices::{BYTE_FUEL, FREE_MEMORY_BYTES, MEMORY_PAGE_FUEL};
+use crate::reset_bug::{ResetBug, is_injected};
 
 pub(crate) mod arguments;
 mod call_fault;
-pub(crate) mod call_slots;
 mod convert;
+pub(crate) mod pool;
 
-/// Runs a call to completion on this thread.
+/// Runs a call to completion on this thread. If `may_reuse` is true and the instance can be reset,
+/// it is left in `slot`.
 pub(crate) fn run(
-    engine: &Engine,
-    component: &ReadyComponent,
+    slot: &mut Slot<'_>,
+    may_reuse: bool,
     function: &Function,
     args: &Arguments,
     view: &dyn View,
     input: &CallInput<'_>,
 ) -> Result<CallResult, HostError> {
-    let limits = component.class.limits();
-    // SAFETY: the store, which holds the data, is dropped in this function, before `view`.
-    let data = unsafe { CallData::new(view, input, limits) };
-    let mut call = Call {
-        store: Store::new(engine, data),
-        function,
-        fuel: limits.fuel,
-        memory_bytes: FREE_MEMORY_BYTES,
-        is_started: false,
+    let (component, limits) = (slot.component, slot.component.class.limits());
+    // SAFETY: guest code runs only within this function, and always with new data.
+    let mut data = unsafe { CallData::new(view, input, limits) };
+    let (store, kept) = match slot.idle.take() {
+        Some(IdleInstance { mut store, kept }) => {
+            let before = &store.data().growth;
+            data.growth.memory_bytes = before.memory_bytes;
+            data.growth.is_refused = is_injected(ResetBug::KeepDeniedGrowth) && before.is_refused;
+            *store.data_mut() = data;
+            (store, Some(kept))
+        }
+        None => {
+            let mut store = Store::new(component.instance.engine(), data);
+            store.limiter(|data| &mut data.growth);
+            store.set_hostcall_fuel(COPY_OUT_MAX);
+            (store, None)
+        }
     };
+    let (fuel, memory_bytes) = (limits.fuel, FREE_MEMORY_BYTES);
+    let mut call = Call { store, kept, may_reuse, function, fuel, memory_bytes, is_started: false };
     match call.run(component, args, input.args.len()) {
-        Ok(end) => call.finish(end, None),
+        Ok(end) => {
+            let result = call.finish(end, None)?;
+            slot.idle = call.reset();
+            Ok(result)
+        }
         Err(error) => {
             let state = call.state();
             let cause = cause(&error, &state);
-            let fault = call_fault(error, &state)?;
-            call.finish(CallEnd::Faulted(fault), cause)
+            let result = call.finish(CallEnd::Faulted(call_fault(error, &state)?), cause);
+            if is_injected(ResetBug::KeepFaultedInstance) {
+                slot.idle = call.kept.map(|kept| IdleInstance { store: call.store, kept });
+            }
+            result
         }
     }
 }
@@ -62,6 +83,9 @@ pub(crate) fn run(
 /// A call in progress.
 struct Call<'a> {
     store: Store<CallData>,
+    /// The store's instance, if it is prepared for reuse.
+    kept: Option<KeptInstance>,
+    may_reuse: bool,
     function: &'a Function,
     /// The call's initial fuel.
     fuel: u64,
@@ -78,8 +102,6 @@ impl Call<'_> {
         args: &Arguments,
         args_bytes: usize,
     ) -> wasmtime::Result<CallEnd> {
-        self.store.limiter(|data| &mut data.growth);
-        self.store.set_hostcall_fuel(COPY_OUT_MAX);
         // Set fuel before instantiating, because start functions and data segments consume it.
         self.store.set_fuel(self.fuel)?;
         self.charge(BYTE_FUEL * args_bytes as u64)?;
@@ -87,6 +109,7 @@ impl Call<'_> {
             self.charge(*fuel)?;
         }
         let instance = self.start(component)?;
+        self.is_started = true;
         self.charge_memory()?;
         let end = match args {
             Arguments::Raw(bytes) => self.run_raw(&instance, bytes),
@@ -99,8 +122,13 @@ impl Call<'_> {
         Ok(end)
     }
 
-    /// Instantiates the component.
+    /// Instantiates the component, or charges the same fuel for reusing an instance.
     fn start(&mut self, component: &ReadyComponent) -> wasmtime::Result<Instance> {
+        if let Some(KeptInstance { instance, fuel, .. }) = self.kept {
+            self.charge(if is_injected(ResetBug::SkipInstanceFuel) { 0 } else { fuel })?;
+            return Ok(instance);
+        }
+        let before = self.store.get_fuel()?;
         let instance = match component.class {
             Class::Small => component.instance.instantiate(&mut self.store)?,
             Class::Large => {
@@ -114,8 +142,23 @@ impl Call<'_> {
                 instance
             }
         };
-        self.is_started = true;
+        if let Some(reusable) = component.reusable.as_ref().filter(|_| self.may_reuse) {
+            let fuel = before - self.store.get_fuel()?;
+            // Other replicas may skip this step, so a failure must not become an outcome.
+            let resetter = reusable.prepare(&mut self.store, instance).map_err(|error| {
+                let error = error.into_boxed_dyn_error();
+                CallStop::Machine(HostError::new("preparing an instance for reuse", error))
+            })?;
+            self.kept = resetter.map(|resetter| KeptInstance { instance, fuel, resetter });
+        }
         Ok(instance)
+    }
+
+    /// Resets the instance, or drops it if it cannot be reused.
+    fn reset(self) -> Option<IdleInstance> {
+        let (mut store, mut kept) = (self.store, self.kept?);
+        // SAFETY: the resetter was prepared with this store.
+        unsafe { kept.resetter.reset(&mut store) }.then_some(IdleInstance { store, kept })
     }
 
     /// Passes bytes using static types, which is 30 times faster than dynamic values.
@@ -140,10 +183,10 @@ impl Call<'_> {
         let [result] = results;
         let result = lift(result, ty).ok_or(CallStop::Guest(GuestFault::BadInterface))?;
         let fuel = value_fuel(&result);
-        let payload = |val: Option<Box<Val>>| val.map(|val| *val).into_iter().collect::<Vec<_>>();
+        let payload = |val: Option<Box<Val>>| encode(val.map(|val| *val).as_slice());
         let end = match (result, ty) {
-            (Val::Result(Ok(val)), Type::Result(..)) => CallEnd::Returned(encode(&payload(val))?),
-            (Val::Result(Err(val)), Type::Result(..)) => CallEnd::Aborted(encode(&payload(val))?),
+            (Val::Result(Ok(val)), Type::Result(..)) => CallEnd::Returned(payload(val)?),
+            (Val::Result(Err(val)), Type::Result(..)) => CallEnd::Aborted(payload(val)?),
             (val, _) => CallEnd::Returned(encode(&[val])?),
         };
         self.charge(fuel)?;
@@ -182,19 +225,20 @@ impl Call<'_> {
     }
 
     /// Builds the result of a finished call. `cause` gives details of a fault.
-    fn finish(self, end: CallEnd, cause: Option<String>) -> Result<CallResult, HostError> {
+    fn finish(&mut self, end: CallEnd, cause: Option<String>) -> Result<CallResult, HostError> {
         let left = self.store.get_fuel();
         let left =
             left.map_err(|error| HostError::new("reading fuel", error.into_boxed_dyn_error()))?;
-        let data = self.store.into_data();
+        let data = self.store.data_mut();
         let is_returned = matches!(end, CallEnd::Returned(_));
         let fuel = match &end {
             // The fuel counter is stale after a trap, so charge the full fuel limit.
             CallEnd::Faulted(_) => self.fuel,
             _ => self.fuel - left,
         };
-        let writes = if is_returned { data.overlay.into_writes() } else { vec![] };
-        Ok(CallResult { end, fuel: Fuel::new(fuel), writes, log: data.log, cause })
+        let (writes, log) = (data.overlay.take_writes(), std::mem::take(&mut data.log));
+        let writes = if is_returned { writes } else { vec![] };
+        Ok(CallResult { end, fuel: Fuel::new(fuel), writes, log, cause })
     }
 }
 

@@ -38,6 +38,8 @@ mod world;
 /// Information gathered about an accepted component.
 pub(crate) struct Findings {
     pub manifest: Manifest,
+    /// The names of all exports, including types.
+    pub exports: Vec<String>,
     /// The fuel cost of instantiation, excluding executed instructions.
     pub instance_fuel: u64,
 }
@@ -77,7 +79,7 @@ pub(crate) fn examine(bytes: &[u8]) -> Result<Findings, ComponentError> {
     ensure!(!functions.is_empty(), NoFunctionSnafu);
     let (component, bytes) = (ComponentHash::of(bytes), bytes.len() as u64);
     let manifest = Manifest { component, bytes, functions };
-    Ok(Findings { manifest, instance_fuel: counts.instance_fuel(class) })
+    Ok(Findings { manifest, instance_fuel: counts.instance_fuel(class), exports: counts.exports })
 }
 
 /// Builds the error for a component that is invalid under the profile. If the component would be

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use snafu::ResultExt;
 
 use crate::call::arguments::arguments;
-use crate::call::call_slots::CallSlots;
+use crate::call::pool::InstancePool;
 use crate::call::run;
 use crate::check::{ComponentError, check};
 use crate::compile::cache::Cache;
@@ -36,6 +36,8 @@ pub struct Options {
     /// with no time or memory limit, which is suitable only for tests and for embedded stores with
     /// trusted components.
     pub check: Option<CompileCheck>,
+    /// If true, every call gets a new instance. This is slower, and is the reference for tests.
+    pub fresh_instances: bool,
 }
 
 /// Runs functions in wasmtime.
@@ -43,8 +45,9 @@ pub struct Options {
 /// [`Functions::call`] must run on a thread with a stack of [`crate::STACK_BYTES`].
 pub struct WasmFunctions {
     cache: Cache,
-    /// The call slots, indexed by component class.
-    slots: [CallSlots; 2],
+    /// The instance pools, indexed by component class.
+    pools: [InstancePool; 2],
+    fresh_instances: bool,
     level: Level,
     check: Option<CompileCheck>,
     #[cfg(madsim)]
@@ -59,7 +62,8 @@ impl WasmFunctions {
         let cache = Cache::new(compilers.context(EngineSnafu)?).context(ThreadSnafu)?;
         Ok(Self {
             cache,
-            slots: [Class::Small, Class::Large].map(CallSlots::new),
+            pools: [Class::Small, Class::Large].map(InstancePool::new),
+            fresh_instances: options.fresh_instances,
             level: options.level,
             check: options.check,
             #[cfg(madsim)]
@@ -77,6 +81,11 @@ impl WasmFunctions {
     pub fn is_compiled(&self, hash: &ComponentHash) -> Option<bool> {
         let known = self.cache.peek(hash).map(|ready| ready.is_some());
         known.or_else(|| self.cache.compilers().has_code(hash).then_some(true))
+    }
+
+    /// Returns the number of calls that have run on a reused instance.
+    pub fn reused_instances(&self) -> u64 {
+        self.pools.iter().map(InstancePool::reused).sum()
     }
 
     /// Returns the supported profiles.
@@ -145,9 +154,8 @@ impl Functions for WasmFunctions {
         let Some(args) = arguments(function, input.args) else {
             return Ok(refused(Refusal::BadArguments));
         };
-        let _slot = self.slots[ready.class as usize].take();
-        let engine = &self.cache.compilers().of(ready.class).engine;
-        let result = run(engine, &ready, function, &args, view, input);
+        let mut slot = self.pools[ready.class as usize].take(&ready);
+        let result = run(&mut slot, !self.fresh_instances, function, &args, view, input);
         #[cfg(madsim)]
         let result = result.map(|result| self.injected.apply_to(result, input.profile));
         result

@@ -3,10 +3,9 @@
 //! Tests verify that the simulator finds each bug. Compiled only for simulation. The bugs alter a
 //! call's fuel usage, which is part of its result along with its value and writes.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use aspen_core::bug::{Bug, is_injected};
 use aspen_core::function::CallResult;
 use aspen_core::ids::{Fuel, ProfileId};
 
@@ -18,7 +17,6 @@ pub const NEXT_PROFILE: ProfileId = ProfileId::new(u32::MAX);
 pub struct InjectedBugs {
     leaks_clock: AtomicBool,
     is_newer: AtomicBool,
-    calls: AtomicU64,
 }
 
 impl InjectedBugs {
@@ -42,10 +40,6 @@ impl InjectedBugs {
         if self.leaks_clock.load(Ordering::Relaxed) {
             let since = SystemTime::now().duration_since(UNIX_EPOCH);
             fuel += since.map_or(0, |since| since.as_micros() as u64) % 1000 + 1;
-        }
-        if is_injected(Bug::ReuseInstance) {
-            // Mimics heap state left over from earlier calls.
-            fuel += self.calls.fetch_add(1, Ordering::Relaxed);
         }
         result.fuel = Fuel::new(fuel);
         result

@@ -20,24 +20,36 @@
 //! host failure. The input is valid WebAssembly, because the compiler runs the upload check first.
 //! `instrument/facts.rs` computes the shares, `instrument/counter.rs` rewrites a module, and
 //! `instrument/labels.rs` determines whether a trap was caused by slot exhaustion.
+//!
+//! The same pass adds the exports that reset an instance (`instrument/reset.rs`) if the component
+//! is eligible for reuse (`instrument/eligibility.rs`).
+
+use std::convert::Infallible;
 
 use wasm_encoder as encoder;
 use wasm_encoder::reencode::{Error, Reencode, ReencodeComponent};
 use wasmparser::{BinaryReaderError, Parser, Payload};
 
 use self::counter::module;
+use self::reset::ResetExports;
 use crate::profile::class::Class;
 
 mod counter;
+pub(crate) mod eligibility;
 pub(crate) mod facts;
 pub(crate) mod labels;
+pub(crate) mod reset;
 
 /// Returns the component with a depth counter in each of its core modules.
-pub(crate) fn component(bytes: &[u8]) -> Result<Vec<u8>, Error<BinaryReaderError>> {
+pub(crate) fn component(bytes: &[u8]) -> Result<Vec<u8>, Error> {
     let mut component = encoder::Component::new();
     let class = Class::of(bytes.len());
-    let code = code_bytes(bytes).map_err(Error::UserError)?;
-    Modules { class, code, next: 0 }.parse_component(&mut component, Parser::new(0), bytes)?;
+    let code = code_bytes(bytes)?;
+    let mut modules = Modules { class, code, next: 0, reset: ResetExports::new(bytes)? };
+    modules.parse_component(&mut component, Parser::new(0), bytes)?;
+    if let Some(reset) = modules.reset {
+        reset.extend_component(&mut component);
+    }
     Ok(component.finish())
 }
 
@@ -59,10 +71,12 @@ struct Modules {
     code: u64,
     /// Index of the next module.
     next: usize,
+    /// `None` if instances cannot be reused.
+    reset: Option<ResetExports>,
 }
 
 impl Reencode for Modules {
-    type Error = BinaryReaderError;
+    type Error = Infallible;
 }
 
 impl ReencodeComponent for Modules {
@@ -71,10 +85,15 @@ impl ReencodeComponent for Modules {
         component: &mut encoder::Component,
         _parser: Parser,
         bytes: &[u8],
-    ) -> Result<(), Error<Self::Error>> {
-        let code = code_bytes(bytes).map_err(Error::UserError)?;
+    ) -> Result<(), Error> {
+        let code = code_bytes(bytes)?;
         let slots = self.class.stack_slots(code, self.code);
-        component.section(&encoder::ModuleSection(&module(bytes, slots, self.next)?));
+        let facts = facts::facts(bytes)?;
+        let mut module = module(bytes, &facts, slots, self.next)?;
+        if let Some(reset) = &mut self.reset {
+            module = reset.extend_module(self.next, &facts, module)?;
+        }
+        component.section(&encoder::ModuleSection(&module));
         self.next += 1;
         Ok(())
     }
@@ -84,7 +103,7 @@ impl ReencodeComponent for Modules {
         &mut self,
         _component: &mut encoder::Component,
         _section: wasmparser::CustomSectionReader<'_>,
-    ) -> Result<(), Error<Self::Error>> {
+    ) -> Result<(), Error> {
         Ok(())
     }
 }

@@ -6,9 +6,9 @@
 //!
 //! Checks run in this order: size, item counts, validity under the profile's WebAssembly features,
 //! per-module limits, imports, exports, compilation. Every core module is instrumented with a call
-//! depth counter, so the recursion limit is independent of the compiler. Each call gets a fresh
-//! instance. Host calls are charged before they run. A trap consumes all fuel, because the engine's
-//! fuel counter is stale at that point.
+//! depth counter, so the recursion limit is independent of the compiler. Each call gets a new or
+//! reset instance. Host calls are charged before they run. A trap consumes all fuel, because the
+//! engine's fuel counter is stale at that point.
 //!
 //! Out of scope: storage and replication. A call reads state through [`aspen_core::view::View`],
 //! and its writes are returned rather than applied. `wit/aspen.wit` defines what a guest can
@@ -18,10 +18,12 @@
 //! - `profile`: the settings that affect the outcome of a call: limits, prices, classes, engine
 //!   settings
 //! - `interface`: the names and types of the host functions
-//! - `instrument`: the call depth counter in every core module
+//! - `reset_bug`: injected bugs for the tests of instance reuse
+//! - `instrument`: the call depth counter, and the exports that reset an instance
 //! - `check`: the upload check
 //! - `warnings`: known bugs in the toolchain that built a component
 //! - `host`: the host's side of a call: its writes, its limits, the host functions
+//! - `reuse`: resetting an instance after a call
 //! - `compile`: compilation, and caching on disk and in memory
 //! - `compile_check`: the process that tries to compile an upload
 //! - `call`: one call, from its arguments to its result
@@ -32,6 +34,8 @@ mod profile;
 
 mod interface;
 
+mod reset_bug;
+
 mod instrument;
 
 mod check;
@@ -39,6 +43,8 @@ mod check;
 mod warnings;
 
 mod host;
+
+mod reuse;
 
 mod compile;
 
@@ -50,6 +56,9 @@ mod call;
 pub mod injected;
 
 mod functions;
+
+#[cfg(test)]
+mod tests;
 
 pub use check::{ComponentError, check, unsupported};
 pub use compile::cache::COMPONENTS_READY_MAX;

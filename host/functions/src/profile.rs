@@ -14,7 +14,7 @@ pub(crate) mod engine;
 pub mod limits;
 pub mod prices;
 
-/// The profile version, incremented whenever an outcome or the instrumented code may change.
+/// The profile version, incremented whenever an outcome may change.
 /// `tests/golden` detects such changes. A binary that introduces a new version must support both
 /// profiles, so that a running cluster can migrate (`switch_profile` in `aspen-node`).
 pub const PROFILE_VERSION: u32 = 1;

@@ -58,6 +58,8 @@ impl Boot {
         let transport = transport.expect("the address is free");
         let options = aspen_functions::Options {
             cache: Some(self.states.join("modules")),
+            // Replicas must compute the same digests with and without instance reuse.
+            fresh_instances: self.number % 3 == 2,
             ..aspen_functions::Options::default()
         };
         let functions = Arc::new(WasmFunctions::new(options).expect("the engine starts"));

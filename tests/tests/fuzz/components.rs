@@ -2,13 +2,17 @@
 //!
 //! The upload check terminates quickly and never panics. An accepted component either compiles or
 //! is rejected for a reason that depends only on its bytes. A host fault would stop replicas
-//! instead of rejecting the upload.
+//! instead of rejecting the upload. Calls have the same results on reused and new instances.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use aspen_core::ids::ComponentHash;
-use aspen_functions::{CompileError, Level, Options, WasmFunctions, check};
+use aspen_core::function::{CallInput, Field, Functions, Type};
+use aspen_core::ids::{Caller, ComponentHash, ProfileId, ShardId, Timestamp};
+use aspen_core::placement::ShardRouter;
+use aspen_core::state::{Model, State};
+use aspen_core::val::{Val, encode_vals};
+use aspen_functions::{CompileError, Options, STACK_BYTES, WasmFunctions, check};
 use aspen_tests::fuzz::mutated;
 use aspen_tests::guests::component;
 use bytes::Bytes;
@@ -38,7 +42,8 @@ fn small() -> Vec<u8> {
                 (local i64 f64)
                 (block (loop (br_if 1 (i64.eqz (local.get 0)))
                     (local.set 0 (i64.sub (local.get 0) (i64.const 1))) (br 0)))
-                (global.set $g (call $seed))
+                (global.set $g (i64.add (global.get $g) (call $seed)))
+                (i64.store (i32.const 8) (i64.mul (global.get $g) (i64.load (i32.const 8))))
                 (i64.add (global.get $g) (i64.load (i32.const 8)))))
         (core func $seed (canon lower (func $context "seed")))
         (core instance $i (instantiate $m
@@ -59,18 +64,50 @@ fn runner(cases: u32) -> TestRunner {
     TestRunner::new(ProptestConfig::with_cases(cases))
 }
 
+/// Calls each function three times on both engines.
+fn compare_calls(reusing: &WasmFunctions, fresh: &WasmFunctions, bytes: &Bytes) {
+    let (manifest, mut model) = (check(bytes).unwrap(), Model::new());
+    model.set_component(&manifest.component, bytes);
+    for (seed, function) in (1..).zip(manifest.functions.iter().flat_map(|it| [it; 3])) {
+        let argument = |param: &Field| match param.ty {
+            Type::String => Val::String(param.name.clone()),
+            _ => Val::U64(seed),
+        };
+        let input = CallInput {
+            component: manifest.component,
+            function: &function.name,
+            args: &encode_vals(&Vec::from_iter(function.params.iter().map(argument))).unwrap(),
+            shard: ShardId::new(0),
+            router: ShardRouter::new(1).unwrap(),
+            revision: None,
+            time: Timestamp::new(seed),
+            seed,
+            caller: Caller::LOCAL,
+            principal: None,
+            profile: ProfileId::FIRST,
+        };
+        assert_eq!(reusing.call(&model, &input).unwrap(), fresh.call(&model, &input).unwrap());
+    }
+}
+
 /// Validates mutations of a component and compiles some of those that pass.
 fn fuzz(valid: Vec<u8>, cases: u32) {
     assert!(checked(&valid), "what is mutated is valid before: {:?}", check(&valid));
-    let functions =
-        WasmFunctions::new(Options { level: Level::None, ..Options::default() }).unwrap();
+    let [functions, fresh] = [false, true].map(|fresh_instances| {
+        WasmFunctions::new(Options { fresh_instances, ..Options::default() }).unwrap()
+    });
     let (passed, unfit) = (Cell::new(0), Cell::new(0));
     let one = |bytes: Vec<u8>| {
         if checked(&bytes) && passed.get() < COMPILED_MAX {
             passed.set(passed.get() + 1);
             let (hash, bytes) = (ComponentHash::of(&bytes), Bytes::from(bytes));
             match functions.compile(&hash, &bytes, &|| false) {
-                Ok(()) => {}
+                Ok(()) => std::thread::scope(|scope| {
+                    let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+                    thread
+                        .spawn_scoped(scope, || compare_calls(&functions, &fresh, &bytes))
+                        .unwrap();
+                }),
                 Err(CompileError::Uncompilable { .. }) => unfit.set(unfit.get() + 1),
                 Err(fault) => prop_assert!(false, "passed the check, then: {fault}"),
             }

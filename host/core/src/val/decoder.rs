@@ -30,16 +30,15 @@ struct Decoder<'a> {
     nodes: usize,
 }
 
-impl Decoder<'_> {
+impl<'a> Decoder<'a> {
     fn byte(&mut self) -> Result<u8, ValError> {
         let byte = *self.bytes.get(self.at).context(ShortSnafu)?;
         self.at += 1;
         Ok(byte)
     }
 
-    fn take(&mut self, bytes: usize) -> Result<Bytes, ValError> {
-        ensure!(bytes <= self.bytes.len() - self.at, ShortSnafu);
-        let taken = self.bytes.slice(self.at..self.at + bytes);
+    fn take(&mut self, bytes: usize) -> Result<&'a [u8], ValError> {
+        let taken = self.bytes[self.at..].get(..bytes).context(ShortSnafu)?;
         self.at += bytes;
         Ok(taken)
     }
@@ -119,17 +118,17 @@ impl Decoder<'_> {
             9 => Val::U64(self.unsigned()?),
             10 => {
                 let bytes = self.take(4)?;
-                Val::F32(u32::from_le_bytes(bytes[..].try_into().expect("four bytes")))
+                Val::F32(u32::from_le_bytes(bytes.try_into().expect("four bytes")))
             }
             11 => {
                 let bytes = self.take(8)?;
-                Val::F64(u64::from_le_bytes(bytes[..].try_into().expect("eight bytes")))
+                Val::F64(u64::from_le_bytes(bytes.try_into().expect("eight bytes")))
             }
             12 => Val::Char(char::from_u32(self.unsigned()?).context(MalformedSnafu)?),
             13 => Val::String(self.text()?),
             14 => {
                 let bytes = self.unsigned()?;
-                Val::Bytes(self.take(bytes)?)
+                Val::Bytes(self.bytes.slice_ref(self.take(bytes)?))
             }
             15 => Val::List(self.many(inner)?),
             16 => {

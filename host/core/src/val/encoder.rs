@@ -1,6 +1,6 @@
 //! Value encoding; `val.rs` describes the format.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use snafu::ensure;
 
 use crate::limits::{VAL_DEPTH_MAX, VAL_NODES_MAX, VALS_BYTES_MAX};
@@ -9,42 +9,42 @@ use crate::val::value::Val;
 
 /// Encodes values: the arguments of a call, or its result.
 pub fn encode_vals(vals: &[Val]) -> Result<Bytes, ValError> {
-    let mut out = Encoder { out: BytesMut::with_capacity(64), nodes: 0 };
-    out.out.put_u8(FORMAT);
+    let mut out = Encoder { out: Vec::with_capacity(64), nodes: 0 };
+    out.out.push(FORMAT);
     out.many(vals.iter(), 0)?;
     let bytes = out.out.len();
     ensure!(bytes <= VALS_BYTES_MAX, LargeSnafu { bytes });
-    Ok(out.out.freeze())
+    Ok(out.out.into())
 }
 
 struct Encoder {
-    out: BytesMut,
+    out: Vec<u8>,
     nodes: usize,
 }
 
 impl Encoder {
     fn number(&mut self, mut number: u64) {
         while number >= 0x80 {
-            self.out.put_u8(number as u8 | 0x80);
+            self.out.push(number as u8 | 0x80);
             number >>= 7;
         }
-        self.out.put_u8(number as u8);
+        self.out.push(number as u8);
     }
 
     fn signed(&mut self, tag: u8, number: i64) {
-        self.out.put_u8(tag);
+        self.out.push(tag);
         self.number(((number << 1) ^ (number >> 63)) as u64);
     }
 
     fn unsigned(&mut self, tag: u8, number: u64) {
-        self.out.put_u8(tag);
+        self.out.push(tag);
         self.number(number);
     }
 
     fn text(&mut self, text: &[u8]) -> Result<(), ValError> {
         ensure!(text.len() <= VALS_BYTES_MAX, LargeSnafu { bytes: text.len() });
         self.number(text.len() as u64);
-        self.out.put_slice(text);
+        self.out.extend_from_slice(text);
         ensure!(self.out.len() <= 2 * VALS_BYTES_MAX, LargeSnafu { bytes: self.out.len() });
         Ok(())
     }
@@ -59,7 +59,7 @@ impl Encoder {
     }
 
     fn maybe(&mut self, val: &Option<Box<Val>>, depth: usize) -> Result<(), ValError> {
-        self.out.put_u8(u8::from(val.is_some()));
+        self.out.push(u8::from(val.is_some()));
         val.iter().try_for_each(|val| self.val(val, depth))
     }
 
@@ -84,24 +84,24 @@ impl Encoder {
             Val::S64(number) => self.signed(8, *number),
             Val::U64(number) => self.unsigned(9, *number),
             Val::F32(bits) => {
-                self.out.put_u8(10);
+                self.out.push(10);
                 self.out.put_u32_le(*bits);
             }
             Val::F64(bits) => {
-                self.out.put_u8(11);
+                self.out.push(11);
                 self.out.put_u64_le(*bits);
             }
             Val::Char(char) => self.unsigned(12, u64::from(u32::from(*char))),
             Val::String(text) => {
-                self.out.put_u8(13);
+                self.out.push(13);
                 self.text(text.as_bytes())?;
             }
             Val::Bytes(bytes) => {
-                self.out.put_u8(14);
+                self.out.push(14);
                 self.text(bytes)?;
             }
             Val::List(vals) => {
-                self.out.put_u8(15);
+                self.out.push(15);
                 self.many(vals.iter(), inner)?;
             }
             Val::Record(fields) => {
@@ -112,20 +112,20 @@ impl Encoder {
                 }
             }
             Val::Tuple(vals) => {
-                self.out.put_u8(17);
+                self.out.push(17);
                 self.many(vals.iter(), inner)?;
             }
             Val::Variant(case, payload) => {
-                self.out.put_u8(18);
+                self.out.push(18);
                 self.text(case.as_bytes())?;
                 self.maybe(payload, inner)?;
             }
             Val::Enum(case) => {
-                self.out.put_u8(19);
+                self.out.push(19);
                 self.text(case.as_bytes())?;
             }
             Val::Option(val) => {
-                self.out.put_u8(20);
+                self.out.push(20);
                 self.maybe(val, inner)?;
             }
             Val::Result(result) => {

@@ -15,7 +15,8 @@ use wasmtime::component::Component;
 
 use crate::profile::{PROFILE_VERSION, WASMTIME_VERSION};
 
-const MAGIC: &[u8; 16] = b"aspen compiled 1";
+/// Change the number whenever the instrumentation changes.
+const MAGIC: &[u8; 16] = b"aspen compiled 2";
 const CHECKSUM_BYTES: usize = 32;
 
 /// Loads a component's compiled code from disk, if it is valid.
@@ -41,6 +42,7 @@ pub(super) fn load(engine: &Engine, dir: &Path, hash: &ComponentHash) -> Option<
 /// affects compilation.
 pub(super) fn path(engine: &Engine, dir: &Path, hash: &ComponentHash) -> PathBuf {
     let mut key = KeyHasher(Sha256::new());
+    key.write(MAGIC);
     key.write(WASMTIME_VERSION.as_bytes());
     key.write(&PROFILE_VERSION.to_le_bytes());
     engine.precompile_compatibility_hash().hash(&mut key);

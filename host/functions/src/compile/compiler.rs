@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use aspen_core::function::{FunctionSignature, Type};
 use aspen_core::ids::ComponentHash;
@@ -20,6 +21,7 @@ use crate::host::call_data::CallData;
 use crate::host::imports::linker;
 use crate::instrument;
 use crate::profile::class::Class;
+use crate::reuse::Reusable;
 
 /// A component that is ready for calls.
 pub(crate) struct ReadyComponent {
@@ -28,6 +30,8 @@ pub(crate) struct ReadyComponent {
     pub instance: InstancePre<CallData>,
     /// The fuel cost of instantiation, excluding executed instructions.
     pub instance_fuel: u64,
+    /// `None` if every call needs a new instance.
+    pub reusable: Option<Arc<Reusable>>,
     /// The exported functions, by name.
     pub functions: BTreeMap<String, Function>,
 }
@@ -51,7 +55,7 @@ pub(crate) struct Compilers {
 pub(crate) struct Compiler {
     class: Class,
     /// The engine, configured according to the profile.
-    pub engine: Engine,
+    engine: Engine,
     /// The host functions.
     linker: Linker<CallData>,
     /// The directory in which compiled code is cached across restarts.
@@ -97,7 +101,7 @@ impl Compiler {
         bytes: &[u8],
     ) -> Result<Option<ReadyComponent>, HostError> {
         // These errors depend only on the bytes, so all replicas reject the component.
-        let Findings { manifest, instance_fuel } = match examine(bytes) {
+        let Findings { manifest, exports, instance_fuel } = match examine(bytes) {
             Ok(findings) => findings,
             Err(error) => return Ok(unfit(hash, &error)),
         };
@@ -118,8 +122,9 @@ impl Compiler {
             let name = signature.name.clone();
             Some((name, Function { index, is_raw: is_raw(&signature), signature }))
         };
+        let reusable = Reusable::new(self.class, &component, &exports).map(Arc::new);
         let functions = manifest.functions.into_iter().filter_map(function).collect();
-        Ok(Some(ReadyComponent { class: self.class, instance, instance_fuel, functions }))
+        Ok(Some(ReadyComponent { class: self.class, instance, instance_fuel, reusable, functions }))
     }
 
     fn compile(&self, hash: &ComponentHash, bytes: &[u8]) -> Result<Option<Component>, HostError> {

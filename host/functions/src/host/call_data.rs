@@ -27,7 +27,7 @@ struct ErasedView(NonNull<dyn View>);
 
 impl ErasedView {
     /// # Safety
-    /// Neither the result nor its holder may outlive `view`.
+    /// The result must not be dereferenced after `view` is dropped.
     unsafe fn new(view: &dyn View) -> Self {
         let view: NonNull<dyn View + '_> = NonNull::from(view);
         // SAFETY: only the lifetime changes, and the caller guarantees that the view remains valid
@@ -57,7 +57,7 @@ pub(crate) struct CallData {
 
 impl CallData {
     /// # Safety
-    /// The value must be dropped before `view` is.
+    /// No host function may run with this value after `view` is dropped.
     pub(crate) unsafe fn new(
         view: &dyn View,
         input: &CallInput<'_>,
@@ -81,7 +81,7 @@ impl CallData {
 
     /// Returns the state that the call started from.
     pub(crate) fn view(&self) -> &dyn View {
-        // SAFETY: the caller of `new` guarantees that the view outlives `self`.
+        // SAFETY: the caller of `new` guarantees that the view is still valid.
         unsafe { self.view.0.as_ref() }
     }
 

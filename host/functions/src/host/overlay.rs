@@ -85,13 +85,14 @@ impl Overlay {
         if reverse { Box::new(writes.rev()) } else { Box::new(writes) }
     }
 
-    /// Returns the writes in key order.
-    pub(crate) fn into_writes(self) -> Vec<WriteOp> {
+    /// Removes the writes and returns them in key order.
+    pub(crate) fn take_writes(&mut self) -> Vec<WriteOp> {
         let write = |(key, value)| match value {
             Some(value) => WriteOp::set(key, value),
             None => WriteOp::Delete { key },
         };
-        self.writes.into_iter().map(write).collect()
+        self.bytes = 0;
+        std::mem::take(&mut self.writes).into_iter().map(write).collect()
     }
 }
 
@@ -134,7 +135,7 @@ mod tests {
         assert_eq!((seen.version.get(), seen.create_revision.get()), (4, 2));
         assert_eq!(overlay.bytes, 2);
         let write = WriteOp::set(key("a"), value("y"));
-        assert_eq!(overlay.into_writes(), [write]);
+        assert_eq!(overlay.take_writes(), [write]);
     }
 
     #[test]

@@ -5,31 +5,33 @@
 //! `instrument/labels.rs`.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 
 use wasm_encoder as encoder;
 use wasm_encoder::reencode::{Error, Reencode, utils};
-use wasmparser::{BinaryReaderError, FunctionBody, Operator, Parser, ValType};
+use wasmparser::{FunctionBody, Operator, Parser, ValType};
 
-use super::facts::{ModuleFacts, facts};
+use super::facts::ModuleFacts;
 use super::labels::labels;
 
 /// Returns the module with a depth counter initialized to `slots`. `number` is the module's index
 /// within its component.
 pub(super) fn module(
     bytes: &[u8],
+    facts: &ModuleFacts,
     slots: u32,
     number: usize,
-) -> Result<encoder::Module, Error<BinaryReaderError>> {
-    let mut counter = Counter::new(facts(bytes).map_err(Error::UserError)?, slots);
+) -> Result<encoder::Module, Error> {
+    let mut counter = Counter::new(facts, slots);
     let mut module = encoder::Module::new();
     counter.parse_core_module(&mut module, Parser::new(0), bytes)?;
-    module.section(&labels(number, slots, &counter.facts));
+    module.section(&labels(number, slots, facts));
     Ok(module)
 }
 
 /// Copies a core module and adds the counter.
-struct Counter {
-    facts: ModuleFacts,
+struct Counter<'a> {
+    facts: &'a ModuleFacts,
     /// Initial number of stack slots per instance.
     slots: u32,
     /// The index of the next function body.
@@ -39,8 +41,8 @@ struct Counter {
     blocks: BTreeMap<Vec<ValType>, u32>,
 }
 
-impl Counter {
-    fn new(facts: ModuleFacts, slots: u32) -> Self {
+impl<'a> Counter<'a> {
+    fn new(facts: &'a ModuleFacts, slots: u32) -> Self {
         let mut blocks = BTreeMap::new();
         let many = facts.functions.iter().map(|function| &function.results);
         for results in many.filter(|results| results.len() > 1) {
@@ -57,7 +59,7 @@ impl Counter {
         self.is_global_added = true;
     }
 
-    fn block_type(&mut self, results: &[ValType]) -> Result<encoder::BlockType, ErrorOf<Self>> {
+    fn block_type(&mut self, results: &[ValType]) -> Result<encoder::BlockType, Error> {
         Ok(match results {
             [] => encoder::BlockType::Empty,
             [one] => encoder::BlockType::Result(self.val_type(*one)?),
@@ -66,16 +68,14 @@ impl Counter {
     }
 }
 
-type ErrorOf<R> = Error<<R as Reencode>::Error>;
-
-impl Reencode for Counter {
-    type Error = BinaryReaderError;
+impl Reencode for Counter<'_> {
+    type Error = Infallible;
 
     fn parse_type_section(
         &mut self,
         types: &mut encoder::TypeSection,
         section: wasmparser::TypeSectionReader<'_>,
-    ) -> Result<(), ErrorOf<Self>> {
+    ) -> Result<(), Error> {
         utils::parse_type_section(self, types, section)?;
         let mut blocks: Vec<_> = self.blocks.clone().into_iter().collect();
         blocks.sort_by_key(|(_, index)| *index);
@@ -90,7 +90,7 @@ impl Reencode for Counter {
         &mut self,
         globals: &mut encoder::GlobalSection,
         section: wasmparser::GlobalSectionReader<'_>,
-    ) -> Result<(), ErrorOf<Self>> {
+    ) -> Result<(), Error> {
         utils::parse_global_section(self, globals, section)?;
         self.add_global(globals);
         Ok(())
@@ -101,7 +101,7 @@ impl Reencode for Counter {
         &mut self,
         _module: &mut encoder::Module,
         _section: wasmparser::CustomSectionReader<'_>,
-    ) -> Result<(), ErrorOf<Self>> {
+    ) -> Result<(), Error> {
         Ok(())
     }
 
@@ -111,7 +111,7 @@ impl Reencode for Counter {
         module: &mut encoder::Module,
         _after: Option<encoder::SectionId>,
         before: Option<encoder::SectionId>,
-    ) -> Result<(), ErrorOf<Self>> {
+    ) -> Result<(), Error> {
         use encoder::SectionId::{Custom, Function, Global, Import, Memory, Table, Tag, Type};
         let is_early = matches!(
             before,
@@ -130,7 +130,7 @@ impl Reencode for Counter {
         &mut self,
         code: &mut encoder::CodeSection,
         body: FunctionBody<'_>,
-    ) -> Result<(), ErrorOf<Self>> {
+    ) -> Result<(), Error> {
         let function = self.facts.functions[self.next].clone();
         self.next += 1;
         let (left, share) = (self.facts.globals, function.share());
@@ -170,10 +170,12 @@ mod tests {
     use wasmparser::Validator;
 
     use super::*;
+    use crate::instrument::facts::facts;
     use crate::profile::engine::features;
 
     fn instrument(wat: &str) -> Vec<u8> {
-        let module = module(&wat::parse_str(wat).unwrap(), GUEST_STACK_SLOTS_MAX, 0);
+        let bytes = wat::parse_str(wat).unwrap();
+        let module = module(&bytes, &facts(&bytes).unwrap(), GUEST_STACK_SLOTS_MAX, 0);
         let bytes = module.unwrap().finish();
         Validator::new_with_features(features()).validate_all(&bytes).unwrap();
         bytes

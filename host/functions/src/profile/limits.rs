@@ -2,7 +2,8 @@
 //!
 //! They determine which components pass the upload check and when a call is aborted, so they are
 //! part of the profile: see [`super::PROFILE_VERSION`]. Limits prefixed with `LARGE_` apply to
-//! components over 2 MiB. Out of scope: fuel (`prices.rs`).
+//! components over 2 MiB. The limits on concurrency and instance reuse affect only speed. Out of
+//! scope: fuel (`prices.rs`).
 
 use aspen_core::limits::{GUEST_MEMORY_BYTES_MAX, GUEST_STACK_SLOTS_MAX, TXN_OPS_MAX};
 
@@ -108,12 +109,35 @@ pub const LOG_LINES_MAX: usize = 64;
 /// Maximum length of a log line in bytes. Longer lines are truncated.
 pub const LOG_LINE_BYTES_MAX: usize = 256;
 
-/// Maximum number of concurrent calls per process; further calls wait. This limits the instance
-/// pool's memory to 32 x 16 MiB.
+/// Maximum number of concurrent calls per process; further calls wait. Running and idle instances
+/// share this limit, which bounds their memory to 32 x 16 MiB.
 pub const CONCURRENT_CALLS_MAX: usize = 32;
 
 /// Maximum number of concurrent calls to large components per process. Limits their memory to 8 x
 /// 64 MiB.
 pub const LARGE_CONCURRENT_CALLS_MAX: usize = 8;
+
+/// Maximum number of calls that one instance serves. A reset restores every page that any of the
+/// instance's calls has written, so resets become slower over time.
+pub const REUSE_CALLS_MAX: u32 = 4096;
+
+/// Number of calls that an instance must serve to repay the cost of preparing it for reuse.
+pub const REUSE_CALLS_MIN: u32 = 4;
+
+/// Number of calls that get a new instance after one served fewer than [`REUSE_CALLS_MIN`] calls.
+/// This limits the overhead for a function that always faults or grows its memory.
+pub const REUSE_BACKOFF_CALLS: u32 = 128;
+
+/// Maximum amount of memory that a reset restores in addition to static data. Beyond this amount,
+/// the instance is dropped so that it does not slow down later calls.
+pub const RESET_BYTES_MAX: usize = 256 << 10;
+
+/// Maximum amount of memory that a reset restores for a large component. A transfer in Python or
+/// JavaScript writes about 0.5 MiB.
+pub const LARGE_RESET_BYTES_MAX: usize = 4 << 20;
+
+/// Maximum size of the static data of a reusable small component. The component cache keeps a copy
+/// of this data.
+pub const IMAGE_BYTES_MAX: usize = 1 << 20;
 
 const _: () = assert!(LARGE_CORE_INSTANCES_MAX as u64 * LARGE_LEAST_SLOTS < STACK_SLOTS);

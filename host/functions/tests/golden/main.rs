@@ -4,7 +4,8 @@
 //! A log outlives the binary that wrote it, and replicas are upgraded one at a time, so a call's
 //! result must not change unless `PROFILE_VERSION` does. Every line of `expected.txt` is checked on
 //! three engines: Cranelift at both optimization levels, and the portable Pulley interpreter, which
-//! shows that nothing depends on the CPU or on code generation.
+//! shows that nothing depends on the CPU or on code generation. Each call runs twice, so that the
+//! second run can reuse the instance of the first.
 //!
 //! A mismatch means that an upgrade or a settings change would cause replicas to diverge. If the
 //! change is intended, increment `PROFILE_VERSION` in `profile.rs` and regenerate the file:
@@ -100,8 +101,8 @@ fn cases() -> Vec<Case> {
     cases
 }
 
-fn shard(level: Level) -> Shard {
-    let mut shard = Shard::with(Options { level, ..Options::default() });
+fn shard(options: Options) -> Shard {
+    let mut shard = Shard::with(options);
     for (key, version) in [("a", 5), ("b", 1), ("c", 900), ("elsewhere", 2)] {
         shard.set(key, &format!("value of {key}"), version);
     }
@@ -155,7 +156,16 @@ fn line(result: &CallResult) -> String {
 fn answer(shard: &Shard, component: ComponentHash, case: &Case) -> String {
     let call = |args: &[Val]| shard.call(component, &case.function, args);
     match &case.ask {
-        Ask::Call(args) => line(&call(args)),
+        Ask::Call(args) => {
+            let first = call(args);
+            // A faulted instance is never reused.
+            assert!(
+                matches!(first.end, CallEnd::Faulted(_)) || call(args) == first,
+                "{}",
+                case.name
+            );
+            line(&first)
+        }
         Ask::Boundary(most) => {
             let is_good = |number| {
                 let result = call(&[Val::U32(number)]);
@@ -174,8 +184,8 @@ fn answer(shard: &Shard, component: ComponentHash, case: &Case) -> String {
 }
 
 /// Runs every case on one engine and returns the results by name.
-fn run(level: Level) -> BTreeMap<String, String> {
-    let mut shard = shard(level);
+fn run(level: Level, fresh_instances: bool) -> BTreeMap<String, String> {
+    let mut shard = shard(Options { level, fresh_instances, ..Options::default() });
     let mut answers = BTreeMap::new();
     for case in cases() {
         let component = shard.upload(&case.component);
@@ -188,6 +198,8 @@ fn run(level: Level) -> BTreeMap<String, String> {
             case.name
         );
     }
+    let reused = shard.functions.reused_instances();
+    assert!(if fresh_instances { reused == 0 } else { reused > 200 }, "{reused} reused instances");
     answers
 }
 
@@ -219,9 +231,9 @@ fn differences(old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) -
     if names.is_empty() { shown } else { format!("{} cases differ:{shown}", names.len()) }
 }
 
-fn check(level: Level) {
+fn check(level: Level, fresh_instances: bool) {
     let (version, old) = expected();
-    let new = run(level);
+    let new = run(level, fresh_instances);
     let different = differences(&old, &new);
     let is_writing = env::var("ASPEN_GOLDEN").is_ok_and(|value| value == "write");
     assert!(
@@ -230,7 +242,7 @@ fn check(level: Level) {
          would diverge. If this is intended, increment PROFILE_VERSION and run with \
          ASPEN_GOLDEN=write. {different}"
     );
-    if is_writing && level == Level::None {
+    if is_writing && fresh_instances {
         let mut text = format!("profile {PROFILE_VERSION}\n");
         text.extend(new.iter().map(|(name, answer)| format!("{name}: {answer}\n")));
         fs::write(path(), text).unwrap();
@@ -244,17 +256,22 @@ fn check(level: Level) {
 }
 
 #[test]
+fn golden_calls_match_on_fresh_instances() {
+    check(Level::None, true);
+}
+
+#[test]
 fn golden_calls_match_unoptimised() {
-    check(Level::None);
+    check(Level::None, false);
 }
 
 #[test]
 fn golden_calls_match_optimised() {
-    check(Level::Speed);
+    check(Level::Speed, false);
 }
 
 #[cfg(feature = "interpreter")]
 #[test]
 fn golden_calls_match_on_a_portable_interpreter() {
-    check(Level::Portable);
+    check(Level::Portable, false);
 }
