@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use aspen_core::function::{CallInput, Functions};
+use aspen_core::function::{CallEnd, CallInput, CallResult, Functions};
 use aspen_core::ids::{Caller, ComponentHash, LeaseId, Revision, ShardId, Timestamp, Version};
 use aspen_core::key::{Key, Value};
 use aspen_core::placement::ShardRouter;
 use aspen_core::state::{Model, State};
 use aspen_core::val::{Val, encode_vals};
 use aspen_core::view::{Record, View};
-use aspen_functions::{STACK_BYTES, WasmFunctions};
+use aspen_functions::{Options, STACK_BYTES, WasmFunctions};
 use bytes::Bytes;
 
 use crate::failure::Failure;
@@ -20,31 +20,40 @@ const ROUNDS: usize = 9;
 
 /// Measures `bank` calls against in-memory state on one thread, as in the apply loop.
 pub fn measure(bank: &[u8], echo: &[u8]) -> Result<(), Failure> {
-    println!("\none call in apply (state in memory, one thread, a fresh instance each)");
+    println!("\none call in apply (state in memory, one thread)");
     let [bank, echo] = [bank, echo].map(Bytes::copy_from_slice);
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
     let measured = thread.spawn(move || run(&bank, &echo).map_err(|error| error.to_string()))?;
     Ok(measured.join().map_err(|_| "the measuring thread failed")??)
 }
 
-/// The median duration and the fuel consumption of a no-op call and of a transfer.
-pub type Cost = ([Duration; 2], [u64; 2]);
+/// Guests that gain little or nothing from instance reuse: a name and a function body.
+const WORST_CASES: [(&str, &str); 3] = [
+    (
+        "computes",
+        "(local i32) (loop (i32.store (local.get 0) (local.get 0)) (br_if 0 (i32.lt_u \
+         (local.tee 0 (i32.add (local.get 0) (i32.const 4))) (i32.const 131072))))",
+    ),
+    ("traps", "unreachable"),
+    ("grows", "(drop (memory.grow (i32.const 1))) (i32.store (i32.const 262144) (i32.const 1))"),
+];
 
-/// Measures calls to a `bank` component written in any language, after a warm-up call that compiles
-/// it.
-pub fn cost(bank: Vec<u8>, calls: u64) -> Result<Cost, Failure> {
+/// Prints the cost of calls to a `bank` component written in any language.
+pub fn cost(bank: Bytes, calls: u64) -> Result<(), Failure> {
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
-    let measure = move || {
-        let (functions, model, component) = shard(&bank.into())?;
-        cost_of(&functions, &model, component, calls)
-    };
-    let measured = thread.spawn(move || measure().map_err(|error: Failure| error.to_string()))?;
+    let measured =
+        thread.spawn(move || cost_of(&bank, calls).map_err(|error| error.to_string()))?;
     Ok(measured.join().map_err(|_| "the measuring thread failed")??)
 }
 
+/// Starts an engine. Engines share a code cache, so each component is compiled only once.
+pub fn engine(fresh_instances: bool) -> Result<WasmFunctions, Failure> {
+    let cache = Some("target/bench-modules".into());
+    Ok(WasmFunctions::new(Options { cache, fresh_instances, ..Options::default() })?)
+}
+
 /// Creates a shard preloaded with the accounts and the component.
-fn shard(bank: &Bytes) -> Result<(WasmFunctions, Model, ComponentHash), Failure> {
-    let functions = WasmFunctions::new(Default::default())?;
+fn shard(bank: &Bytes) -> Result<(Model, ComponentHash), Failure> {
     let mut model = Model::new();
     let component = ComponentHash::of(bank);
     model.set_component(&component, bank);
@@ -56,34 +65,65 @@ fn shard(bank: &Bytes) -> Result<(WasmFunctions, Model, ComponentHash), Failure>
         let record = Record { value, version, create_revision: one, mod_revision: one, lease };
         model.set(&account(n)?, record);
     }
-    Ok((functions, model, component))
+    Ok((model, component))
 }
 
-fn cost_of(
-    functions: &WasmFunctions,
-    model: &Model,
-    component: ComponentHash,
+fn cost_of(bank: &Bytes, calls: u64) -> Result<(), Failure> {
+    let ((model, component), touch) = (shard(bank)?, encode_vals(&[])?);
+    compare("no-op function", calls, |functions, _| {
+        call(functions, &model, component, "touch", &touch)
+    })?;
+    let name = |n: u64| Val::from(format!("{:08}", n % ACCOUNTS));
+    let args = (0..calls).map(|n| encode_vals(&[name(n), name(n * 7 + 1), 1u64.into()]));
+    let args = args.collect::<Result<Vec<_>, _>>()?;
+    compare("two-key transfer", calls, |functions, n| {
+        call(functions, &model, component, "transfer", &args[n as usize])
+    })
+}
+
+/// Times `work` alternately with and without instance reuse. `work` returns the fuel that it used.
+fn compare(
+    name: &str,
     calls: u64,
-) -> Result<Cost, Failure> {
-    let touch = encode_vals(&[])?;
-    let mut fuel = [0; 2];
-    let empty = median(calls, |_| {
-        fuel[0] = call(functions, model, component, "touch", &touch)?;
-        Ok(())
-    })?;
-    let name = |n: u64| format!("{:08}", n % ACCOUNTS);
-    let transfer = median(calls, |n| {
-        let args: [Val; 3] = [name(n).into(), name(n * 7 + 1).into(), 1u64.into()];
-        fuel[1] = call(functions, model, component, "transfer", &encode_vals(&args)?)?;
-        Ok(())
-    })?;
-    Ok(([empty, transfer], fuel))
+    work: impl Fn(&WasmFunctions, u64) -> Result<u64, Failure>,
+) -> Result<(), Failure> {
+    let (engines, mut rounds, mut fuel) = ([engine(false)?, engine(true)?], [vec![], vec![]], 0);
+    for _ in 0..ROUNDS {
+        for (functions, rounds) in engines.iter().zip(&mut rounds) {
+            let start = Instant::now();
+            for n in 0..calls {
+                fuel = work(functions, n)?;
+            }
+            rounds.push(start.elapsed().as_secs_f64() * 1e6 / calls as f64);
+        }
+    }
+    let [reused, fresh] = rounds.map(crate::compare::median);
+    let ratio = reused / fresh;
+    println!(
+        "  {name:<32} {reused:>6.1} us, {ratio:.2}x the {fresh:.1} us without reuse; {fuel} fuel"
+    );
+    Ok(())
+}
+
+fn worst_cases() -> Result<(), Failure> {
+    for (name, body) in WORST_CASES {
+        let guest = wat::parse_str(format!(
+            r#"(component (core module $m (memory 4) (func (export "run") {body}))
+                (core instance $i (instantiate $m))
+                (func (export "run") (canon lift (core func $i "run"))))"#
+        ))?;
+        let ((model, component), args) = (shard(&guest.into())?, encode_vals(&[])?);
+        compare(&format!("a function that {name}"), CALLS / 10, |functions, _| {
+            Ok(try_call(functions, &model, component, "run", &args)?.fuel.get())
+        })?;
+    }
+    Ok(())
 }
 
 /// Measures the cost of passing typed arguments and results: a `bool`, a small record, and a record
 /// with a 1 KiB string.
 fn typed(echo: &Bytes) -> Result<[Duration; 3], Failure> {
-    let (functions, model, component) = shard(echo)?;
+    let (functions, (model, component)) = (engine(false)?, shard(echo)?);
     let field = |name: &str, val| (name.to_string(), val);
     let record = |text_bytes| {
         encode_vals(&[Val::Record(vec![
@@ -103,8 +143,8 @@ fn typed(echo: &Bytes) -> Result<[Duration; 3], Failure> {
 }
 
 fn run(bank: &Bytes, echo: &Bytes) -> Result<(), Failure> {
-    let (functions, model, component) = shard(bank)?;
-    let ([empty, transfer], [_, fuel]) = cost_of(&functions, &model, component, CALLS)?;
+    cost_of(bank, CALLS)?;
+    let (model, _) = shard(bank)?;
     let native = median(CALLS, |n| {
         for key in [account(n % ACCOUNTS)?, account((n * 7 + 1) % ACCOUNTS)?] {
             let record = model.get(&key)?.ok_or("the account exists")?;
@@ -113,16 +153,13 @@ fn run(bank: &Bytes, echo: &Bytes) -> Result<(), Failure> {
         Ok(())
     })?;
     let us = |time: Duration| time.as_secs_f64() * 1e6;
-    println!("  no-op function                   {:>6.1} us", us(empty));
-    println!("  two-key transfer                 {:>6.1} us, {fuel} fuel", us(transfer));
     println!("  same reads and writes, native    {:>6.1} us", us(native));
-    println!("  call overhead                    {:>6.1} us", us(transfer) - us(native));
     let [bare, small, large] = typed(echo)?;
     println!("  echo a bool                      {:>6.1} us", us(bare));
     println!("  echo a 6-field, 30-byte record   {:>6.1} us", us(small));
     let more = us(large) / us(small);
     println!("  same record with a 1 KiB string  {:>6.1} us, {more:.2}x", us(large));
-    Ok(())
+    worst_cases()
 }
 
 fn account(n: u64) -> Result<Key, Failure> {
@@ -136,6 +173,20 @@ fn call(
     function: &str,
     args: &Bytes,
 ) -> Result<u64, Failure> {
+    let result = try_call(functions, view, component, function, args)?;
+    match result.end {
+        CallEnd::Returned(_) => Ok(result.fuel.get()),
+        end => Err(format!("{function} failed: {end:?}").into()),
+    }
+}
+
+fn try_call(
+    functions: &WasmFunctions,
+    view: &Model,
+    component: ComponentHash,
+    function: &str,
+    args: &Bytes,
+) -> Result<CallResult, Failure> {
     let input = CallInput {
         component,
         function,
@@ -149,11 +200,7 @@ fn call(
         principal: None,
         profile: aspen_core::ids::ProfileId::FIRST,
     };
-    let result = functions.call(view, &input)?;
-    match result.end {
-        aspen_core::function::CallEnd::Returned(_) => Ok(result.fuel.get()),
-        end => Err(format!("{function} failed: {end:?}").into()),
-    }
+    Ok(functions.call(view, &input)?)
 }
 
 /// Computes the mean time per call in each round, and returns the median across rounds.

@@ -6,17 +6,16 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use aspen_core::ids::ComponentHash;
 use aspen_core::limits::COMPONENT_BYTES_MAX;
-use aspen_functions::WasmFunctions;
 use bytes::Bytes;
 
 use crate::failure::Failure;
 use crate::{call, dev};
 
-/// Number of calls per round for a large component. Its calls are about 100 times slower than those
+/// Number of calls per round for a large component. Its calls are up to 100 times slower than those
 /// of a small component.
 const LARGE_CALLS: u64 = 200;
 
@@ -57,16 +56,8 @@ fn show(language: &str, component: &[u8]) -> Result<(), Failure> {
     let bytes = Bytes::copy_from_slice(component);
     let start = Instant::now();
     let hash = ComponentHash::of(&bytes);
-    WasmFunctions::new(Default::default())?.compile(&hash, &bytes, &|| false)?;
+    call::engine(false)?.compile(&hash, &bytes, &|| false)?;
     let compiled = start.elapsed().as_secs_f64();
-    let ([empty, transfer], [empty_fuel, fuel]) = call::cost(component.to_vec(), calls)?;
-    let us = |time: Duration| time.as_secs_f64() * 1e6;
-    println!(
-        "  {language:<11} {:>6} kB, compiled in {compiled:>5.2} s, empty call {:>7.1} us and \
-         {empty_fuel} fuel, two-key transfer {:>7.1} us and {fuel} fuel",
-        component.len() / 1000,
-        us(empty),
-        us(transfer),
-    );
-    Ok(())
+    println!("{language}: {} kB, compiled or loaded in {compiled:.2} s", component.len() / 1000);
+    call::cost(bytes, calls)
 }

@@ -35,7 +35,6 @@ mod path;
 mod throttled;
 mod peers;
 mod plot;
-mod redis;
 mod scale;
 mod scan;
 mod shards;
@@ -43,6 +42,7 @@ mod unauthenticated;
 mod tenants;
 mod timeline;
 mod transactions;
+mod valkey;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -98,8 +98,10 @@ enum Part {
     Tenants,
     /// Puts, gets and watches compared with etcd, if it is installed.
     Peers,
-    /// Calls on an embedded node compared with Redis, if it is installed.
-    Redis,
+    /// Function calls compared with Valkey, if it is installed, and with --base.
+    Transfers,
+    /// Puts on 3 million keys compared with puts on 10,000.
+    LargeState,
     /// Transfers at fixed rates, and their latencies.
     OpenLoop,
     /// Many clients connecting concurrently, with shared and individual tickets.
@@ -162,7 +164,12 @@ fn compare_with(base: &Path, options: &Options) -> Result<(), Failure> {
         machine::measure()?;
         path::measure(Some(base), Duration::from_secs(options.seconds))?;
     }
-    let others = Vec::from_iter(options.only.iter().filter(|part| **part != Part::Path));
+    if options.only.contains(&Part::Transfers) {
+        path::transfers(Some(base), Duration::from_secs(options.seconds))?;
+    }
+    let others = Vec::from_iter(
+        options.only.iter().filter(|part| !matches!(part, Part::Path | Part::Transfers)),
+    );
     if others.is_empty() {
         return Ok(());
     }
@@ -273,6 +280,9 @@ fn measure_large(
     if wanted(Part::Scan) {
         scan::measure()?;
     }
+    if wanted(Part::LargeState) {
+        path::large_state(time)?;
+    }
     if wanted(Part::Scale) {
         scale::measure()?;
     }
@@ -303,8 +313,8 @@ fn measure_clients(
     if wanted(Part::Connections) {
         connections::measure(time)?;
     }
-    if wanted(Part::Redis) {
-        redis::measure(bank, time)?;
+    if wanted(Part::Transfers) {
+        path::transfers(None, time)?;
     }
     if wanted(Part::OpenLoop) {
         open_loop::measure(bank, time)?;

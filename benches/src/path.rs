@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::compare::{ROUNDS, median, number_after, output};
 use crate::failure::Failure;
-use crate::{allocations, peers};
+use crate::{allocations, peers, valkey};
 
 /// The expected variation between identical runs. A result within this fraction of its target
 /// passes.
@@ -68,6 +68,69 @@ pub fn measure(base: Option<&Path>, time: Duration) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Prints the results for function calls. `base` is as in [`measure`].
+pub fn transfers(base: Option<&Path>, time: Duration) -> Result<(), Failure> {
+    let mut rows = vec![];
+    match valkey::version() {
+        Some(version) => {
+            print!("{version}");
+            let ours = || rate("transfer --nodes 1 --connections 4", time);
+            let rates = alternate(valkey::transfer_rate, ours)?;
+            rows.push(("transfer, one node; base is Valkey", rates, 1.0));
+        }
+        None => println!("Aspen vs. Valkey: NOT RUN, Valkey is not installed"),
+    }
+    if let Some(base) = base {
+        for (name, arguments) in [
+            ("transfer, three nodes, 256 in flight", "transfer"),
+            // The open-loop benchmark sheds load above this many requests in flight.
+            (
+                "Zipf, 100,000 accounts, 4,096 in flight",
+                "transfer --keys 100000 --zipf 1 --in-flight 4096",
+            ),
+        ] {
+            rows.push((name, Runs::measure(name, arguments, base, time)?.medians(RATE)?, 3.0));
+        }
+    }
+    print_heading(&format!("medians of {ROUNDS} alternating runs"));
+    for (name, rates, target) in rows {
+        print_ratio(name, RATE, rates, Some(Target::AtLeast(target)));
+    }
+    Ok(())
+}
+
+/// Compares the put rate of one node on a large state with its rate on a small one.
+pub fn large_state(time: Duration) -> Result<(), Failure> {
+    let rates =
+        alternate(|| rate("put --nodes 1", time), || rate("put --nodes 1 --keys 3000000", time))?;
+    print_heading(&format!("medians of {ROUNDS} alternating runs"));
+    print_ratio(
+        "put, 3 million keys; base is 10,000 keys",
+        RATE,
+        rates,
+        Some(Target::AtLeast(0.6)),
+    );
+    Ok(())
+}
+
+/// Runs this build's `aspen-load` and returns its throughput.
+fn rate(arguments: &str, time: Duration) -> Result<f64, Failure> {
+    let arguments = format!("{arguments} --seconds {}", time.as_secs());
+    let arguments = Vec::from_iter(arguments.split(' ').map(String::from));
+    let output = output(&std::env::current_exe()?.with_file_name("aspen-load"), &arguments)?;
+    Ok(number_after(&output, RATE.label).ok_or("aspen-load did not report a rate")?)
+}
+
+/// Runs two measurements alternately and returns their medians.
+fn alternate(
+    first: impl Fn() -> Result<f64, Failure>,
+    second: impl Fn() -> Result<f64, Failure>,
+) -> Result<[f64; 2], Failure> {
+    let rounds = (0..ROUNDS).map(|_| Ok((first()?, second()?)));
+    let (first, second) = rounds.collect::<Result<(Vec<_>, Vec<_>), Failure>>()?;
+    Ok([first, second].map(median))
 }
 
 /// A number in the summary line of `aspen-load`, identified by the `label` that precedes it.

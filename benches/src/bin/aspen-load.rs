@@ -1,9 +1,9 @@
-//! Runs one workload against three new node processes, started from the `aspen` binary next to this
+//! Runs one workload against new node processes, started from the `aspen` binary next to this
 //! one. Keys are 16 bytes and values are 100 bytes. All keys are written before the measurement.
 //!
 //! `make bench BASE=REVISION` compiles this file in the other revision too, so that both builds get
-//! the same load. The file is therefore self-contained and uses only connect, put and get. It
-//! allocates nothing per operation, and any failed operation fails the run.
+//! the same load. The file is therefore self-contained and uses few client methods. It
+//! allocates nothing per put or get, and any failed operation fails the run.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use aspen_client::Client;
+use aspen_client::{Client, Val};
 use tokio_real::runtime::Builder;
 use tokio_real::task::JoinSet;
 use tokio_real::time::sleep_until;
@@ -23,8 +23,10 @@ use tokio_real::time::sleep_until;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str = "\
-usage: aspen-load put|get [OPTION NUMBER]...
-  --keys         number of keys, chosen uniformly [default: 10000]
+usage: aspen-load put|get|transfer [OPTION NUMBER]...
+  --nodes        number of nodes [default: 3]
+  --keys         number of keys or accounts [default: 10000]
+  --zipf         choose keys from a Zipf distribution with this exponent [default: uniform]
   --shards       number of shards [default: 1]
   --in-flight    concurrent operations, at least one per connection; 1 measures a lone
                  operation [default: 256]
@@ -60,13 +62,17 @@ fn main() -> ExitCode {
 enum Operation {
     Put,
     Get,
+    /// A call to `transfer` in `examples/bank`.
+    Transfer,
 }
 
 /// See [`USAGE`].
 #[derive(Clone, Copy)]
 struct Options {
     operation: Operation,
+    nodes: u64,
     keys: u64,
+    zipf: Option<u64>,
     shards: u64,
     in_flight: u64,
     connections: u64,
@@ -80,6 +86,7 @@ impl Options {
         let operation = match arguments.next()?.as_str() {
             "put" => Operation::Put,
             "get" => Operation::Get,
+            "transfer" => Operation::Transfer,
             _ => return None,
         };
         let mut given = BTreeMap::new();
@@ -89,6 +96,8 @@ impl Options {
         let connections = given.remove("--connections").unwrap_or(1);
         let options = Options {
             operation,
+            nodes: given.remove("--nodes").unwrap_or(3),
+            zipf: given.remove("--zipf"),
             keys: given.remove("--keys").unwrap_or(10_000),
             shards: given.remove("--shards").unwrap_or(1),
             in_flight: given.remove("--in-flight").unwrap_or(256).max(connections),
@@ -101,10 +110,13 @@ impl Options {
 }
 
 fn run(options: Options) -> Result<(), Failure> {
-    let cluster = Cluster::start(options.shards)?;
+    let cluster = Cluster::start(options)?;
     let mut builder = Builder::new_multi_thread();
     let runtime = builder.worker_threads(1).thread_name("client").enable_all().build()?;
     let ticket = fs::read_to_string(cluster.directory.join("ticket"))?;
+    if let Operation::Transfer = options.operation {
+        cluster.upload_bank()?;
+    }
     let clients = runtime.block_on(prepare(&ticket, options))?;
     let load = Arc::new(Load::new(options));
     let mut tasks = JoinSet::new();
@@ -133,7 +145,13 @@ async fn prepare(ticket: &str, options: Options) -> Result<Vec<Client>, Failure>
         let client = first.clone();
         tasks.spawn(async move {
             for number in (start..options.keys).step_by(PRELOAD_IN_FLIGHT) {
-                client.put(key(number), VALUE).await?;
+                if let Operation::Transfer = options.operation {
+                    client
+                        .call("bank", "open", "account", &[account(number), Val::U64(1 << 40)])
+                        .await?;
+                } else {
+                    client.put(key(number), VALUE).await?;
+                }
             }
             Ok(())
         });
@@ -165,10 +183,10 @@ fn report(latencies: &Histogram, elapsed: Duration, before: &[Usage], after: &[U
         latencies.percentile_ms(50),
         latencies.percentile_ms(99),
         (total(after) - total(before)) / count,
-        after.iter().take(3).map(|usage| usage.peak_mb).fold(0.0, f64::max),
+        after.iter().rev().skip(1).map(|usage| usage.peak_mb).fold(0.0, f64::max),
     );
-    let names = ["node 1", "node 2", "node 3", "client"];
-    for ((name, before), after) in names.iter().zip(before).zip(after) {
+    let names = (1..after.len()).map(|node| format!("node {node}")).chain(["client".into()]);
+    for ((name, before), after) in names.zip(before).zip(after) {
         let mut threads = BTreeMap::<&str, f64>::new();
         for (id, (thread, us)) in &after.threads {
             // Combine the threads of a pool, whose names differ only by a number.
@@ -188,13 +206,35 @@ struct Load {
     options: Options,
     start: Instant,
     next: AtomicU64,
+    /// The cumulative weight of each key; empty if keys are chosen uniformly.
+    weights: Vec<f64>,
     /// The latencies of operations that complete after the warm-up.
     latencies: Histogram,
 }
 
 impl Load {
     fn new(options: Options) -> Load {
-        Load { options, latencies: Histogram::new(), next: 0.into(), start: Instant::now() }
+        let mut weights = vec![];
+        if let Some(exponent) = options.zipf {
+            for rank in 1..=options.keys {
+                weights
+                    .push(weights.last().unwrap_or(&0.0) + (rank as f64).powi(-(exponent as i32)));
+            }
+        }
+        Load {
+            options,
+            weights,
+            latencies: Histogram::new(),
+            next: 0.into(),
+            start: Instant::now(),
+        }
+    }
+
+    /// Maps a counter to the number of a key.
+    fn choose(&self, counter: u64) -> u64 {
+        let Some(total) = self.weights.last() else { return spread(counter) % self.options.keys };
+        let point = spread(counter) as f64 / u64::MAX as f64 * total;
+        self.weights.partition_point(|sum| *sum < point) as u64
     }
 
     /// Issues one operation at a time. In open-loop mode, every scheduled operation is issued even
@@ -213,10 +253,17 @@ impl Load {
             if due > now {
                 sleep_until(due.into()).await;
             }
-            let key = key(spread(number) % keys);
+            let chosen = self.choose(number);
+            let key = key(chosen);
             match operation {
                 Operation::Put => _ = client.put(key, VALUE).await?,
                 Operation::Get => _ = client.get(key).await?.ok_or("a written key is missing")?,
+                Operation::Transfer => {
+                    let to = Some(self.choose(!number)).filter(|to| *to != chosen);
+                    let to = to.unwrap_or((chosen + 1) % keys);
+                    let args = [account(chosen), account(to), Val::U64(1)];
+                    client.call("bank", "transfer", "account", &args).await?;
+                }
             }
             now = Instant::now();
             if now >= warm {
@@ -233,6 +280,10 @@ fn key(mut number: u64) -> [u8; 16] {
         number /= 10;
     }
     key
+}
+
+fn account(number: u64) -> Val {
+    Val::String(format!("{number:08}"))
 }
 
 /// SplitMix64 (Steele, Lea and Flood, 2014): maps a counter to a reproducible random number.
@@ -302,14 +353,14 @@ impl Usage {
     }
 }
 
-/// A three-node cluster. Dropping it kills the nodes and deletes their data.
+/// A local cluster. Dropping it kills the nodes and deletes their data.
 struct Cluster {
     directory: PathBuf,
     processes: Vec<Child>,
 }
 
 impl Cluster {
-    fn start(shards: u64) -> Result<Cluster, Failure> {
+    fn start(Options { nodes, shards, .. }: Options) -> Result<Cluster, Failure> {
         let aspen = std::env::current_exe()?.with_file_name("aspen");
         // Avoid the system's temporary directory, because it may be in memory, where fsync costs
         // nothing.
@@ -319,14 +370,19 @@ impl Cluster {
         // `aspen dev` creates the data directories, but runs all nodes in one process.
         let mut dev = Command::new(&aspen);
         dev.arg("dev").arg(&cluster.directory);
-        cluster.spawn(dev.args(["--nodes", "3", "--shards", &shards.to_string()]))?;
+        cluster.spawn(dev.args([
+            "--nodes",
+            &nodes.to_string(),
+            "--shards",
+            &shards.to_string(),
+        ]))?;
         cluster.wait_until_ready()?;
         for dev in &mut cluster.processes {
             Command::new("sh").args(["-c", &format!("kill {}", dev.id())]).status()?;
             dev.wait()?;
         }
         cluster.processes.clear();
-        for node in 1..=3 {
+        for node in 1..=nodes {
             let data = cluster.directory.join(format!("node-{node}"));
             cluster.spawn(Command::new(&aspen).args(["node", "--data"]).arg(data))?;
         }
@@ -335,6 +391,22 @@ impl Cluster {
             std::thread::sleep(BALANCING);
         }
         Ok(cluster)
+    }
+
+    /// Builds and uploads the example from this binary's own revision.
+    fn upload_bank(&self) -> Result<(), Failure> {
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/bank");
+        for arguments in
+            [["build", source, "-o", "bank.wasm"], ["upload", "bank.wasm", "--name", "bank"]]
+        {
+            let mut aspen = Command::new(std::env::current_exe()?.with_file_name("aspen"));
+            aspen.args(arguments).current_dir(&self.directory).env("ASPEN_CONNECT", "ticket");
+            let output = aspen.output()?;
+            if !output.status.success() {
+                return Err(String::from_utf8_lossy(&output.stderr).into_owned().into());
+            }
+        }
+        Ok(())
     }
 
     fn spawn(&mut self, command: &mut Command) -> Result<(), Failure> {
