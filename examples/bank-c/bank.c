@@ -2,7 +2,7 @@
 //
 // Guarantees that the total balance changes only when an account is opened. The key `account/NAME`
 // holds a balance in cents as 8 little-endian bytes. A function that returns false sets `err`, and
-// its writes are discarded. Memory is never freed, because each call gets a new instance.
+// its writes are discarded. Memory is never freed, because it is reset after each call.
 #include "bank.h"
 
 #include <stdlib.h>

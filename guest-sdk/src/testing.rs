@@ -13,7 +13,7 @@
 //! prepare and inspect data, for fast unit tests, and for the fault simulation in [`faults`]. They
 //! follow the rules for commits, versions, tags and sizes, and panic where a node would end the
 //! call. They have no fuel or memory limit, and a `static` keeps its value between calls, whereas a
-//! node starts a new instance for each. `docs/reference/guest-differences.md` has the list.
+//! node resets the instance after each. `docs/reference/guest-differences.md` has the list.
 //!
 //! ```
 //! use aspen_guest::{store, testing::Harness};

@@ -38,7 +38,7 @@ _unseeded: dict[int, random.Random] = {}
 
 
 def begin_call() -> None:
-    """Switches from the build to the call. Each call has a new instance, so nothing undoes this."""
+    """Switches from the build to the call. The host undoes this after each call."""
     global _in_call
     _in_call = True
     for generator in _unseeded.values():

@@ -11,7 +11,7 @@ let isRunning = false;
 let isSeeded = false;
 let [s0, s1, s2, s3] = [0, 0, 0, 0];
 
-/** Marks the end of the build. Each call has its own instance, so a call never has to be reset. */
+/** Marks the end of the build. The host resets the instance after each call. */
 export function beginCall(): void {
   isRunning = true;
   isSeeded = false;

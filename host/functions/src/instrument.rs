@@ -28,11 +28,12 @@ use std::convert::Infallible;
 
 use wasm_encoder as encoder;
 use wasm_encoder::reencode::{Error, Reencode, ReencodeComponent};
-use wasmparser::{BinaryReaderError, Parser, Payload};
+use wasmparser::{BinaryReaderError, Parser, Payload, Validator};
 
 use self::counter::module;
 use self::reset::ResetExports;
 use crate::profile::class::Class;
+use crate::profile::engine::features;
 
 mod counter;
 pub(crate) mod eligibility;
@@ -42,10 +43,20 @@ pub(crate) mod reset;
 
 /// Returns the component with a depth counter in each of its core modules.
 pub(crate) fn component(bytes: &[u8]) -> Result<Vec<u8>, Error> {
+    let rewritten = rewrite(bytes, ResetExports::new(bytes)?)?;
+    // The added exports can exceed the validator's limits on types. Function bodies are skipped.
+    let mut validator = Validator::new_with_features(features());
+    let is_valid = Parser::new(0)
+        .parse_all(&rewritten)
+        .all(|payload| payload.is_ok_and(|it| validator.payload(&it).is_ok()));
+    if is_valid { Ok(rewritten) } else { rewrite(bytes, None) }
+}
+
+fn rewrite(bytes: &[u8], reset: Option<ResetExports>) -> Result<Vec<u8>, Error> {
     let mut component = encoder::Component::new();
     let class = Class::of(bytes.len());
     let code = code_bytes(bytes)?;
-    let mut modules = Modules { class, code, next: 0, reset: ResetExports::new(bytes)? };
+    let mut modules = Modules { class, code, next: 0, reset };
     modules.parse_component(&mut component, Parser::new(0), bytes)?;
     if let Some(reset) = modules.reset {
         reset.extend_component(&mut component);

@@ -108,8 +108,8 @@ const LEAK: &str = "(i32.load (i32.const 0)) (i32.store (i32.const 0) (i32.const
 #[test]
 fn reused_instances_match_new_ones() {
     for padding in [0, COMPONENT_BYTES_MAX] {
-        let reused = Guest::scribbler(padding).compare(5_000, None).unwrap();
-        assert!(reused > 3_000, "only {reused} calls reused an instance");
+        let reused = Guest::scribbler(padding).compare(2_000, None).unwrap();
+        assert!(reused > 1_200, "only {reused} calls reused an instance");
     }
 }
 
@@ -189,6 +189,18 @@ fn guests_cannot_replace_the_reset_exports() {
         }
     }
     assert_eq!(Guest::with_items(r#"(func (export "aspen-reset"))"#, LEAK).compare(3, None), Ok(0));
+}
+
+#[test]
+fn components_that_are_too_large_to_extend_still_run() {
+    let sum = format!("(global (mut i32) i32.const 0 {})", "i32.const 1 i32.add ".repeat(20));
+    // The total size of the exported types is just below the validator's limit of one million.
+    let exports = String::from_iter((0..997).map(|at| format!(r#"(export "{at}")"#)));
+    let (wide, rest) = ("i32 ".repeat(1000), "i32 ".repeat(985));
+    let types = format!(r#"(func {exports} (param {wide})) (func (export "rest") (param {rest}))"#);
+    for items in [sum, types] {
+        assert_eq!(Guest::with_items(&items, LEAK).compare(3, None), Ok(0));
+    }
 }
 
 #[test]

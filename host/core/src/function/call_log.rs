@@ -69,26 +69,33 @@ pub struct CallLog {
     notes: VecDeque<(Option<RequestId>, CallRecord)>,
     bytes: usize,
     bytes_by_caller: BTreeMap<Caller, usize>,
-    functions: BTreeMap<(ComponentHash, String), FunctionStatistics>,
+    /// Sorted by component and function.
+    functions: Vec<FunctionStatistics>,
 }
 
 impl CallLog {
-    /// Records a call. The request, timestamp and index come from its entry.
+    /// Counts a call. If it logged something or faulted, also stores the result of `describe`.
     pub fn record(
         &mut self,
         request: Option<RequestId>,
-        note: CallRecord,
-        called: &CallReport,
+        function: &str,
+        called: CallReport,
         micros: u64,
+        describe: impl FnOnce(CallReport) -> CallRecord,
     ) {
-        let key = (called.component, note.function.clone());
-        if self.functions.len() < FUNCTIONS_COUNTED_MAX || self.functions.contains_key(&key) {
-            let new = || FunctionStatistics::new(called.component, note.function.clone());
-            self.functions.entry(key).or_insert_with(new).count(called, micros);
+        let key = (called.component, function);
+        match self.functions.binary_search_by_key(&key, |it| (it.component, &it.function)) {
+            Ok(at) => self.functions[at].count(&called, micros),
+            Err(at) if self.functions.len() < FUNCTIONS_COUNTED_MAX => {
+                let new = FunctionStatistics::new(called.component, function.into());
+                self.functions.insert_mut(at, new).count(&called, micros);
+            }
+            Err(_) => {}
         }
-        if note.lines.is_empty() && !matches!(note.ended, CallEndKind::Faulted(_)) {
+        if called.log.is_empty() && !matches!(called.ended, CallEndKind::Faulted(_)) {
             return;
         }
+        let note = describe(called);
         self.bytes += note.size();
         *self.bytes_by_caller.entry(note.caller).or_default() += note.size();
         self.notes.push_back((request, note));
@@ -126,7 +133,7 @@ impl CallLog {
 
     /// Returns per-function metrics, sorted by component and function.
     pub fn statistics(&self) -> Vec<FunctionStatistics> {
-        self.functions.values().cloned().collect()
+        self.functions.clone()
     }
 }
 
@@ -187,7 +194,7 @@ mod tests {
         };
         let session = SessionId::new(1);
         let request = RequestId { session, sequence: index, acknowledged: 0 };
-        notes.record(Some(request), note, &called, 3);
+        notes.record(Some(request), function, called, 3, |_| note);
     }
 
     #[test]

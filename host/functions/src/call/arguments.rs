@@ -33,7 +33,7 @@ pub(crate) fn arguments(function: &Function, args: &Bytes) -> Option<Arguments> 
         return None;
     }
     let fuel = vals.iter().map(value_fuel).sum();
-    let vals = vals.iter().zip(params).map(|(val, param)| lower(val, &param.ty));
+    let vals = vals.into_iter().zip(params).map(|(val, param)| lower(val, &param.ty));
     Some(Arguments::Typed(vals.collect::<Option<_>>()?, fuel))
 }
 

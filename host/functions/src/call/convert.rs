@@ -12,49 +12,49 @@ const NAN_32: u32 = 0x7fc0_0000;
 const NAN_64: u64 = 0x7ff8_0000_0000_0000;
 
 /// Converts a value for the guest; returns `None` on a type mismatch.
-pub(super) fn lower(val: &Val, ty: &Type) -> Option<GuestVal> {
-    let boxed = |val: &Val, ty: &Type| lower(val, ty).map(Box::new);
+pub(super) fn lower(val: Val, ty: &Type) -> Option<GuestVal> {
+    let boxed = |val: Val, ty: &Type| lower(val, ty).map(Box::new);
     Some(match (val, ty) {
-        (Val::Bool(truth), Type::Bool) => GuestVal::Bool(*truth),
-        (Val::S8(number), Type::S8) => GuestVal::S8(*number),
-        (Val::U8(number), Type::U8) => GuestVal::U8(*number),
-        (Val::S16(number), Type::S16) => GuestVal::S16(*number),
-        (Val::U16(number), Type::U16) => GuestVal::U16(*number),
-        (Val::S32(number), Type::S32) => GuestVal::S32(*number),
-        (Val::U32(number), Type::U32) => GuestVal::U32(*number),
-        (Val::S64(number), Type::S64) => GuestVal::S64(*number),
-        (Val::U64(number), Type::U64) => GuestVal::U64(*number),
-        (Val::F32(bits), Type::F32) => GuestVal::Float32(f32::from_bits(canonical_nan_32(*bits))),
-        (Val::F64(bits), Type::F64) => GuestVal::Float64(f64::from_bits(canonical_nan_64(*bits))),
-        (Val::Char(char), Type::Char) => GuestVal::Char(*char),
-        (Val::String(text), Type::String) => GuestVal::String(text.clone()),
+        (Val::Bool(truth), Type::Bool) => GuestVal::Bool(truth),
+        (Val::S8(number), Type::S8) => GuestVal::S8(number),
+        (Val::U8(number), Type::U8) => GuestVal::U8(number),
+        (Val::S16(number), Type::S16) => GuestVal::S16(number),
+        (Val::U16(number), Type::U16) => GuestVal::U16(number),
+        (Val::S32(number), Type::S32) => GuestVal::S32(number),
+        (Val::U32(number), Type::U32) => GuestVal::U32(number),
+        (Val::S64(number), Type::S64) => GuestVal::S64(number),
+        (Val::U64(number), Type::U64) => GuestVal::U64(number),
+        (Val::F32(bits), Type::F32) => GuestVal::Float32(f32::from_bits(canonical_nan_32(bits))),
+        (Val::F64(bits), Type::F64) => GuestVal::Float64(f64::from_bits(canonical_nan_64(bits))),
+        (Val::Char(char), Type::Char) => GuestVal::Char(char),
+        (Val::String(text), Type::String) => GuestVal::String(text),
         (Val::Bytes(bytes), Type::List(_)) if ty.is_bytes() => {
             GuestVal::List(bytes.iter().map(|byte| GuestVal::U8(*byte)).collect())
         }
         (Val::List(vals), Type::List(element)) => {
-            let vals = vals.iter().map(|val| lower(val, element));
+            let vals = vals.into_iter().map(|val| lower(val, element));
             GuestVal::List(vals.collect::<Option<_>>()?)
         }
         (Val::Record(fields), Type::Record(types)) if fields.len() == types.len() => {
-            let fields = fields.iter().zip(types).map(|((name, val), field)| {
-                (*name == field.name).then_some(())?;
-                Some((name.clone(), lower(val, &field.ty)?))
+            let fields = fields.into_iter().zip(types).map(|((name, val), field)| {
+                (name == field.name).then_some(())?;
+                Some((name, lower(val, &field.ty)?))
             });
             GuestVal::Record(fields.collect::<Option<_>>()?)
         }
         (Val::Tuple(vals), Type::Tuple(types)) if vals.len() == types.len() => {
-            let vals = vals.iter().zip(types).map(|(val, ty)| lower(val, ty));
+            let vals = vals.into_iter().zip(types).map(|(val, ty)| lower(val, ty));
             GuestVal::Tuple(vals.collect::<Option<_>>()?)
         }
         (Val::Variant(case, payload), Type::Variant(cases)) => {
-            let (_, ty) = cases.iter().find(|(name, _)| name == case)?;
-            GuestVal::Variant(case.clone(), maybe(payload, ty.as_ref())?)
+            let (_, ty) = cases.iter().find(|(name, _)| *name == case)?;
+            GuestVal::Variant(case, maybe(payload, ty.as_ref())?)
         }
         (Val::Enum(case), Type::Enum(cases)) => {
-            cases.contains(case).then(|| GuestVal::Enum(case.clone()))?
+            cases.contains(&case).then_some(GuestVal::Enum(case))?
         }
         (Val::Option(None), Type::Option(_)) => GuestVal::Option(None),
-        (Val::Option(Some(val)), Type::Option(ty)) => GuestVal::Option(Some(boxed(val, ty)?)),
+        (Val::Option(Some(val)), Type::Option(ty)) => GuestVal::Option(Some(boxed(*val, ty)?)),
         (Val::Result(Ok(val)), Type::Result(ty, _)) => {
             GuestVal::Result(Ok(maybe(val, ty.as_deref())?))
         }
@@ -65,17 +65,17 @@ pub(super) fn lower(val: &Val, ty: &Type) -> Option<GuestVal> {
             // Require flags in declaration order without duplicates, for a canonical encoding.
             let mut rest = flags.iter();
             let is_good = set.iter().all(|flag| rest.any(|declared| declared == flag));
-            is_good.then(|| GuestVal::Flags(set.clone()))?
+            is_good.then_some(GuestVal::Flags(set))?
         }
         _ => return None,
     })
 }
 
 /// Converts an optional payload, which must be present exactly when the type declares one.
-fn maybe(val: &Option<Box<Val>>, ty: Option<&Type>) -> Option<Option<Box<GuestVal>>> {
+fn maybe(val: Option<Box<Val>>, ty: Option<&Type>) -> Option<Option<Box<GuestVal>>> {
     match (val, ty) {
         (None, None) => Some(None),
-        (Some(val), Some(ty)) => Some(Some(Box::new(lower(val, ty)?))),
+        (Some(val), Some(ty)) => Some(Some(Box::new(lower(*val, ty)?))),
         _ => None,
     }
 }
@@ -208,16 +208,16 @@ mod tests {
     #[test]
     fn well_typed_values_round_trip_and_others_are_rejected() {
         for (val, ty, wrong) in samples() {
-            let lowered = lower(&val, &ty);
+            let lowered = lower(val.clone(), &ty);
             assert_eq!(lowered.and_then(|lowered| lift(lowered, &ty)), Some(val.clone()));
-            assert!(lower(&wrong, &ty).is_none(), "{wrong:?} is not a {ty}");
+            assert!(lower(wrong.clone(), &ty).is_none(), "{wrong:?} is not a {ty}");
         }
     }
 
     #[test]
     fn nans_are_canonicalized() {
         for bits in [f64::NAN.to_bits() | 1, (-f64::NAN).to_bits(), NAN_64] {
-            let lowered = lower(&Val::F64(bits), &Type::F64).and_then(|val| lift(val, &Type::F64));
+            let lowered = lower(Val::F64(bits), &Type::F64).and_then(|val| lift(val, &Type::F64));
             assert_eq!(lowered, Some(Val::F64(NAN_64)));
         }
         assert_eq!(lift(GuestVal::Float32(-f32::NAN), &Type::F32), Some(Val::F32(NAN_32)));

@@ -11,6 +11,9 @@ use crate::reset_bug::{ResetBug, is_injected};
 /// The prefix of the exports that `reset.rs` adds.
 const RESERVED_PREFIX: &str = "aspen-";
 
+/// Maximum size of a global's initializer, which limits the size of the generated functions.
+const INITIALIZER_BYTES_MAX: usize = 32;
+
 /// Returns true if `name` could collide with an export that `reset.rs` adds.
 pub(crate) fn is_reserved(name: &str) -> bool {
     name.to_ascii_lowercase().starts_with(RESERVED_PREFIX)
@@ -22,6 +25,9 @@ pub(super) fn is_eligible(component: &[u8]) -> Result<bool, BinaryReaderError> {
     for payload in Parser::new(0).parse_all(component) {
         let is_allowed = match payload? {
             Payload::CodeSectionEntry(body) => all(body.get_operators_reader()?, is_resettable)?,
+            Payload::GlobalSection(globals) => all(globals, |it| {
+                it.init_expr.get_binary_reader().bytes_remaining() <= INITIALIZER_BYTES_MAX
+            })?,
             Payload::ExportSection(exports) => all(exports, |it| !is_reserved(it.name))?,
             Payload::ComponentExportSection(exports) => {
                 all(exports, |it| !is_reserved(it.name.name))?
@@ -42,7 +48,6 @@ pub(super) fn is_eligible(component: &[u8]) -> Result<bool, BinaryReaderError> {
             | Payload::FunctionSection(_)
             | Payload::TableSection(_)
             | Payload::MemorySection(_)
-            | Payload::GlobalSection(_)
             | Payload::ElementSection(_)
             | Payload::DataCountSection { .. }
             | Payload::DataSection(_)

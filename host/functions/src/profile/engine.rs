@@ -112,7 +112,9 @@ pub(crate) fn portable(class: Class) -> wasmtime::Result<Config> {
 /// Returns the instance pool settings.
 fn pooling(class: Class) -> PoolingAllocationConfig {
     let limits = class.limits();
-    let slots = limits.concurrent_calls as u32;
+    // Idle instances can occupy every slot, and wasmtime needs spare ones: it claims a slot while
+    // unloading a module, and does not search its free lists atomically.
+    let slots = 2 * limits.concurrent_calls as u32;
     let (instances, tables) = (limits.core_instances as u32, limits.tables as u32);
     let sees_written_pages = PoolingAllocationConfig::is_pagemap_scan_available();
     let keep = if sees_written_pages { KEEP_RESIDENT_BYTES } else { KEEP_RESIDENT_BLIND_BYTES };
@@ -132,7 +134,7 @@ fn pooling(class: Class) -> PoolingAllocationConfig {
         .table_elements(GUEST_TABLE_ELEMENTS_MAX)
         .linear_memory_keep_resident(keep)
         .table_keep_resident(keep)
-        .max_unused_warm_slots(slots)
+        .max_unused_warm_slots(slots / 2)
         .pagemap_scan(if sees_written_pages { Enabled::Yes } else { Enabled::No });
     pool
 }

@@ -2,7 +2,6 @@
 //!
 //! Guarantees that the applied state never depends on these records or on call durations.
 
-use std::mem;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
@@ -54,25 +53,24 @@ impl CallRecorder {
         of: (&ComponentRef, &str),
         called: Option<CallReport>,
     ) {
-        let Some(mut called) = called else { return };
+        let Some(called) = called else { return };
         let micros = took.as_micros() as u64;
         let shard = self.shard;
         for line in &called.log {
             tracing::info!(target: "aspen::function", %shard, "{line}");
         }
         let CallOrigin { index, time, caller, request } = at;
-        let (named, function) = (of.0.clone(), of.1.to_string());
-        let note = CallRecord {
+        let describe = |called: CallReport| CallRecord {
             shard,
             index,
             time,
             caller,
-            named,
+            named: of.0.clone(),
             component: called.component,
-            function,
-            ended: called.ended.clone(),
-            lines: mem::take(&mut called.log),
+            function: of.1.into(),
+            ended: called.ended,
+            lines: called.log,
         };
-        lock(&self.notes).record(request, note, &called, micros);
+        lock(&self.notes).record(request, of.1, called, micros, describe);
     }
 }
