@@ -9,7 +9,7 @@ use aspen_bindings::{
     milliseconds, precondition,
 };
 use aspen_client::{Error, ErrorKind};
-use aspen_core::function::{FunctionSignature, Type};
+use aspen_core::function::FunctionSignature;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::{IntoPyDict, PyTuple};
@@ -29,20 +29,15 @@ pub struct Client(ProcessLocal<Arc<Connection>>);
 
 /// A function's signature, which the package caches.
 #[pyclass(frozen, module = "aspen._aspen")]
-pub struct Signature(Arc<FunctionSignature>);
+pub struct Signature(FunctionSignature);
 
 /// A component, a signature, a key and the function's arguments.
 type Target<'py> = (String, Bound<'py, Signature>, Data, Bound<'py, PyTuple>);
 
 /// Connects with a ticket string.
 #[pyfunction]
-pub fn connect(
-    py: Python<'_>,
-    ticket: String,
-    timeout_ms: Option<f64>,
-    event_loop: Loop<'_, '_>,
-) -> Reply {
-    run(py, event_loop, async move {
+pub fn connect(ticket: String, timeout_ms: Option<f64>, event_loop: Loop<'_, '_>) -> Reply {
+    run(event_loop, async move {
         Ok(plain(Client(shared(Connection::connect(&ticket, timeout_ms).await?))))
     })
 }
@@ -53,24 +48,25 @@ static OPENED_BY: AtomicU32 = AtomicU32::new(0);
 
 /// Opens the store in a directory, or creates one with the given shard count.
 #[pyfunction]
-pub fn open(py: Python<'_>, directory: PathBuf, shards: u16, event_loop: Loop<'_, '_>) -> Reply {
+pub fn open(directory: PathBuf, shards: u16, event_loop: Loop<'_, '_>) -> Reply {
     let process = std::process::id();
     let first = OPENED_BY.compare_exchange(0, process, Ordering::Relaxed, Ordering::Relaxed);
     if first.is_err_and(|first| first != process) {
         let message = "cannot open a store in a forked process whose parent has opened one; \
             use the \"spawn\" start method of multiprocessing";
-        return Err(exception(py, Error::new(ErrorKind::FailedPrecondition, message)));
+        return Err(exception(Error::new(ErrorKind::FailedPrecondition, message)));
     }
-    run(py, event_loop, async move {
-        Ok(plain(Client(shared(Connection::open(directory, shards).await?))))
-    })
+    run(
+        event_loop,
+        async move { Ok(plain(Client(shared(Connection::open(directory, shards).await?)))) },
+    )
 }
 
 #[pymethods]
 impl Client {
-    fn close(&self, py: Python<'_>, event_loop: Loop<'_, '_>) -> Reply {
+    fn close(&self, event_loop: Loop<'_, '_>) -> Reply {
         let connection = self.0.here().cloned();
-        run(py, event_loop, async move {
+        run(event_loop, async move {
             if let Some(connection) = connection {
                 connection.close().await;
             }
@@ -78,18 +74,18 @@ impl Client {
         })
     }
 
-    fn get(&self, py: Python<'_>, key: Data, at: At, event_loop: Loop<'_, '_>) -> Reply {
-        let client = self.0.get(py)?.client();
-        run(py, event_loop, async move {
+    fn get(&self, key: Data, at: At, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get()?.client();
+        run(event_loop, async move {
             let found = client.get_at(key.0, to_read_at(at)?).await?;
             Ok(defer(move |py| found.map(|it| record(py, &it)).transpose()?.into_py_any(py)))
         })
     }
 
-    fn get_many(&self, py: Python<'_>, keys: Vec<Data>, at: At, event_loop: Loop<'_, '_>) -> Reply {
+    fn get_many(&self, keys: Vec<Data>, at: At, event_loop: Loop<'_, '_>) -> Reply {
         let keys: Vec<_> = keys.into_iter().map(|key| key.0).collect();
-        let client = self.0.get(py)?.client();
-        run(py, event_loop, async move {
+        let client = self.0.get()?.client();
+        run(event_loop, async move {
             let found = client.get_many(keys, to_read_at(at)?).await?.records;
             Ok(defer(move |py| {
                 let records = found.into_iter().map(|it| it.map(|it| record(py, &it)).transpose());
@@ -98,16 +94,9 @@ impl Client {
         })
     }
 
-    fn put(
-        &self,
-        py: Python<'_>,
-        key: Data,
-        value: Data,
-        expiry: Expiry,
-        event_loop: Loop<'_, '_>,
-    ) -> Reply {
-        let client = self.0.get(py)?.client();
-        run(py, event_loop, async move {
+    fn put(&self, key: Data, value: Data, expiry: Expiry, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get()?.client();
+        run(event_loop, async move {
             let expiry = aspen_bindings::expiry(expiry.0, expiry.1.as_deref())?;
             let written = client.put_expiring(key.0, value.0, expiry).await?;
             let fields = (written.version.get(), written.revision.get());
@@ -115,28 +104,30 @@ impl Client {
         })
     }
 
-    fn delete(&self, py: Python<'_>, key: Data, event_loop: Loop<'_, '_>) -> Reply {
-        let client = self.0.get(py)?.client();
-        run(py, event_loop, async move { Ok(plain(client.delete(key.0).await?.version.get() > 0)) })
+    fn delete(&self, key: Data, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get()?.client();
+        run(event_loop, async move { Ok(plain(client.delete(key.0).await?.version.get() > 0)) })
     }
 
-    fn delete_range(&self, py: Python<'_>, range: Range, event_loop: Loop<'_, '_>) -> Reply {
-        let client = self.0.get(py)?.client();
-        run(py, event_loop, async move {
-            Ok(plain(client.delete_range(to_range(range), |_| {}).await?))
-        })
+    fn delete_range(&self, range: Range, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get()?.client();
+        run(
+            event_loop,
+            async move { Ok(plain(client.delete_range(to_range(range), |_| {}).await?)) },
+        )
     }
 
-    fn scan(&self, py: Python<'_>, scan: ScanArguments, event_loop: Loop<'_, '_>) -> Reply {
-        let connection = self.0.get(py)?.clone();
-        run(py, event_loop, async move {
-            Ok(plain(Scan(shared(to_scan(scan)?.stream(connection).await?))))
-        })
+    fn scan(&self, scan: ScanArguments, event_loop: Loop<'_, '_>) -> Reply {
+        let connection = self.0.get()?.clone();
+        run(
+            event_loop,
+            async move { Ok(plain(Scan(shared(to_scan(scan)?.stream(connection).await?)))) },
+        )
     }
 
-    fn scan_page(&self, py: Python<'_>, scan: ScanArguments, event_loop: Loop<'_, '_>) -> Reply {
-        let client = self.0.get(py)?.client();
-        run(py, event_loop, async move {
+    fn scan_page(&self, scan: ScanArguments, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get()?.client();
+        run(event_loop, async move {
             let page = to_scan(scan)?.page(&client).await?;
             let revision = page.revision.map(|revision| revision.get());
             let next = page.next.map(|token| token.to_string());
@@ -146,31 +137,30 @@ impl Client {
         })
     }
 
-    fn versions(&self, py: Python<'_>, key: Data, event_loop: Loop<'_, '_>) -> Reply {
-        let connection = self.0.get(py)?.clone();
-        run(py, event_loop, async move {
+    fn versions(&self, key: Data, event_loop: Loop<'_, '_>) -> Reply {
+        let connection = self.0.get()?.clone();
+        run(event_loop, async move {
             Ok(plain(Versions(shared(Stream::versions(connection, &key.0)?))))
         })
     }
 
     fn watch(
         &self,
-        py: Python<'_>,
         range: Range,
         start: Option<String>,
         before: bool,
         event_loop: Loop<'_, '_>,
     ) -> Reply {
-        let connection = self.0.get(py)?.clone();
-        run(py, event_loop, async move {
+        let connection = self.0.get()?.clone();
+        run(event_loop, async move {
             let watch = Stream::watch(connection, to_range(range), start, before).await?;
             Ok(plain(Feed(shared(watch))))
         })
     }
 
-    fn scan_and_watch(&self, py: Python<'_>, range: Range, event_loop: Loop<'_, '_>) -> Reply {
-        let connection = self.0.get(py)?.clone();
-        run(py, event_loop, async move {
+    fn scan_and_watch(&self, range: Range, event_loop: Loop<'_, '_>) -> Reply {
+        let connection = self.0.get()?.clone();
+        run(event_loop, async move {
             let (found, watch) = Stream::scan_and_watch(connection, to_range(range)).await?;
             Ok(defer(move |py| (items(py, &found)?, Feed(shared(watch))).into_py_any(py)))
         })
@@ -178,105 +168,88 @@ impl Client {
 
     fn consumer(
         &self,
-        py: Python<'_>,
         name: String,
         range: Range,
         options: (Option<String>, bool, Option<f64>),
         event_loop: Loop<'_, '_>,
     ) -> Reply {
         let (range, (start, before, takeover_ms)) = (to_range(range), options);
-        let connection = self.0.get(py)?.clone();
-        run(py, event_loop, async move {
+        let connection = self.0.get()?.clone();
+        run(event_loop, async move {
             let consumer =
                 Stream::consumer(connection, &name, range, start.as_deref(), before, takeover_ms)?;
             Ok(plain(Feed(shared(consumer))))
         })
     }
 
-    fn transaction(&self, py: Python<'_>) -> PyResult<Builder> {
-        Ok(Builder(shared(aspen_bindings::Builder::new(&self.0.get(py)?.client()))))
+    fn transaction(&self) -> PyResult<Builder> {
+        Ok(Builder(shared(aspen_bindings::Builder::new(&self.0.get()?.client()))))
     }
 
-    fn attempts(&self, py: Python<'_>) -> PyResult<Attempts> {
-        Ok(Attempts(shared(aspen_bindings::Attempts::new(&self.0.get(py)?.client()))))
+    fn attempts(&self) -> PyResult<Attempts> {
+        Ok(Attempts(shared(aspen_bindings::Attempts::new(&self.0.get()?.client()))))
     }
 
-    fn grant_lease(
-        &self,
-        py: Python<'_>,
-        key: Data,
-        ttl_ms: f64,
-        event_loop: Loop<'_, '_>,
-    ) -> Reply {
-        let client = self.0.get(py)?.client();
-        run(py, event_loop, async move {
+    fn grant_lease(&self, key: Data, ttl_ms: f64, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get()?.client();
+        run(event_loop, async move {
             Ok(plain(client.leases().grant(key.0, milliseconds(ttl_ms)?).await?.id.to_string()))
         })
     }
 
-    fn keep_alive(&self, py: Python<'_>, id: String, event_loop: Loop<'_, '_>) -> Reply {
-        let client = self.0.get(py)?.client();
-        run(py, event_loop, async move {
+    fn keep_alive(&self, id: String, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get()?.client();
+        run(event_loop, async move {
             client.leases().keep_alive(lease(&id)?).await?;
             Ok(plain(()))
         })
     }
 
-    fn revoke_lease(&self, py: Python<'_>, id: String, event_loop: Loop<'_, '_>) -> Reply {
-        let client = self.0.get(py)?.client();
-        run(py, event_loop, async move { Ok(plain(client.leases().revoke(lease(&id)?).await?)) })
+    fn revoke_lease(&self, id: String, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get()?.client();
+        run(event_loop, async move { Ok(plain(client.leases().revoke(lease(&id)?).await?)) })
     }
 
-    fn upload(
-        &self,
-        py: Python<'_>,
-        alias: String,
-        component: Data,
-        event_loop: Loop<'_, '_>,
-    ) -> Reply {
-        let client = self.0.get(py)?.client();
-        run(py, event_loop, async move {
+    fn upload(&self, alias: String, component: Data, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get()?.client();
+        run(event_loop, async move {
             Ok(plain(client.functions().upload(&alias, component.0).await?.to_string()))
         })
     }
 
     /// Returns the name, the WIT declaration and the signature of each function.
-    fn describe(&self, py: Python<'_>, component: String, event_loop: Loop<'_, '_>) -> Reply {
-        let client = self.0.get(py)?.client();
-        run(py, event_loop, async move {
+    fn describe(&self, component: String, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get()?.client();
+        run(event_loop, async move {
             let functions = client.functions().describe(&component).await?.functions.into_iter();
-            let functions =
-                functions.map(|it| (it.name.clone(), it.to_string(), Signature(Arc::new(it))));
+            let functions = functions.map(|it| (it.name.clone(), it.to_string(), Signature(it)));
             Ok(plain(functions.collect::<Vec<_>>()))
         })
     }
 
     fn call(
         &self,
-        py: Python<'_>,
         target: Target<'_>,
         kind: String,
         at: At,
         expected: Vec<Expected>,
         event_loop: Loop<'_, '_>,
     ) -> Reply {
-        let signature = target.1.get().0.clone();
         let call = invocation(target)?;
         let read = |(key, version, revision): Expected| {
             precondition(key.0, expectation(version, revision))
         };
         let reads: Result<_, _> = expected.into_iter().map(read).collect();
-        let client = self.0.get(py)?.client();
-        run(py, event_loop, async move {
+        let client = self.0.get()?.client();
+        run(event_loop, async move {
             let result =
                 call.run(&client, CallKind::parse(&kind, to_read_at(at)?, reads?)?).await?;
-            Ok(defer(move |py| return_value(py, &call.component, &signature, result)))
+            Ok(defer(move |py| return_value(py, &call, result)))
         })
     }
 
     fn schedule(
         &self,
-        py: Python<'_>,
         target: Target<'_>,
         name: String,
         first: (f64, bool),
@@ -284,30 +257,23 @@ impl Client {
         event_loop: Loop<'_, '_>,
     ) -> Reply {
         let call = invocation(target)?;
-        let client = self.0.get(py)?.client();
-        run(py, event_loop, async move {
+        let client = self.0.get()?.client();
+        run(event_loop, async move {
             Ok(plain(call.schedule(&client, &name, first_run(first.0, first.1)?, every_ms).await?))
         })
     }
 
-    fn unschedule(
-        &self,
-        py: Python<'_>,
-        name: String,
-        key: Data,
-        event_loop: Loop<'_, '_>,
-    ) -> Reply {
-        let client = self.0.get(py)?.client();
+    fn unschedule(&self, name: String, key: Data, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get()?.client();
         run(
-            py,
             event_loop,
             async move { Ok(plain(client.functions().unschedule(&name, key.0).await?)) },
         )
     }
 
-    fn schedules(&self, py: Python<'_>, event_loop: Loop<'_, '_>) -> Reply {
-        let client = self.0.get(py)?.client();
-        run(py, event_loop, async move {
+    fn schedules(&self, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get()?.client();
+        run(event_loop, async move {
             let all = client.functions().schedules().await?;
             Ok(defer(move |py| {
                 all.iter().map(|it| schedule(py, it)).collect::<PyResult<Vec<_>>>()?.into_py_any(py)
@@ -327,23 +293,13 @@ fn invocation((component, signature, key, args): Target<'_>) -> PyResult<Invocat
 }
 
 /// Converts a function's return value. If the function returned `Err`, raises `FunctionError`.
-fn return_value(
-    py: Python<'_>,
-    component: &str,
-    signature: &FunctionSignature,
-    result: CallResult,
-) -> Reply {
-    let (ok, err) = match &signature.result {
-        Some(Type::Result(ok, err)) => (ok.as_deref(), err.as_deref()),
-        other => (other.as_ref(), None),
-    };
+fn return_value(py: Python<'_>, call: &Invocation, result: CallResult) -> Reply {
     let value = match result.value {
-        Ok(value) => write_optional(py, value.as_ref(), ok)?,
+        Ok(value) => write_optional(py, value.as_ref())?,
         Err(payload) => {
             let class = py.import("aspen.errors")?.getattr(ErrorKind::FunctionError.name())?;
-            let message = format!("{component} {} returned an error", signature.name);
-            let fields =
-                [("value", write_optional(py, payload.as_ref(), err)?)].into_py_dict(py)?;
+            let message = format!("{} {} returned an error", call.component, call.function);
+            let fields = [("value", write_optional(py, payload.as_ref())?)].into_py_dict(py)?;
             return Err(PyErr::from_value(class.call((message,), Some(&fields))?));
         }
     };

@@ -7,6 +7,7 @@
 
 use std::future::Future;
 use std::mem;
+use std::pin::Pin;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -26,6 +27,9 @@ pub type Reply = PyResult<Py<PyAny>>;
 /// A result that is converted to a Python object once the interpreter is available.
 pub type Deferred = Box<dyn for<'py> FnOnce(Python<'py>) -> Reply + Send>;
 
+/// An operation that has not started yet.
+type Work = Pin<Box<dyn Future<Output = Result<Deferred, Error>> + Send>>;
+
 /// Defers a conversion to a Python object until the interpreter is available.
 pub fn defer(convert: impl for<'py> FnOnce(Python<'py>) -> Reply + Send + 'static) -> Deferred {
     Box::new(convert)
@@ -37,8 +41,8 @@ pub fn plain(value: impl for<'py> IntoPyObject<'py> + Send + 'static) -> Deferre
 }
 
 /// Creates the exception in `aspen.errors` that is named after the error's kind.
-pub fn exception(py: Python<'_>, error: Error) -> PyErr {
-    let create = || {
+pub fn exception(error: Error) -> PyErr {
+    let create = |py: Python<'_>| {
         let class = py.import("aspen.errors")?.getattr(error.kind().name())?;
         let exception = class.call1((error.to_string(),))?;
         match error.kind() {
@@ -51,7 +55,7 @@ pub fn exception(py: Python<'_>, error: Error) -> PyErr {
         }
         Ok(PyErr::from_value(exception))
     };
-    create().unwrap_or_else(|error: PyErr| error)
+    Python::attach(create).unwrap_or_else(|error: PyErr| error)
 }
 
 /// The interval at which a blocking wait checks for signals such as Ctrl-C.
@@ -79,10 +83,10 @@ impl<T> ProcessLocal<T> {
     }
 
     /// Returns the object, or an error in a forked process.
-    pub fn get(&self, py: Python<'_>) -> PyResult<&T> {
+    pub fn get(&self) -> PyResult<&T> {
         let text =
             "the process was forked after the client connected; reconnect in the child process";
-        self.here().ok_or_else(|| exception(py, Error::new(ErrorKind::Closed, text)))
+        self.here().ok_or_else(|| exception(Error::new(ErrorKind::Closed, text)))
     }
 }
 
@@ -111,7 +115,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Returns a handle to this process's runtime, starting it on first use.
-fn threads(py: Python<'_>) -> PyResult<Handle> {
+fn threads() -> PyResult<Handle> {
     let mut threads = lock(&THREADS);
     if let Threads::Running(process, runtime) = &*threads
         && *process == std::process::id()
@@ -119,10 +123,7 @@ fn threads(py: Python<'_>) -> PyResult<Handle> {
         return Ok(runtime.handle().clone());
     }
     if matches!(*threads, Threads::Stopped) {
-        return Err(exception(
-            py,
-            Error::new(ErrorKind::Closed, "the interpreter is shutting down"),
-        ));
+        return Err(exception(Error::new(ErrorKind::Closed, "the interpreter is shutting down")));
     }
     let runtime =
         Builder::new_multi_thread().worker_threads(2).enable_all().thread_name("aspen").build()?;
@@ -146,27 +147,24 @@ pub fn shutdown(py: Python<'_>) {
 
 /// Counts the background tasks of this library. The tests use it to detect leaked operations.
 #[pyfunction]
-pub fn running_tasks(py: Python<'_>) -> PyResult<usize> {
-    Ok(threads(py)?.metrics().num_alive_tasks())
+pub fn running_tasks() -> PyResult<usize> {
+    Ok(threads()?.metrics().num_alive_tasks())
 }
 
 /// Runs `work`. Returns an asyncio future if given an event loop, and otherwise blocks and returns
 /// the result.
-pub fn run<F>(py: Python<'_>, event_loop: Loop<'_, '_>, work: F) -> PyResult<Py<PyAny>>
+pub fn run<F>(event_loop: Loop<'_, '_>, work: F) -> PyResult<Py<PyAny>>
 where
     F: Future<Output = Result<Deferred, Error>> + Send + 'static,
 {
-    let threads = threads(py)?;
+    let threads = threads()?;
     match event_loop {
-        Some(event_loop) => EventLoop::begin(event_loop, &threads, work),
-        None => wait(py, &threads, work),
+        Some(event_loop) => EventLoop::begin(event_loop, &threads, Box::pin(work)),
+        None => Python::attach(|py| wait(py, &threads, Box::pin(work))),
     }
 }
 
-fn wait<F>(py: Python<'_>, threads: &Handle, work: F) -> PyResult<Py<PyAny>>
-where
-    F: Future<Output = Result<Deferred, Error>> + Send + 'static,
-{
+fn wait(py: Python<'_>, threads: &Handle, work: Work) -> Reply {
     let (sender, mut receiver) = mpsc::channel();
     let task = threads.spawn(async move {
         // Sending fails if a signal interrupted the caller, which drops the receiver.
@@ -182,20 +180,17 @@ where
             Ok(done) => return finish(py, done),
             Err(RecvTimeoutError::Timeout) => py.check_signals().inspect_err(|_| task.abort())?,
             Err(RecvTimeoutError::Disconnected) => {
-                return Err(exception(
-                    py,
-                    Error::new(ErrorKind::OutcomeUnknown, "the operation was interrupted"),
-                ));
+                return Err(exception(Error::new(
+                    ErrorKind::OutcomeUnknown,
+                    "the operation was interrupted",
+                )));
             }
         }
     }
 }
 
 fn finish(py: Python<'_>, done: Result<Deferred, Error>) -> PyResult<Py<PyAny>> {
-    match done {
-        Ok(convert) => convert(py),
-        Err(error) => Err(exception(py, error)),
-    }
+    done.map_err(exception)?(py)
 }
 
 /// An asyncio event loop and its pending results.
@@ -233,10 +228,7 @@ impl EventLoop {
 }
 
 impl EventLoop {
-    fn begin<F>(this: &Bound<'_, EventLoop>, threads: &Handle, work: F) -> PyResult<Py<PyAny>>
-    where
-        F: Future<Output = Result<Deferred, Error>> + Send + 'static,
-    {
+    fn begin(this: &Bound<'_, EventLoop>, threads: &Handle, work: Work) -> Reply {
         let py = this.py();
         let future = this.get().event_loop.call_method0(py, "create_future")?;
         let (this, task_future) = (this.clone().unbind(), future.clone_ref(py));

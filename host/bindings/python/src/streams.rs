@@ -17,9 +17,9 @@ pub struct Scan(pub ProcessLocal<Arc<Stream<aspen_client::Scan>>>);
 #[pymethods]
 impl Scan {
     /// Returns the next items, or `None` at the end.
-    fn next_page(&self, py: Python<'_>, event_loop: Loop<'_, '_>) -> Reply {
-        let scan = self.0.get(py)?.clone();
-        run(py, event_loop, async move {
+    fn next_page(&self, event_loop: Loop<'_, '_>) -> Reply {
+        let scan = self.0.get()?.clone();
+        run(event_loop, async move {
             let page = scan.next_page().await?;
             Ok(defer(move |py| page.map_or_else(|| Ok(py.None()), |page| items(py, &page))))
         })
@@ -40,9 +40,9 @@ pub struct Versions(pub ProcessLocal<Arc<Stream<aspen_client::Versions>>>);
 #[pymethods]
 impl Versions {
     /// Returns the next change sets, or `None` at the end.
-    fn next_page(&self, py: Python<'_>, event_loop: Loop<'_, '_>) -> Reply {
-        let versions = self.0.get(py)?.clone();
-        run(py, event_loop, async move {
+    fn next_page(&self, event_loop: Loop<'_, '_>) -> Reply {
+        let versions = self.0.get()?.clone();
+        run(event_loop, async move {
             let page = versions.next_page().await?;
             Ok(defer(move |py| {
                 let Some(page) = page else { return Ok(py.None()) };
@@ -59,14 +59,14 @@ pub struct Feed(pub ProcessLocal<Arc<Stream<aspen_bindings::Feed>>>);
 
 #[pymethods]
 impl Feed {
-    fn start_token(&self, py: Python<'_>) -> PyResult<Option<String>> {
-        Ok(self.0.get(py)?.start_token())
+    fn start_token(&self) -> PyResult<Option<String>> {
+        Ok(self.0.get()?.start_token())
     }
 
     /// Returns the next change set and its token, or `None` once the feed is closed.
-    fn recv(&self, py: Python<'_>, received: u64, event_loop: Loop<'_, '_>) -> Reply {
-        let feed = self.0.get(py)?.clone();
-        run(py, event_loop, async move {
+    fn recv(&self, received: u64, event_loop: Loop<'_, '_>) -> Reply {
+        let feed = self.0.get()?.clone();
+        run(event_loop, async move {
             let next = feed.recv(received).await?;
             Ok(defer(move |py| {
                 let Some((set, token)) = next else { return Ok(py.None()) };
@@ -77,23 +77,18 @@ impl Feed {
 
     fn commit(
         &self,
-        py: Python<'_>,
         effects: Option<&Bound<'_, Builder>>,
         received: u64,
         event_loop: Loop<'_, '_>,
     ) -> Reply {
-        let feed = self.0.get(py)?.clone();
-        let effects = effects.map(|it| it.get().0.get(py).cloned()).transpose()?;
-        run(
-            py,
-            event_loop,
-            async move { Ok(plain(feed.commit(effects.as_deref(), received).await?)) },
-        )
+        let feed = self.0.get()?.clone();
+        let effects = effects.map(|it| it.get().0.get().cloned()).transpose()?;
+        run(event_loop, async move { Ok(plain(feed.commit(effects.as_deref(), received).await?)) })
     }
 
-    fn release(&self, py: Python<'_>, event_loop: Loop<'_, '_>) -> Reply {
+    fn release(&self, event_loop: Loop<'_, '_>) -> Reply {
         let feed = self.0.here().cloned();
-        run(py, event_loop, async move {
+        run(event_loop, async move {
             if let Some(feed) = feed {
                 feed.release().await;
             }

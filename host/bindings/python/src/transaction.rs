@@ -16,23 +16,22 @@ pub struct Attempts(pub ProcessLocal<Arc<aspen_bindings::Attempts>>);
 
 #[pymethods]
 impl Attempts {
-    fn begin(&self, py: Python<'_>, event_loop: Loop<'_, '_>) -> Reply {
-        let attempts = self.0.get(py)?.clone();
-        run(py, event_loop, async move {
+    fn begin(&self, event_loop: Loop<'_, '_>) -> Reply {
+        let attempts = self.0.get()?.clone();
+        run(event_loop, async move {
             Ok(plain(Transaction(ProcessLocal::new(attempts.begin().await?))))
         })
     }
 
     fn end(
         &self,
-        py: Python<'_>,
         transaction: &Bound<'_, Transaction>,
         has_failed: bool,
         event_loop: Loop<'_, '_>,
     ) -> Reply {
-        let attempts = self.0.get(py)?.clone();
-        let transaction = transaction.get().0.get(py)?.clone();
-        run(py, event_loop, async move { Ok(plain(attempts.end(&transaction, has_failed).await?)) })
+        let attempts = self.0.get()?.clone();
+        let transaction = transaction.get().0.get()?.clone();
+        run(event_loop, async move { Ok(plain(attempts.end(&transaction, has_failed).await?)) })
     }
 }
 
@@ -42,23 +41,17 @@ pub struct Transaction(ProcessLocal<aspen_client::Transaction>);
 
 #[pymethods]
 impl Transaction {
-    fn get(&self, py: Python<'_>, key: Data, event_loop: Loop<'_, '_>) -> Reply {
-        let transaction = self.0.get(py)?.clone();
-        run(py, event_loop, async move {
+    fn get(&self, key: Data, event_loop: Loop<'_, '_>) -> Reply {
+        let transaction = self.0.get()?.clone();
+        run(event_loop, async move {
             let value = transaction.get(key.0).await?;
             Ok(defer(move |py| value.as_ref().map(|value| value.as_bytes()).into_py_any(py)))
         })
     }
 
-    fn scan(
-        &self,
-        py: Python<'_>,
-        range: Range,
-        limit: Option<usize>,
-        event_loop: Loop<'_, '_>,
-    ) -> Reply {
-        let transaction = self.0.get(py)?.clone();
-        run(py, event_loop, async move {
+    fn scan(&self, range: Range, limit: Option<usize>, event_loop: Loop<'_, '_>) -> Reply {
+        let transaction = self.0.get()?.clone();
+        run(event_loop, async move {
             let found = transaction.scan(to_range(range), limit).await?;
             Ok(defer(move |py| {
                 let pairs = found.iter().map(|(key, value)| (key.as_bytes(), value.as_bytes()));
@@ -67,13 +60,13 @@ impl Transaction {
         })
     }
 
-    fn put(&self, py: Python<'_>, key: Data, value: Data) -> PyResult<()> {
-        self.0.get(py)?.put(key.0, value.0);
+    fn put(&self, key: Data, value: Data) -> PyResult<()> {
+        self.0.get()?.put(key.0, value.0);
         Ok(())
     }
 
-    fn delete(&self, py: Python<'_>, key: Data) -> PyResult<()> {
-        self.0.get(py)?.delete(key.0);
+    fn delete(&self, key: Data) -> PyResult<()> {
+        self.0.get()?.delete(key.0);
         Ok(())
     }
 }
@@ -83,38 +76,34 @@ impl Transaction {
 pub struct Builder(pub ProcessLocal<Arc<aspen_bindings::Builder>>);
 
 impl Builder {
-    fn add(
-        &self,
-        py: Python<'_>,
-        step: impl FnOnce(ClientTransaction) -> ClientTransaction,
-    ) -> PyResult<()> {
-        self.0.get(py)?.add(step).map_err(|error| exception(py, error))
+    fn add(&self, step: impl FnOnce(ClientTransaction) -> ClientTransaction) -> PyResult<()> {
+        self.0.get()?.add(step).map_err(exception)
     }
 }
 
 #[pymethods]
 impl Builder {
-    fn expect(&self, py: Python<'_>, expected: Expected) -> PyResult<()> {
+    fn expect(&self, expected: Expected) -> PyResult<()> {
         let (key, version, mod_revision) = expected;
-        self.add(py, |txn| txn.expect(key.0, expectation(version, mod_revision)))
+        self.add(|txn| txn.expect(key.0, expectation(version, mod_revision)))
     }
 
-    fn expect_unchanged(&self, py: Python<'_>, range: Range, since: u64) -> PyResult<()> {
-        self.add(py, |txn| txn.expect_unchanged(to_range(range), Revision::new(since)))
+    fn expect_unchanged(&self, range: Range, since: u64) -> PyResult<()> {
+        self.add(|txn| txn.expect_unchanged(to_range(range), Revision::new(since)))
     }
 
-    fn put(&self, py: Python<'_>, key: Data, value: Data, expiry: Expiry) -> PyResult<()> {
+    fn put(&self, key: Data, value: Data, expiry: Expiry) -> PyResult<()> {
         let expiry = aspen_bindings::expiry(expiry.0, expiry.1.as_deref());
-        let expiry = expiry.map_err(|error| exception(py, error))?;
-        self.add(py, |txn| txn.put_expiring(key.0, value.0, expiry))
+        let expiry = expiry.map_err(exception)?;
+        self.add(|txn| txn.put_expiring(key.0, value.0, expiry))
     }
 
-    fn delete(&self, py: Python<'_>, key: Data) -> PyResult<()> {
-        self.add(py, |txn| txn.delete(key.0))
+    fn delete(&self, key: Data) -> PyResult<()> {
+        self.add(|txn| txn.delete(key.0))
     }
 
-    fn commit(&self, py: Python<'_>, event_loop: Loop<'_, '_>) -> Reply {
-        let builder = self.0.get(py)?.clone();
-        run(py, event_loop, async move { Ok(plain(builder.commit().await?)) })
+    fn commit(&self, event_loop: Loop<'_, '_>) -> Reply {
+        let builder = self.0.get()?.clone();
+        run(event_loop, async move { Ok(plain(builder.commit().await?)) })
     }
 }

@@ -84,13 +84,8 @@ fn read(object: &Object<'_>, ty: &Type) -> PyResult<Val> {
         }
         Type::String => Val::String(text(object)?),
         ty if ty.is_bytes() => Val::Bytes(bytes(object)?.into()),
-        Type::List(element) => {
-            Val::List(each(object, |at| (format!("element {at}"), element.as_ref()), None)?)
-        }
-        Type::Tuple(parts) => {
-            let part = |at: usize| (format!("element {at}"), parts.get(at).unwrap_or(&Type::Bool));
-            Val::Tuple(each(object, part, Some(parts.len()))?)
-        }
+        Type::List(element) => Val::List(each(object, std::iter::repeat(&**element), None)?),
+        Type::Tuple(parts) => Val::Tuple(each(object, parts.iter(), Some(parts.len()))?),
         Type::Record(fields) => record(object, fields)?,
         Type::Variant(cases) => variant(object, cases)?,
         Type::Enum(cases) => Val::Enum(case_of(&text(object)?, cases.iter())?),
@@ -149,7 +144,7 @@ fn bytes(object: &Object<'_>) -> PyResult<Vec<u8>> {
 /// Reads the elements of a sequence, which must have length `count` if given.
 fn each<'a>(
     object: &Object<'_>,
-    of: impl Fn(usize) -> (String, &'a Type),
+    types: impl Iterator<Item = &'a Type>,
     count: Option<usize>,
 ) -> PyResult<Vec<Val>> {
     // Reject iterables that would give surprising results: strings yield characters, byte strings
@@ -170,11 +165,9 @@ fn each<'a>(
             elements.len()
         )));
     }
-    let element = |(at, object): (usize, &Object<'_>)| {
-        let (path, ty) = of(at);
-        read(object, ty).map_err(|error| with_path(&path, error, object.py()))
-    };
-    elements.iter().enumerate().map(element).collect()
+    let located = |at, error| with_path(&format!("element {at}"), error, object.py());
+    let typed = elements.iter().zip(types).enumerate();
+    typed.map(|(at, (element, ty))| read(element, ty).map_err(|error| located(at, error))).collect()
 }
 
 /// Converts a WIT name to its Python spelling.
@@ -290,8 +283,9 @@ fn flag_set(object: &Object<'_>, flags: &[String]) -> PyResult<Val> {
     Ok(Val::Flags(flags.iter().filter(|flag| set.contains(flag)).cloned().collect()))
 }
 
-/// Converts a value of type `ty` to a Python object.
-pub fn write<'py>(py: Python<'py>, value: &Val, ty: Option<&Type>) -> PyResult<Object<'py>> {
+/// Converts a value to a Python object.
+fn write<'py>(py: Python<'py>, value: &Val) -> PyResult<Object<'py>> {
+    let each = |all: &[Val]| all.iter().map(|it| write(py, it)).collect::<PyResult<Vec<_>>>();
     Ok(match value {
         Val::Bool(it) => PyBool::new(py, *it).to_owned().into_any(),
         Val::S8(it) => it.into_pyobject(py)?.into_any(),
@@ -307,77 +301,28 @@ pub fn write<'py>(py: Python<'py>, value: &Val, ty: Option<&Type>) -> PyResult<O
         Val::Char(it) => it.into_pyobject(py)?.into_any(),
         Val::String(it) | Val::Enum(it) => PyString::new(py, it).into_any(),
         Val::Bytes(it) => PyBytes::new(py, it).into_any(),
-        Val::List(all) => {
-            let of = match ty {
-                Some(Type::List(element)) => Some(element.as_ref()),
-                _ => None,
-            };
-            let all = all.iter().map(|it| write(py, it, of)).collect::<PyResult<Vec<_>>>()?;
-            PyList::new(py, all)?.into_any()
-        }
-        Val::Tuple(all) => {
-            let of = |at: usize| match ty {
-                Some(Type::Tuple(parts)) => parts.get(at),
-                _ => None,
-            };
-            let all = all.iter().enumerate().map(|(at, it)| write(py, it, of(at)));
-            PyTuple::new(py, all.collect::<PyResult<Vec<_>>>()?)?.into_any()
-        }
+        Val::List(all) => PyList::new(py, each(all)?)?.into_any(),
+        Val::Tuple(all) => PyTuple::new(py, each(all)?)?.into_any(),
         Val::Record(fields) => {
             let record = PyDict::new(py);
-            for (at, (name, value)) in fields.iter().enumerate() {
-                let of = match ty {
-                    Some(Type::Record(fields)) => fields.get(at).map(|field| &field.ty),
-                    _ => None,
-                };
-                record.set_item(python_name(name), write(py, value, of)?)?;
+            for (name, value) in fields {
+                record.set_item(python_name(name), write(py, value)?)?;
             }
             record.into_any()
         }
         Val::Variant(case, None) => PyString::new(py, case).into_any(),
-        Val::Variant(case, Some(value)) => {
-            let of = match ty {
-                Some(Type::Variant(cases)) => {
-                    cases.iter().find(|(name, _)| name == case).and_then(|(_, ty)| ty.as_ref())
-                }
-                _ => None,
-            };
-            (case, write(py, value, of)?).into_pyobject(py)?.into_any()
+        Val::Variant(case, Some(value)) => (case, write(py, value)?).into_pyobject(py)?.into_any(),
+        Val::Option(Some(inner)) if matches!(**inner, Val::Option(_)) => {
+            instance(py, "Some", (write(py, inner)?,))?
         }
-        Val::Option(None) => py.None().into_bound(py),
-        Val::Option(Some(value)) => match ty {
-            Some(Type::Option(inner)) if matches!(**inner, Type::Option(_)) => {
-                instance(py, "Some", (write(py, value, Some(inner))?,))?
-            }
-            Some(Type::Option(inner)) => write(py, value, Some(inner))?,
-            _ => write(py, value, None)?,
-        },
-        Val::Result(result) => write_result(py, result, ty)?,
+        Val::Option(value) => write_optional(py, value.as_deref())?,
+        Val::Result(Ok(value)) => instance(py, "Ok", (write_optional(py, value.as_deref())?,))?,
+        Val::Result(Err(value)) => instance(py, "Err", (write_optional(py, value.as_deref())?,))?,
         Val::Flags(flags) => PySet::new(py, flags)?.into_any(),
     })
 }
 
-fn write_result<'py>(
-    py: Python<'py>,
-    result: &Result<Option<Box<Val>>, Option<Box<Val>>>,
-    ty: Option<&Type>,
-) -> PyResult<Object<'py>> {
-    let (ok, err) = match ty {
-        Some(Type::Result(ok, err)) => (ok.as_deref(), err.as_deref()),
-        _ => (None, None),
-    };
-    let (class, value, of) = match result {
-        Ok(value) => ("Ok", value, ok),
-        Err(value) => ("Err", value, err),
-    };
-    instance(py, class, (write_optional(py, value.as_deref(), of)?,))
-}
-
 /// Converts an optional value to a Python object.
-pub fn write_optional<'py>(
-    py: Python<'py>,
-    value: Option<&Val>,
-    ty: Option<&Type>,
-) -> PyResult<Object<'py>> {
-    value.map_or_else(|| Ok(py.None().into_bound(py)), |value| write(py, value, ty))
+pub fn write_optional<'py>(py: Python<'py>, value: Option<&Val>) -> PyResult<Object<'py>> {
+    value.map_or_else(|| Ok(py.None().into_bound(py)), |value| write(py, value))
 }
