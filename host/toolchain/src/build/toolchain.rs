@@ -76,10 +76,8 @@ impl Toolchain {
     /// Returns the crates that the crate in `dir` links.
     pub(super) fn crates(&self, dir: &Path) -> Result<Crates, BuildError> {
         let mut cargo = self.cargo(dir);
-        cargo.args(Crates::LIST).args(["--target", TARGET]).stderr(Stdio::inherit());
-        let output = cargo.output().context(RunSnafu { program: "cargo" })?;
-        ensure!(output.status.success(), CargoSnafu { dir });
-        Ok(Crates::read(&String::from_utf8_lossy(&output.stdout)))
+        cargo.args(Crates::LIST).args(["--target", TARGET]);
+        Ok(Crates::read(&run(cargo, dir)?))
     }
 
     /// Compiles to a core module and returns its path.
@@ -91,7 +89,12 @@ impl Toolchain {
         crates: &Crates,
     ) -> Result<PathBuf, BuildError> {
         if !target.is_of(root) {
-            self.forget_other(dir, target, crates)?;
+            // Remove the artifacts that another workspace left behind under our crates' names.
+            let mut cargo = self.cargo(dir);
+            cargo.args(["clean", "--quiet", "--release", "--target", TARGET]);
+            cargo.arg("--target-dir").arg(&target.path);
+            cargo.args(crates.own().flat_map(|name| ["--package", name]));
+            run(cargo, dir)?;
             target.claim_for(root).context(FileSnafu { path: &target.path })?;
         }
         let mut cargo = self.cargo(dir);
@@ -114,29 +117,9 @@ impl Toolchain {
         for (setting, value) in PROFILE {
             cargo.env(format!("CARGO_PROFILE_RELEASE_{setting}"), value);
         }
-        cargo.stderr(Stdio::inherit());
-        let output = cargo.output().context(RunSnafu { program: "cargo" })?;
-        ensure!(output.status.success(), CargoSnafu { dir });
-        let messages = String::from_utf8_lossy(&output.stdout);
+        let messages = run(cargo, dir)?;
         let mut modules = messages.lines().filter_map(|line| module_of(line, dir));
         modules.next_back().context(NoLibrarySnafu { dir })
-    }
-
-    /// Removes artifacts that another workspace left behind, if their names match crates in this
-    /// workspace.
-    fn forget_other(
-        &self,
-        dir: &Path,
-        target: &TargetDirectory,
-        crates: &Crates,
-    ) -> Result<(), BuildError> {
-        let mut cargo = self.cargo(dir);
-        cargo.args(["clean", "--quiet", "--release", "--target", TARGET]);
-        cargo.arg("--target-dir").arg(&target.path);
-        cargo.args(crates.own().flat_map(|name| ["--package", name]));
-        let status = cargo.status().context(RunSnafu { program: "cargo" })?;
-        ensure!(status.success(), CargoSnafu { dir });
-        Ok(())
     }
 
     /// Reads the compiler flags from the crate's `.cargo/config.toml`. Cargo merges target-specific
@@ -225,6 +208,13 @@ fn clean(mut command: Command, dir: &Path) -> Command {
     }
     command.current_dir(dir);
     command
+}
+
+/// Runs cargo and returns its output. Its diagnostics go to standard error.
+fn run(mut cargo: Command, dir: &Path) -> Result<String, BuildError> {
+    let output = cargo.stderr(Stdio::inherit()).output().context(RunSnafu { program: "cargo" })?;
+    ensure!(output.status.success(), CargoSnafu { dir });
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Returns a command's output as a single line, or `None` if the command fails.

@@ -57,7 +57,7 @@ impl Interface {
         if let Definition::Alias(shape) = definition {
             return format!("type {name} = {}", self.name(Some(shape)));
         }
-        let (keyword, noun, parts) = members(definition);
+        let (keyword, noun, parts) = definition.members();
         format!("{keyword} {name} {{ {} }}", self.list(noun, parts))
     }
 
@@ -82,35 +82,12 @@ impl Interface {
             Some(Shape::Named(index)) => self.0.types[*index].wit.clone(),
             Some(Shape::Result(None, None)) => "result".into(),
             Some(shape) => {
-                let (keyword, arguments) = generic(shape).unwrap_or_default();
+                let (keyword, arguments) = shape.generic().unwrap_or_default();
                 let names: Vec<_> = arguments.into_iter().map(|it| self.name(it)).collect();
                 format!("{keyword}<{}>", names.join(", "))
             }
         }
     }
-}
-
-/// Returns a definition's keyword, the word used for its members in messages, and the members.
-fn members(definition: &Definition) -> (&'static str, &'static str, &[Part]) {
-    match definition {
-        Definition::Record(parts) => ("record", "field", parts),
-        Definition::Variant(parts) => ("variant", "case", parts),
-        Definition::Enum(parts) => ("enum", "case", parts),
-        Definition::Flags(parts) => ("flags", "flag", parts),
-        Definition::Alias(_) => ("type", "", &[]),
-    }
-}
-
-/// Returns the keyword and the arguments of a generic type.
-fn generic(shape: &Shape) -> Option<(&'static str, Vec<Option<&Shape>>)> {
-    Some(match shape {
-        Shape::List(inner) => ("list", vec![Some(&**inner)]),
-        Shape::Option(inner) => ("option", vec![Some(&**inner)]),
-        Shape::Result(ok, None) => ("result", vec![ok.as_deref()]),
-        Shape::Result(ok, err) => ("result", vec![ok.as_deref(), err.as_deref()]),
-        Shape::Tuple(parts) => ("tuple", parts.iter().map(Some).collect()),
-        Shape::Leaf(_) | Shape::Named(_) => return None,
-    })
 }
 
 struct Diff<'a> {
@@ -163,14 +140,14 @@ impl Diff<'_> {
         let (old, new) = (old.map(|it| before.behind(it)), new.map(|it| after.behind(it)));
         if let (Some(Shape::Named(old)), Some(Shape::Named(new))) = (old, new) {
             let NamedType { wit: name, definition, .. } = &after.types[*new];
-            let (was, _, old) = members(&before.types[*old].definition);
-            let (keyword, noun, new) = members(definition);
+            let (was, _, old) = before.types[*old].definition.members();
+            let (keyword, noun, new) = definition.members();
             if was == keyword {
                 return self.parts(&format!("{keyword} {name}"), noun, old, new);
             }
             self.lines.insert(format!("type {name} changed from {was} to {keyword}"));
         } else if let Some(((was, old), (now, new))) =
-            old.and_then(generic).zip(new.and_then(generic))
+            old.and_then(Shape::generic).zip(new.and_then(Shape::generic))
             && (was, old.len()) == (now, new.len())
         {
             old.into_iter().zip(new).for_each(|(old, new)| self.shape(place, old, new));

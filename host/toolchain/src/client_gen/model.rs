@@ -10,6 +10,7 @@ use aspen_core::ids::ComponentHash;
 use crate::client_gen::error::{BadNameSnafu, ClientGenError, SameNameSnafu};
 use crate::client_gen::names::{self, camel, snake};
 
+#[derive(Default)]
 pub(super) struct Module {
     /// A description of the input, shown in the header of the generated module.
     pub(super) origin: String,
@@ -85,6 +86,43 @@ pub(super) struct Function {
     pub(super) result: Option<Shape>,
 }
 
+impl Definition {
+    /// Returns the WIT keyword, the word used for the members in messages, and the members.
+    pub(super) fn members(&self) -> (&'static str, &'static str, &[Part]) {
+        match self {
+            Definition::Record(parts) => ("record", "field", parts),
+            Definition::Variant(parts) => ("variant", "case", parts),
+            Definition::Enum(parts) => ("enum", "case", parts),
+            Definition::Flags(parts) => ("flags", "flag", parts),
+            Definition::Alias(_) => ("type", "", &[]),
+        }
+    }
+
+    /// Returns the types of the members.
+    pub(super) fn shapes(&self) -> impl Iterator<Item = &Shape> {
+        let (_, _, parts) = self.members();
+        parts.iter().filter_map(|part| part.shape.as_ref())
+    }
+}
+
+impl Shape {
+    /// Returns the keyword and the arguments of a generic type.
+    pub(super) fn generic(&self) -> Option<(&'static str, Vec<Option<&Shape>>)> {
+        Some(match self {
+            Shape::List(inner) => ("list", vec![Some(&**inner)]),
+            Shape::Option(inner) => ("option", vec![Some(&**inner)]),
+            Shape::Result(ok, None) => ("result", vec![ok.as_deref()]),
+            Shape::Result(ok, err) => ("result", vec![ok.as_deref(), err.as_deref()]),
+            Shape::Tuple(parts) => ("tuple", parts.iter().map(Some).collect()),
+            Shape::Leaf(_) | Shape::Named(_) => return None,
+        })
+    }
+
+    fn arguments(&self) -> impl Iterator<Item = &Shape> {
+        self.generic().into_iter().flat_map(|(_, arguments)| arguments).flatten()
+    }
+}
+
 impl Part {
     pub(super) fn field(wit: &str, docs: Option<String>, shape: Option<Shape>) -> Part {
         Part { wit: wit.into(), rust: snake(wit, names::KEYWORDS), docs, shape }
@@ -107,17 +145,7 @@ impl Module {
         let is_good = aspen_core::ids::Name::new(component).is_ok() && !client.is_empty();
         snafu::ensure!(is_good, BadNameSnafu { name: component });
         let taken = BTreeMap::from([(client.clone(), format!("the client of {component}"))]);
-        let (component, docs, hash) = (component.to_string(), None, None);
-        Ok(Module {
-            origin,
-            docs,
-            component,
-            client,
-            hash,
-            types: vec![],
-            functions: vec![],
-            taken,
-        })
+        Ok(Module { origin, component: component.into(), client, taken, ..Module::default() })
     }
 
     /// Adds a type.
@@ -137,13 +165,8 @@ impl Module {
             return SameNameSnafu { first, second, rust, remedy }.fail();
         }
         let size = match &definition {
-            Definition::Record(parts)
-            | Definition::Variant(parts)
-            | Definition::Enum(parts)
-            | Definition::Flags(parts) => {
-                self.size_around(parts.iter().filter_map(|part| part.shape.as_ref()))
-            }
             Definition::Alias(shape) => self.size(shape),
+            other => self.size_around(other.shapes()),
         };
         self.types.push(NamedType { wit: wit.into(), rust, docs, definition, size });
         Ok(Shape::Named(self.types.len() - 1))
@@ -174,13 +197,8 @@ impl Module {
     /// Returns the size of a type.
     pub(super) fn size(&self, shape: &Shape) -> Size {
         match shape {
-            Shape::Leaf(_) => self.size_around([]),
-            Shape::List(inner) | Shape::Option(inner) => self.size_around([&**inner]),
-            Shape::Result(ok, err) => {
-                self.size_around([ok, err].into_iter().flatten().map(|s| &**s))
-            }
-            Shape::Tuple(parts) => self.size_around(parts),
             Shape::Named(at) => self.types[*at].size,
+            other => self.size_around(other.arguments()),
         }
     }
 
@@ -194,18 +212,26 @@ impl Module {
 
     /// Returns true if a type contains a float, which cannot be ordered or hashed.
     pub(super) fn has_float(&self, shape: &Shape) -> bool {
-        let any = |parts: &[Part]| parts.iter().any(|part| part.has_float(self));
-        let maybe = |shape: &Option<Box<Shape>>| shape.as_ref().is_some_and(|s| self.has_float(s));
-        match shape {
+        match self.behind(shape) {
             Shape::Leaf(ty) => matches!(ty, Type::F32 | Type::F64),
-            Shape::List(inner) | Shape::Option(inner) => self.has_float(inner),
-            Shape::Result(ok, err) => maybe(ok) || maybe(err),
-            Shape::Tuple(parts) => parts.iter().any(|part| self.has_float(part)),
-            Shape::Named(at) => match &self.types[*at].definition {
-                Definition::Record(parts) | Definition::Variant(parts) => any(parts),
-                Definition::Enum(_) | Definition::Flags(_) => false,
-                Definition::Alias(shape) => self.has_float(shape),
-            },
+            Shape::Named(at) => self.types[*at].definition.shapes().any(|it| self.has_float(it)),
+            other => other.arguments().any(|it| self.has_float(it)),
+        }
+    }
+
+    /// Formats the type that a function returns and, for a `result`, its error type. `unit` stands
+    /// for an absent type.
+    pub(super) fn returns(
+        &self,
+        function: &Function,
+        unit: &str,
+        format: impl Fn(&Shape) -> String,
+    ) -> (String, Option<String>) {
+        let name = |shape: Option<&Shape>| shape.map_or(unit.into(), &format);
+        match function.result.as_ref().map(|shape| self.behind(shape)) {
+            Some(Shape::Result(ok, err)) => (name(ok.as_deref()), Some(name(err.as_deref()))),
+            // Use the WIT alias rather than the underlying type.
+            _ => (name(function.result.as_ref()), None),
         }
     }
 
@@ -249,12 +275,6 @@ impl Module {
                 Definition::Alias(shape) => self.ty(shape),
             },
         }
-    }
-}
-
-impl Part {
-    fn has_float(&self, module: &Module) -> bool {
-        self.shape.as_ref().is_some_and(|shape| module.has_float(shape))
     }
 }
 

@@ -144,15 +144,8 @@ impl Writer<'_> {
     }
 
     fn function(&mut self, function: &Function, is_async: bool) {
-        let Function { wit, docs, params, result, .. } = function;
-        let payload = |shape: &Option<Box<Shape>>| {
-            shape.as_ref().map_or("None".into(), |shape| self.ty(shape))
-        };
-        let (ok, error) = match result.as_ref().map(|shape| (shape, self.module.behind(shape))) {
-            None => ("None".into(), None),
-            Some((_, Shape::Result(ok, err))) => (payload(ok), Some(payload(err))),
-            Some((shape, _)) => (self.ty(shape), None),
-        };
+        let Function { wit, docs, params, .. } = function;
+        let (ok, error) = self.module.returns(function, "None", |shape| self.ty(shape));
         let (define, wait) = if is_async { ("async def", "await ") } else { ("def", "") };
         let names: Vec<String> = params.iter().map(|part| snake(&part.wit, PARAMS)).collect();
         let param = |(name, part): (&String, &Part)| {

@@ -148,17 +148,8 @@ impl Writer<'_> {
     }
 
     fn function(&mut self, function: &Function) {
-        let Function { wit, docs, params, result, .. } = function;
-        let returned = result.as_ref().map(|shape| (shape, self.module.behind(shape)));
-        let payload = |shape: &Option<Box<Shape>>| {
-            shape.as_ref().map_or("void".into(), |shape| self.ty(shape))
-        };
-        let (ok, error) = match returned {
-            None => ("void".into(), None),
-            Some((_, Shape::Result(ok, err))) => (payload(ok), Some(payload(err))),
-            // Use the WIT alias rather than the underlying type.
-            Some((shape, _)) => (self.ty(shape), None),
-        };
+        let Function { wit, docs, params, .. } = function;
+        let (ok, error) = self.module.returns(function, "void", |shape| self.ty(shape));
         let mut comment = docs.as_deref().unwrap_or_default().trim_end().to_string();
         if let Some(error) = error {
             let gap = if comment.is_empty() { "" } else { "\n\n" };

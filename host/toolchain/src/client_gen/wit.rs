@@ -13,7 +13,6 @@ use snafu::{OptionExt, ensure};
 use wit_component::{DecodedWasm, decode};
 use wit_parser::{
     Docs, FunctionKind, Resolve, Type as WitType, TypeDef, TypeDefKind, TypeId, World, WorldItem,
-    WorldKey,
 };
 
 use crate::client_gen::error::{
@@ -76,10 +75,7 @@ fn read(resolve: &Resolve, world: &World, module: Module) -> Result<Module, Clie
         match item {
             WorldItem::Function(function) => reader.function(function)?,
             WorldItem::Interface { .. } => {
-                let interface = match key {
-                    WorldKey::Name(name) => name.clone(),
-                    WorldKey::Interface(id) => resolve.id_of(*id).unwrap_or_default(),
-                };
+                let interface = resolve.name_world_key(key);
                 return InterfaceExportSnafu { interface }.fail();
             }
             WorldItem::Type { .. } => {}
@@ -237,12 +233,8 @@ impl Reader<'_> {
         let function = &self.function;
         let why = "it uses an anonymous record, variant, enum or flags type";
         let name = def.name.as_ref().context(UnsupportedSnafu { function, why })?;
-        if let Definition::Record(parts)
-        | Definition::Variant(parts)
-        | Definition::Enum(parts)
-        | Definition::Flags(parts) = &definition
-            && parts.is_empty()
-        {
+        let (_, _, parts) = definition.members();
+        if parts.is_empty() && !matches!(definition, Definition::Alias(_)) {
             return self.unsupported("it uses an empty type");
         }
         self.module.add(name, docs(&def.docs), definition)

@@ -155,15 +155,7 @@ impl Writer<'_> {
 
     /// Returns `typed::Call<T, E>`, or `typed::Call<T>` for a function that returns no `result`.
     fn returns(&self, function: &Function) -> String {
-        let payload = |shape: &Option<Box<Shape>>| {
-            shape.as_ref().map_or("()".into(), |shape| self.owned(shape))
-        };
-        let (ok, err) = match function.result.as_ref().map(|shape| self.module.behind(shape)) {
-            None => ("()".into(), None),
-            Some(Shape::Result(ok, err)) => (payload(ok), Some(payload(err))),
-            // Use the WIT alias rather than the underlying type.
-            Some(_) => (function.result.as_ref().map_or("()".into(), |s| self.owned(s)), None),
-        };
+        let (ok, err) = self.module.returns(function, "()", |shape| self.owned(shape));
         // If the function has no error type, use the default, which is uninhabited.
         err.map_or_else(|| format!("typed::Call<{ok}>"), |err| format!("typed::Call<{ok}, {err}>"))
     }
@@ -173,20 +165,13 @@ impl Writer<'_> {
         self.text.push('\n');
         self.docs(0, docs.as_ref());
         let start = self.text.len();
-        let (definition, parts) = match definition {
-            Definition::Alias(shape) => {
-                let ty = self.owned(shape);
-                self.line(0, &format!("pub type {rust} = {ty};"));
-                return self.skip_long(0, start);
-            }
-            Definition::Record(parts) => ("record", parts),
-            Definition::Variant(parts) => ("variant", parts),
-            Definition::Enum(parts) => ("enum", parts),
-            Definition::Flags(parts) => ("flags", parts),
-        };
+        if let Definition::Alias(shape) = definition {
+            self.line(0, &format!("pub type {rust} = {};", self.owned(shape)));
+            return self.skip_long(0, start);
+        }
+        let has_float = definition.shapes().any(|shape| self.module.has_float(shape));
+        let (definition, _, parts) = definition.members();
         let is_struct = matches!(definition, "record" | "flags");
-        let mut shapes = parts.iter().filter_map(|part| part.shape.as_ref());
-        let has_float = shapes.any(|shape| self.module.has_float(shape));
         let traits = match definition {
             "flags" => "Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash",
             "enum" => "Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash",
@@ -244,7 +229,7 @@ impl Writer<'_> {
             shape.as_ref().map_or("()".into(), |shape| self.owned(shape))
         };
         match shape {
-            Shape::Leaf(ty) => leaf(ty).into(),
+            Shape::Leaf(ty) => leaf(ty),
             Shape::List(element) => format!("Vec<{}>", self.owned(element)),
             Shape::Option(inner) => format!("Option<{}>", self.owned(inner)),
             Shape::Result(ok, err) => format!("Result<{}, {}>", payload(ok), payload(err)),
@@ -282,32 +267,16 @@ impl Writer<'_> {
                 (_, true) => line.into(),
             };
             is_code ^= is_fence;
-            if line.is_empty() {
-                self.line(indent, "///")
-            } else {
-                self.line(indent, &format!("/// {line}"))
-            }
+            self.line(indent, format!("/// {line}").trim_end());
         }
     }
 }
 
-/// Returns the Rust type for a primitive.
-#[expect(clippy::unreachable, reason = "Shape::Leaf never holds a compound type")]
-fn leaf(ty: &Type) -> &'static str {
+/// Returns the Rust type for a primitive. Most have the same name as in WIT.
+fn leaf(ty: &Type) -> String {
     match ty {
-        Type::Bool => "bool",
-        Type::S8 => "i8",
-        Type::U8 => "u8",
-        Type::S16 => "i16",
-        Type::U16 => "u16",
-        Type::S32 => "i32",
-        Type::U32 => "u32",
-        Type::S64 => "i64",
-        Type::U64 => "u64",
-        Type::F32 => "f32",
-        Type::F64 => "f64",
-        Type::Char => "char",
-        Type::String => "String",
-        _ => unreachable!("{ty} is a compound type"),
+        Type::S8 | Type::S16 | Type::S32 | Type::S64 => ty.to_string().replace('s', "i"),
+        Type::String => "String".into(),
+        _ => ty.to_string(),
     }
 }
