@@ -21,7 +21,7 @@ use super::manifest::{FORMAT, Part, read, write};
 pub const CHANGES: &str = "changes";
 
 /// The changes in one time interval.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Segment {
     pub format: u32,
     /// The cluster ID, as 32 hex digits.
@@ -51,20 +51,8 @@ pub struct Segment {
 impl Segment {
     /// Begins the first segment of a backup, or the first segment after a gap.
     pub fn first(cluster: String, number: u64, after: u64) -> Segment {
-        let (recipients, token, changes, leases, functions) = Default::default();
-        Segment {
-            format: FORMAT,
-            cluster,
-            recipients,
-            number,
-            is_first: true,
-            after,
-            until: after,
-            token,
-            changes,
-            leases,
-            functions,
-        }
+        let empty = Segment::default();
+        Segment { format: FORMAT, cluster, number, is_first: true, after, until: after, ..empty }
     }
 
     /// Reads the segment with the given number.

@@ -28,7 +28,7 @@ use super::files::Files;
 use super::functions;
 use super::hash::RecordsHash;
 use super::manifest::{Manifest, Part, ShardContent, Totals};
-use super::part::{LeaseEntry, PartFiles, PartWriter};
+use super::part::{LeaseEntry, PartFiles, PartWriter, entry_of};
 use super::throttle::Throttle;
 
 /// Maximum number of shards copied concurrently.
@@ -145,8 +145,8 @@ async fn finish_from_view(
         throttle.wait(size.bytes).await;
     }
     scan.close().await;
-    for (shard, ShardCopy { records, hash, revision }) in (0..).zip(shards) {
-        manifest.add(shard, ShardContent::of(records, hash, revision.get())?);
+    for (shard, copy) in (0..).zip(shards) {
+        manifest.add(shard, copy.finish(Revision::default())?);
     }
     manifest.complete(files)?;
     Ok(manifest)
@@ -214,10 +214,7 @@ async fn begin(client: &Client, files: &Files, cluster: u128) -> Result<Manifest
     }
     let mut manifest = Manifest::new(files, cluster, router.shards(), time);
     for (shard, of_shard) in leases {
-        let mut file = PartWriter::create(files, format!("shard-{}.leases.gz", shard.get()))?;
-        let mut of_shard = of_shard.values();
-        of_shard.try_for_each(|lease| file.lease(&LeaseEntry::new(lease, time)))?;
-        let leases = Some(file.finish()?);
+        let leases = Some(save_leases(files, shard.get(), of_shard.values(), time)?);
         manifest.content.insert(shard.get(), ShardContent { leases, ..ShardContent::default() });
     }
     manifest.save_pending(files)?;
@@ -252,15 +249,13 @@ async fn copy(
         progress(Totals { keys, bytes });
         throttle.wait(bytes).await;
     }
-    // A cross-shard transaction may finish after a commit with a later timestamp, so its records
-    // can have a higher revision than the view.
-    let revision = copy.revision.max(scan.revision().unwrap_or_default());
+    let revision = scan.revision().unwrap_or_default();
     scan.close().await;
-    Ok(Some((shard, ShardContent::of(copy.records, copy.hash, revision.get())?)))
+    Ok(Some((shard, copy.finish(revision)?)))
 }
 
 /// The records copied so far from one shard.
-struct ShardCopy {
+pub struct ShardCopy {
     records: PartFiles,
     hash: RecordsHash,
     /// The highest revision among the records copied so far.
@@ -268,17 +263,42 @@ struct ShardCopy {
 }
 
 impl ShardCopy {
-    fn new(files: &Files, shard: u16) -> ShardCopy {
+    pub fn new(files: &Files, shard: u16) -> ShardCopy {
         let records = PartFiles::new(files, format!("shard-{shard}"), "records");
         ShardCopy { records, hash: RecordsHash::default(), revision: Revision::default() }
     }
 
     /// Adds a record and returns its size in the backup.
-    fn add(&mut self, Item { key, record }: &Item) -> Result<u64, BackupError> {
+    pub fn add(&mut self, Item { key, record }: &Item) -> Result<u64, BackupError> {
         self.revision = self.revision.max(record.mod_revision);
-        self.records.file()?.record(key, record)?;
+        self.records.file()?.add(&entry_of(key, record))?;
         Ok(self.hash.add(key, record))
     }
+
+    /// Finishes the record files of a shard that was read at `revision`.
+    pub fn finish(mut self, revision: Revision) -> Result<ShardContent, BackupError> {
+        // Even an empty shard has a file, whose presence marks the shard as copied.
+        if self.records.is_first() {
+            self.records.file()?;
+        }
+        // A cross-shard transaction may finish after a commit with a later timestamp, so its
+        // records can have a higher revision than the view.
+        let revision = revision.max(self.revision).get();
+        let (records, hash) = (self.records.finish()?, self.hash.to_string());
+        Ok(ShardContent { revision, records, hash, leases: None })
+    }
+}
+
+/// Saves a shard's leases with the time that they have left at `time`.
+pub fn save_leases<'a>(
+    files: &Files,
+    shard: u16,
+    mut leases: impl Iterator<Item = &'a LeaseImage>,
+    time: Timestamp,
+) -> Result<Part, BackupError> {
+    let mut file = PartWriter::create(files, format!("shard-{shard}.leases.gz"))?;
+    leases.try_for_each(|lease| file.add(&LeaseEntry::new(lease, time).to_bytes()))?;
+    file.finish()
 }
 
 /// Runs blocking work on another thread, except in the single-threaded simulator.

@@ -15,7 +15,7 @@ use snafu::{OptionExt, ResultExt, ensure};
 use super::catalog::{AliasContent, Functions, ScheduleContent, Undo};
 use super::error::*;
 use super::files::Files;
-use super::manifest::{component_file, component_hash};
+use super::manifest::component_file;
 
 /// Lists the catalog, including undo records for changes newer than `after`, and saves any
 /// components that are not yet in the directory.
@@ -44,8 +44,9 @@ pub async fn copy(
     for hash in listed.mentioned().cloned().collect::<BTreeSet<_>>() {
         let name = component_file(&hash);
         if !files.has(&name) {
-            let component = component_hash(&hash)
-                .ok_or_else(|| Error::new(ErrorKind::Internal, "invalid component hash"))?;
+            let component = hash
+                .parse()
+                .map_err(|_| Error::new(ErrorKind::Internal, "invalid component hash"))?;
             let Some(bytes) = ignore_not_found(client.functions().download(component).await)?
             else {
                 continue;
@@ -102,19 +103,15 @@ pub async fn restore(
     node: &ShardedRaftNode,
 ) -> Result<(), BackupError> {
     let client = node.client().await?;
+    let admin = client.admin();
     if let Some(retention) = functions.retention {
-        client
-            .admin()
+        admin
             .set_retention(retention)
             .await
             .context(WriteSnafu { what: "the retention policy" })?;
     }
     for (prefix, limit) in &functions.quotas {
-        client
-            .admin()
-            .set_quota(prefix, Some(*limit))
-            .await
-            .context(WriteSnafu { what: "the quotas" })?;
+        admin.set_quota(prefix, Some(*limit)).await.context(WriteSnafu { what: "the quotas" })?;
     }
     restore_names(&client, files, &functions.names).await?;
     // Restore the policy after the aliases, because the policy may require component signatures,
@@ -201,7 +198,7 @@ async fn set_canary(
     let Some((component, percent)) = &name.canary else { return Ok(()) };
     let reason = format!("invalid canary hash for alias {}", name.name);
     let canary =
-        component_hash(component).context(CorruptSnafu { path: files.directory(), reason })?;
+        component.parse().ok().context(CorruptSnafu { path: files.directory(), reason })?;
     client.functions().canary(&name.name, Some((canary, *percent))).await.context(writing(name))
 }
 

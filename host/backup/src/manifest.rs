@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use aspen_core::ids::{ComponentHash, Timestamp};
+use aspen_core::ids::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -139,11 +139,6 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Reads the manifest of a complete backup.
-    pub fn read(files: &Files) -> Result<Manifest, BackupError> {
-        Self::find(files)?.context(IncompleteSnafu { path: files.directory() })
-    }
-
     /// Reads the manifest of an unfinished backup in this directory, if there is one.
     pub fn read_pending(files: &Files) -> Result<Option<Manifest>, BackupError> {
         read(files, PENDING)
@@ -262,11 +257,6 @@ pub fn is_lost_and_found(file: &std::fs::DirEntry) -> bool {
 /// Returns the name of a component's file.
 pub fn component_file(hash: &str) -> String {
     format!("component-{hash}.wasm")
-}
-
-/// Parses a hash from 64 hex digits.
-pub fn component_hash(text: &str) -> Option<ComponentHash> {
-    Some(ComponentHash::new(unhex(text)?.try_into().ok()?))
 }
 
 /// Returns bytes as hex digits.

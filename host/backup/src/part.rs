@@ -25,7 +25,7 @@ use snafu::ResultExt;
 
 use super::error::*;
 use super::files::{Files, Sink};
-use super::manifest::{Part, ShardContent, hex};
+use super::manifest::{Part, hex};
 
 /// Uncompressed size in bytes at which a new file is started.
 const PART_BYTES: u64 = 64 << 20;
@@ -105,27 +105,16 @@ impl PartFiles {
         Ok(self.open.insert(open))
     }
 
+    /// Returns true if no file has been finished yet.
+    pub fn is_first(&self) -> bool {
+        self.done.is_empty()
+    }
+
     /// Finishes the last file and returns all files.
     pub fn finish(self) -> Result<Vec<Part>, BackupError> {
         let PartFiles { mut done, open, .. } = self;
         done.extend(open.map(PartWriter::finish).transpose()?);
         Ok(done)
-    }
-}
-
-impl ShardContent {
-    /// Finishes a shard's record files. There is always at least one file, whose presence marks the
-    /// shard as copied.
-    pub(crate) fn of(
-        mut records: PartFiles,
-        hash: impl ToString,
-        revision: u64,
-    ) -> Result<ShardContent, BackupError> {
-        if records.done.is_empty() {
-            records.file()?;
-        }
-        let (records, hash) = (records.finish()?, hash.to_string());
-        Ok(ShardContent { revision, records, hash, leases: None })
     }
 }
 
@@ -147,16 +136,6 @@ impl PartWriter {
         let file = GzEncoder::new(file, Compression::fast());
         let part = Part { file: name, entries: 0, bytes: 0, sha256: String::new(), file_bytes: 0 };
         Ok(PartWriter { files: files.clone(), path, file, sha: Sha256::new(), part })
-    }
-
-    /// Adds a record.
-    pub fn record(&mut self, key: &Key, record: &Record) -> Result<(), BackupError> {
-        self.add(&entry_of(key, record))
-    }
-
-    /// Adds a lease.
-    pub fn lease(&mut self, entry: &LeaseEntry) -> Result<(), BackupError> {
-        self.add(&entry.to_bytes())
     }
 
     /// Adds an entry.
@@ -220,10 +199,7 @@ impl PartReader {
 
     /// Reads the next record, or returns `None` at the end of an intact file.
     pub fn record(&mut self) -> Result<Option<(Key, Record)>, BackupError> {
-        match self.entry::<RECORD_HEAD>()? {
-            Some(head) => self.rest_of_record(head).map(Some),
-            None => Ok(None),
-        }
+        self.entry()?.map(|head| self.rest_of_record(head)).transpose()
     }
 
     /// Reads the rest of a record.

@@ -1,6 +1,7 @@
 //! Saves the state rebuilt by quorum-loss recovery in the format of an ordinary backup.
 
-use aspen_core::ids::Timestamp;
+use aspen_client::Item;
+use aspen_core::ids::Revision;
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::state::Resident;
 use aspen_core::view::{HostError, Record, View};
@@ -8,12 +9,11 @@ use aspen_node::Recovered;
 use snafu::ResultExt;
 
 use super::catalog::{AliasContent, Functions, ScheduleContent};
+use super::create::{ShardCopy, save_leases};
 use super::error::*;
 use super::files::Files;
 use super::functions;
-use super::hash::RecordsHash;
 use super::manifest::{Manifest, ShardContent, Totals, component_file};
-use super::part::{LeaseEntry, PartFiles, PartWriter};
 
 /// Saves a recovered cluster in a directory that [`Manifest::claim`] has prepared. A shard with no
 /// surviving replica is saved as empty. Each restore of the backup reports `differences`.
@@ -28,8 +28,7 @@ pub fn save_recovered(
     let policy = recovered.policy.clone().unwrap_or_default();
     let mut listed = Functions { policy, differences, ..Functions::default() };
     for shard in recovered.missing() {
-        let records = PartFiles::new(files, format!("shard-{}", shard.get()), "records");
-        let content = ShardContent::of(records, RecordsHash::default(), 0)?;
+        let content = ShardCopy::new(files, shard.get()).finish(Revision::default())?;
         manifest.content.insert(shard.get(), content);
     }
     // Every shard stores the aliases; take them from the most recent state.
@@ -38,9 +37,9 @@ pub fn save_recovered(
         let (shard, revision) = (recovered.shard.get(), recovered.state.header().revision);
         let content = recovered.state.read(|view, resident| {
             list(view, resident, files, &mut listed)?;
-            let leases = Some(save_leases(resident, files, shard, time)?);
-            let (records, hash) = save_records(view, files, shard, &progress)?;
-            Ok(ShardContent { leases, ..ShardContent::of(records, hash, revision.get())? })
+            let leases = Some(save_leases(files, shard, resident.leases.all(), time)?);
+            let records = save_records(view, files, shard, &progress)?;
+            Ok(ShardContent { leases, ..records.finish(revision)? })
         });
         let content: Result<_, BackupError> =
             content.context(IoSnafu { what: "read the state in", path: files.directory() })?;
@@ -84,37 +83,24 @@ fn list(
     Ok(())
 }
 
-fn save_leases(
-    resident: &Resident,
-    files: &Files,
-    shard: u16,
-    time: Timestamp,
-) -> Result<super::manifest::Part, BackupError> {
-    let mut file = PartWriter::create(files, format!("shard-{shard}.leases.gz"))?;
-    resident.leases.all().try_for_each(|lease| file.lease(&LeaseEntry::new(lease, time)))?;
-    file.finish()
-}
-
 fn save_records(
     view: &dyn View,
     files: &Files,
     shard: u16,
     progress: &impl Fn(Totals),
-) -> Result<(PartFiles, RecordsHash), BackupError> {
-    let mut records = PartFiles::new(files, format!("shard-{shard}"), "records");
-    let (mut hash, mut saved) = (RecordsHash::default(), Ok(()));
+) -> Result<ShardCopy, BackupError> {
+    let (mut copy, mut saved) = (ShardCopy::new(files, shard), Ok(()));
     let mut save = |key: &[u8], record: Record| {
         let key = Key::new(key).map_err(|error| HostError::new("reading a key", error));
         let key = key.map_err(unreadable(files))?;
-        progress(Totals { keys: 1, bytes: hash.add(&key, &record) });
-        records.file()?.record(&key, &record)
+        copy.add(&Item { key, record }).map(|bytes| progress(Totals { keys: 1, bytes }))
     };
     let scanned = view.scan(&KeyRange::all(), false, &mut |key, record| {
         saved = save(key, record);
         saved.is_ok()
     });
     saved.and(scanned.map_err(unreadable(files)))?;
-    Ok((records, hash))
+    Ok(copy)
 }
 
 fn unreadable(files: &Files) -> impl Fn(HostError) -> BackupError {

@@ -33,7 +33,6 @@ use super::files::Files;
 use super::functions;
 use super::hash::RecordsHash;
 use super::manifest::Totals;
-use super::manifest::component_hash;
 use super::merge::{Floors, Reader};
 use super::part::RECORD_HEAD;
 use super::restore_point::{RestorePoint, find};
@@ -221,7 +220,7 @@ async fn finish(
     for alias in &functions.names {
         // The names and the hashes are valid: their components were just uploaded.
         deployers.extend(alias.deployers.iter().filter_map(|(hash, tenant)| {
-            Some((Name::new(alias.name.as_str()).ok()?, component_hash(hash)?, tenant.clone()))
+            Some((Name::new(alias.name.as_str()).ok()?, hash.parse().ok()?, tenant.clone()))
         }));
     }
     for shard in node.router().all() {
