@@ -10,38 +10,17 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
-use crate::commands::audit::Audit;
 use crate::commands::auth::{Auth, AuthCommand};
 use crate::commands::backup::{Backup, BackupCommand};
-use crate::commands::build::{Build, New};
-use crate::commands::calls::{Call, Query};
-use crate::commands::changes::{Versions, Watch};
-use crate::commands::client_gen::ClientGen;
 use crate::commands::cluster::Cluster;
-use crate::commands::components::{
-    Alias, Canary, Describe, Functions, History, Remove, Rollback, Upload,
-};
 use crate::commands::connect::{connect, within};
-use crate::commands::dev::Dev;
 use crate::commands::doctor::Doctor;
 use crate::commands::import::Import;
-use crate::commands::keys::{Delete, Export, Get, Put, Route, Scan};
-use crate::commands::leases::Lease;
-use crate::commands::logs::{Logs, Stats};
-use crate::commands::node::Node;
-use crate::commands::replay::Replay;
-use crate::commands::replay_call::DryRun;
-use crate::commands::schedules::{Schedule, Schedules, Unschedule};
-use crate::commands::sign::Sign;
-use crate::commands::status::Status;
-use crate::commands::test::Test;
-use crate::commands::top::Top;
-use crate::commands::txn::Txn;
 use crate::commands::values::timeout;
 use crate::commands::{
-    auth, backup, build, calls, changes, client_gen, cluster, components, dev, doctor, from_node,
-    import, keys, leases, logs, node, replay, replay_call, restore, schedules, sign, status, test,
-    top, txn,
+    audit, auth, backup, build, calls, changes, client_gen, cluster, components, dev, doctor,
+    from_node, import, keys, leases, logs, node, replay, replay_call, restore, schedules, sign,
+    status, test, top, txn,
 };
 use crate::failure::{EXIT_CODES, Failure};
 
@@ -108,46 +87,46 @@ pub struct Cli {
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Write a key.
-    Put(Put),
+    Put(keys::Put),
     /// Print the value of a key.
-    Get(Get),
+    Get(keys::Get),
     /// Delete a key, or all keys with a prefix.
-    Delete(Delete),
+    Delete(keys::Delete),
     /// List keys and values in key order.
-    Scan(Scan),
+    Scan(keys::Scan),
     /// Check and write several keys atomically.
-    Txn(Txn),
+    Txn(txn::Txn),
     /// Print changes as they are committed.
-    Watch(Watch),
+    Watch(changes::Watch),
     /// Grant, renew and revoke leases.
     #[command(subcommand)]
-    Lease(Lease),
+    Lease(leases::Lease),
     /// Export and import data, or show a key's history.
     #[command(subcommand)]
     Data(DataCommand),
     /// Create a function project in Rust, TypeScript or Python.
-    New(New),
+    New(build::New),
     /// Build a project into a WebAssembly component.
-    Build(Build),
+    Build(build::Build),
     /// Build a project and run its tests against the component.
-    Test(Test),
+    Test(test::Test),
     /// Upload a component and point an alias to it.
-    Upload(Upload),
+    Upload(components::Upload),
     /// Call a function as a transaction, exactly once.
-    Call(Call),
+    Call(calls::Call),
     /// Run a read-only function.
-    Query(Query),
+    Query(calls::Query),
     /// Manage aliases, rollouts and schedules, and inspect calls.
     #[command(subcommand)]
     Function(FunctionCommand),
     /// Run a local development cluster.
-    Dev(Dev),
+    Dev(dev::Dev),
     /// Run one node of a cluster.
-    Node(Node),
+    Node(node::Node),
     /// Show the health of nodes and shards.
-    Status(Status),
+    Status(status::Status),
     /// Show a live dashboard of cluster activity.
-    Top(Top),
+    Top(top::Top),
     /// Manage, verify and diagnose nodes and replicas.
     #[command(subcommand)]
     Cluster(Cluster),
@@ -182,9 +161,9 @@ pub enum Command {
 #[derive(Debug, Subcommand)]
 pub enum DataCommand {
     /// Print a key's retained history, including when and how each change was made.
-    Versions(Versions),
+    Versions(changes::Versions),
     /// Print a consistent snapshot of keys, values and versions as JSON lines or CSV.
-    Export(Export),
+    Export(keys::Export),
     /// Import keys and values from JSON lines or CSV in the `export` format.
     Import(Import),
 }
@@ -193,44 +172,44 @@ pub enum DataCommand {
 #[derive(Debug, Subcommand)]
 pub enum FunctionCommand {
     /// List components by alias.
-    List(Functions),
+    List(components::Functions),
     /// Show the functions of a component with their types.
-    Describe(Describe),
+    Describe(components::Describe),
     /// Show an alias's current and previous components, newest first.
-    History(History),
+    History(components::History),
     /// Point an alias to a previously uploaded component.
-    Alias(Alias),
+    Alias(components::Alias),
     /// Point an alias back to its previous component.
-    Rollback(Rollback),
+    Rollback(components::Rollback),
     /// Route a percentage of an alias's calls to a canary component, or show or stop the canary.
-    Canary(Canary),
+    Canary(components::Canary),
     /// Remove an alias, its history, and any components that are no longer referenced.
-    Remove(Remove),
+    Remove(components::Remove),
     /// Sign a component for an alias that requires signatures; works offline.
-    Sign(Sign),
+    Sign(sign::Sign),
     /// Generate a typed Rust, TypeScript or Python client for a component.
-    ClientGen(ClientGen),
+    ClientGen(client_gen::ClientGen),
     /// Replay past calls against another component without side effects, and report differences.
-    Replay(DryRun),
+    Replay(replay_call::DryRun),
     /// Schedule a one-time or recurring function call.
-    Schedule(Schedule),
+    Schedule(schedules::Schedule),
     /// List schedules with their function, next run time and last result.
-    Schedules(Schedules),
+    Schedules(schedules::Schedules),
     /// Remove a schedule.
-    Unschedule(Unschedule),
+    Unschedule(schedules::Unschedule),
     /// Print function log output and faults.
-    Logs(Logs),
+    Logs(logs::Logs),
     /// Show call counts, results, fuel usage and execution time for each function.
-    Stats(Stats),
+    Stats(logs::Stats),
 }
 
 /// `aspen debug`
 #[derive(Debug, Subcommand)]
 pub enum DebugCommand {
     /// Show where a key is stored: its tag, tag hash, shard and shard leader.
-    Route(Route),
+    Route(keys::Route),
     /// Replay an entry from a stopped node's log and show its reads, writes, log lines and result.
-    Replay(Replay),
+    Replay(replay::Replay),
     /// Generate a man page for each command.
     Manual {
         /// Output directory; created if it does not exist.
@@ -319,138 +298,127 @@ impl Cli {
     /// Runs the command.
     pub async fn run(&self) -> Result<(), Failure> {
         match &self.command {
-            Command::Dev(options) => dev::run(options).await,
-            Command::Node(options) => node::run(options, self.timeout).await,
+            Command::Put(options) => self.write(keys::put, options).await,
+            Command::Get(options) => self.read(keys::get, options).await,
+            Command::Delete(options) => self.write(keys::delete, options).await,
+            Command::Scan(options) => self.read(keys::scan, options).await,
+            Command::Txn(options) => self.write(txn::run, options).await,
+            Command::Lease(options) => self.write(leases::run, options).await,
+            Command::Upload(options) => self.write(components::upload, options).await,
+            Command::Call(options) => self.write(calls::call, options).await,
+            Command::Query(options) => self.read(calls::query, options).await,
+            Command::Watch(options) => {
+                self.connected(async |client| changes::watch(client, options, self.timeout).await)
+                    .await
+            }
+            Command::Data(command) => match command {
+                DataCommand::Import(options @ Import { data: Some(data), .. }) => {
+                    import::found(data, options).await
+                }
+                DataCommand::Import(options) => self.write(import::run, options).await,
+                DataCommand::Versions(options) => self.read(changes::versions, options).await,
+                DataCommand::Export(options) => self.read(keys::export, options).await,
+            },
             Command::New(options) => build::new(options),
             Command::Build(options) => build::run(options),
             Command::Test(options) => test::run(options).await,
-            Command::Function(FunctionCommand::Sign(options)) => sign::run(options),
-            Command::Debug(DebugCommand::Replay(options)) => replay::run(options),
-            Command::Cluster(Cluster::Doctor(Doctor { data: Some(data), json, .. })) => {
-                doctor::run(data, *json).await
+            Command::Function(command) => self.function(command).await,
+            Command::Dev(options) => dev::run(options).await,
+            Command::Node(options) => node::run(options, self.timeout).await,
+            Command::Status(options) if options.watch.is_some() => {
+                self.connected(async |client| status::run(client, options).await).await
             }
-            Command::Function(FunctionCommand::ClientGen(options))
-                if options.uploaded.is_none() =>
-            {
-                client_gen::run(options)
+            Command::Status(options) => self.read(status::run, options).await,
+            Command::Top(options) => {
+                self.connected(async |client| top::run(client, options).await).await
             }
-            Command::Backup(Backup { command: Some(BackupCommand::Check(options)), .. }) => {
-                backup::check(options)
-            }
-            Command::Backup(Backup { command: Some(BackupCommand::NewKey(options)), .. }) => {
-                backup::new_key(options)
-            }
-            Command::Backup(Backup { command: Some(BackupCommand::FromNode(options)), .. }) => {
-                from_node::run(options).await
-            }
-            Command::Backup(Backup { command: Some(BackupCommand::Restore(options)), .. }) => {
-                restore::run(options).await
-            }
-            Command::Data(DataCommand::Import(options @ Import { data: Some(data), .. })) => {
-                import::found(data, options).await
-            }
+            Command::Cluster(command) => match command {
+                Cluster::Doctor(Doctor { data: Some(data), json, .. }) => {
+                    doctor::run(data, *json).await
+                }
+                Cluster::Members { .. }
+                | Cluster::Status { .. }
+                | Cluster::Doctor(_)
+                | Cluster::Verify(_)
+                | Cluster::Metrics(_) => self.read(cluster::run, command).await,
+                _ => self.write(cluster::run, command).await,
+            },
+            Command::Backup(options) => match &options.command {
+                None => self.read(backup::run, options).await,
+                Some(BackupCommand::Follow(options)) => self.read(backup::follow, options).await,
+                Some(BackupCommand::Check(options)) => backup::check(options),
+                Some(BackupCommand::NewKey(options)) => backup::new_key(options),
+                Some(BackupCommand::FromNode(options)) => from_node::run(options).await,
+                Some(BackupCommand::Restore(options)) => restore::run(options).await,
+            },
             Command::Auth(options) if let Some(done) = options.run_offline() => done,
-            command => {
-                let client = connect(&self.connect, self.timeout).await?;
-                // A timeout is a normal exit for commands that watch or poll indefinitely.
-                let continues = matches!(
-                    command,
-                    Command::Watch(_)
-                        | Command::Top(_)
-                        | Command::Auth(Auth {
-                            command: Some(AuthCommand::Audit(Audit { follow: true, .. })),
-                            ..
-                        })
-                        | Command::Status(Status { watch: Some(_), .. })
-                );
-                let limit = self.timeout.filter(|_| !continues);
-                let done =
-                    within(limit, command.is_read_only(), command.run_with(&client, self.timeout))
-                        .await;
-                // Any remaining connections close when the process exits.
-                let _ = tokio_real::time::timeout(CLOSE_TIMEOUT, client.close()).await;
-                done
+            Command::Auth(Auth { command: Some(AuthCommand::Audit(audit)), .. })
+                if audit.follow =>
+            {
+                self.connected(async |client| audit::follow(client, audit, self.timeout).await)
+                    .await
             }
-        }
-    }
-}
-
-impl Command {
-    /// Returns true if the command is known not to write, so a timeout leaves no unknown outcome.
-    fn is_read_only(&self) -> bool {
-        use FunctionCommand::{Describe, History, List, Logs, Replay, Schedules, Stats};
-        matches!(
-            self,
-            Command::Get(_)
-                | Command::Scan(_)
-                | Command::Query(_)
-                | Command::Status(_)
-                | Command::Backup(_)
-                | Command::Debug(_)
-                | Command::Data(DataCommand::Versions(_) | DataCommand::Export(_))
-                | Command::Function(List(_) | Describe(_) | History(_) | Schedules(_))
-                | Command::Function(Logs(_) | Stats(_) | Replay(_))
-                | Command::Cluster(Cluster::Members { .. } | Cluster::Status { .. })
-                | Command::Cluster(Cluster::Doctor(_) | Cluster::Verify(_) | Cluster::Metrics(_))
-        )
-    }
-
-    async fn run_with(&self, client: &Client, timeout: Option<Duration>) -> Result<(), Failure> {
-        let offline = || Err(Failure::usage("this command runs offline".into()));
-        match self {
-            Command::Put(options) => keys::put(client, options).await,
-            Command::Get(options) => keys::get(client, options).await,
-            Command::Delete(options) => keys::delete(client, options).await,
-            Command::Scan(options) => keys::scan(client, options).await,
-            Command::Txn(options) => txn::run(client, options).await,
-            Command::Watch(options) => changes::watch(client, options, timeout).await,
-            Command::Lease(command) => leases::run(client, command).await,
-            Command::Upload(options) => components::upload(client, options).await,
-            Command::Call(options) => calls::call(client, options).await,
-            Command::Query(options) => calls::query(client, options).await,
-            Command::Status(options) => status::run(client, options).await,
-            Command::Top(options) => top::run(client, options).await,
-            Command::Cluster(command) => cluster::run(client, command).await,
-            Command::Backup(options) => backup::run(client, options).await,
-            Command::Data(command) => match command {
-                DataCommand::Versions(options) => changes::versions(client, options).await,
-                DataCommand::Export(options) => keys::export(client, options).await,
-                DataCommand::Import(options) => import::run(client, options).await,
-            },
-            Command::Function(command) => match command {
-                FunctionCommand::List(options) => components::list(client, options).await,
-                FunctionCommand::Describe(options) => components::describe(client, options).await,
-                FunctionCommand::History(options) => components::history(client, options).await,
-                FunctionCommand::Alias(options) => components::alias(client, options).await,
-                FunctionCommand::Rollback(options) => components::rollback(client, options).await,
-                FunctionCommand::Canary(options) => components::canary(client, options).await,
-                FunctionCommand::Remove(options) => components::remove(client, options).await,
-                FunctionCommand::ClientGen(options) => {
-                    client_gen::run_uploaded(client, options).await
-                }
-                FunctionCommand::Replay(options) => replay_call::run(client, options).await,
-                FunctionCommand::Schedule(options) => schedules::schedule(client, options).await,
-                FunctionCommand::Schedules(options) => schedules::list(client, options).await,
-                FunctionCommand::Unschedule(options) => {
-                    schedules::unschedule(client, options).await
-                }
-                FunctionCommand::Logs(options) => logs::logs(client, options).await,
-                FunctionCommand::Stats(options) => logs::statistics(client, options).await,
-                FunctionCommand::Sign(_) => offline(),
-            },
-            Command::Debug(command) => match command {
-                DebugCommand::Route(options) => keys::route(client, options).await,
-                DebugCommand::Replay(_) | DebugCommand::Manual { .. } => offline(),
-            },
-            Command::Auth(options) => auth::run(client, options, timeout).await,
-            Command::Dev(_)
-            | Command::Node(_)
-            | Command::New(_)
-            | Command::Build(_)
-            | Command::Test(_)
+            Command::Auth(options) => self.write(auth::run, options).await,
+            Command::Debug(DebugCommand::Route(options)) => self.read(keys::route, options).await,
+            Command::Debug(DebugCommand::Replay(options)) => replay::run(options),
+            Command::Debug(DebugCommand::Manual { .. })
             | Command::Completions { .. }
-            | Command::CompileCheck { .. } => offline(),
+            | Command::CompileCheck { .. } => Err(Failure::usage("this command runs offline")),
         }
+    }
+
+    async fn function(&self, command: &FunctionCommand) -> Result<(), Failure> {
+        use FunctionCommand as Action;
+        match command {
+            Action::Sign(options) => sign::run(options),
+            Action::ClientGen(options) if options.uploaded.is_none() => client_gen::run(options),
+            Action::ClientGen(options) => self.write(client_gen::run_uploaded, options).await,
+            Action::List(options) => self.read(components::list, options).await,
+            Action::Describe(options) => self.read(components::describe, options).await,
+            Action::History(options) => self.read(components::history, options).await,
+            Action::Alias(options) => self.write(components::alias, options).await,
+            Action::Rollback(options) => self.write(components::rollback, options).await,
+            Action::Canary(options) => self.write(components::canary, options).await,
+            Action::Remove(options) => self.write(components::remove, options).await,
+            Action::Replay(options) => self.read(replay_call::run, options).await,
+            Action::Schedule(options) => self.write(schedules::schedule, options).await,
+            Action::Schedules(options) => self.read(schedules::list, options).await,
+            Action::Unschedule(options) => self.write(schedules::unschedule, options).await,
+            Action::Logs(options) => self.read(logs::logs, options).await,
+            Action::Stats(options) => self.read(logs::statistics, options).await,
+        }
+    }
+
+    /// Runs a command that does not write, so a timeout leaves no unknown outcome.
+    async fn read<T>(
+        &self,
+        handler: impl AsyncFnOnce(&Client, &T) -> Result<(), Failure>,
+        options: &T,
+    ) -> Result<(), Failure> {
+        self.connected(async |client| within(self.timeout, true, handler(client, options)).await)
+            .await
+    }
+
+    /// Runs a command that may write.
+    async fn write<T>(
+        &self,
+        handler: impl AsyncFnOnce(&Client, &T) -> Result<(), Failure>,
+        options: &T,
+    ) -> Result<(), Failure> {
+        self.connected(async |client| within(self.timeout, false, handler(client, options)).await)
+            .await
+    }
+
+    /// Runs a command with a client. `--timeout` limits each request, but not the command.
+    async fn connected(
+        &self,
+        command: impl AsyncFnOnce(&Client) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let client = connect(&self.connect, self.timeout).await?;
+        let done = Box::pin(command(&client)).await;
+        // Any remaining connections close when the process exits.
+        let _ = tokio_real::time::timeout(CLOSE_TIMEOUT, client.close()).await;
+        done
     }
 }
 

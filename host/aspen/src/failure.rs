@@ -2,9 +2,14 @@
 //!
 //! Guarantees an exit code for every client error. Out of scope: printing (`main.rs`).
 
+use std::fmt::Display;
+use std::path::Path;
+
+use aspen_backup::BackupError;
 use aspen_client::{Error, ErrorKind};
 use aspen_core::refusal::Refusal;
 use aspen_protocol::ErrorReply;
+use aspen_server::server::ServerError;
 use aspen_toolchain::client_gen::error::ClientGenError;
 use aspen_toolchain::scaffold::ScaffoldError;
 
@@ -43,26 +48,31 @@ pub fn exit_code(kind: ErrorKind) -> u8 {
 }
 
 impl Failure {
-    pub fn new(kind: ErrorKind, message: String) -> Self {
-        Self { kind, message }
+    pub fn new(kind: ErrorKind, message: impl Display) -> Self {
+        Self { kind, message: message.to_string() }
     }
 
     /// Reports an invalid argument or invalid input.
-    pub fn usage(message: String) -> Self {
+    pub fn usage(message: impl Display) -> Self {
         Self::new(ErrorKind::InvalidArgument, message)
     }
 
-    pub fn not_found(message: String) -> Self {
+    pub fn not_found(message: impl Display) -> Self {
         Self::new(ErrorKind::NotFound, message)
     }
 
-    pub fn unavailable(message: String) -> Self {
+    pub fn unavailable(message: impl Display) -> Self {
         Self::new(ErrorKind::Unavailable, message)
     }
 
     /// Reports a failure that has no specific exit code, such as a local I/O error.
-    pub fn other(message: String) -> Self {
+    pub fn other(message: impl Display) -> Self {
         Self::new(ErrorKind::FailedPrecondition, message)
+    }
+
+    /// Reports a problem with a file or a directory.
+    pub fn at(path: &Path, reason: impl Display) -> Self {
+        Self::other(format!("{}: {reason}", path.display()))
     }
 
     /// Returns the exit code.
@@ -86,15 +96,33 @@ impl From<Error> for Failure {
 
 impl From<ClientGenError> for Failure {
     fn from(error: ClientGenError) -> Self {
-        Failure::usage(error.to_string())
+        Failure::usage(error)
     }
 }
 
 impl From<ScaffoldError> for Failure {
     fn from(error: ScaffoldError) -> Self {
-        let message = error.to_string();
         match error {
-            ScaffoldError::InvalidName { .. } => Failure::usage(message),
+            ScaffoldError::InvalidName { .. } => Failure::usage(error),
+            _ => Failure::other(error),
+        }
+    }
+}
+
+impl From<BackupError> for Failure {
+    fn from(error: BackupError) -> Self {
+        match error {
+            BackupError::Request { source } => source.into(),
+            error => Failure::other(error),
+        }
+    }
+}
+
+impl From<ServerError> for Failure {
+    fn from(error: ServerError) -> Self {
+        let message = aspen_core::error_text::text_of(&error);
+        match error {
+            ServerError::Join { source } => Failure::new(source.kind(), message),
             _ => Failure::other(message),
         }
     }

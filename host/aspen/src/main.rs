@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use aspen::cli::{LogFormat, parse};
+use aspen::cli::{Cli, LogFormat, parse};
 use aspen::failure::Failure;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio_real as tokio;
@@ -32,14 +32,19 @@ fn main() -> ExitCode {
     if let Some(code) = cli.run_without_runtime() {
         return code;
     }
+    let Err(failure) = run(&cli) else { return ExitCode::SUCCESS };
+    if !failure.message.is_empty() {
+        eprintln!("aspen: {}", failure.message);
+    }
+    ExitCode::from(failure.code())
+}
+
+/// Starts logging and the async runtime, and runs the command.
+fn run(cli: &Cli) -> Result<(), Failure> {
     let wanted = cli.log.clone().or_else(|| std::env::var("RUST_LOG").ok());
-    let filter = match EnvFilter::try_new(wanted.as_deref().unwrap_or(LOG_DEFAULT)) {
-        Ok(filter) => filter,
-        Err(error) => {
-            eprintln!("aspen: --log or RUST_LOG is not a valid filter: {error}");
-            return ExitCode::from(2);
-        }
-    };
+    let invalid =
+        |error| Failure::usage(format!("--log or RUST_LOG is not a valid filter: {error}"));
+    let filter = EnvFilter::try_new(wanted.as_deref().unwrap_or(LOG_DEFAULT)).map_err(invalid)?;
     let has_colors = std::io::stderr().is_terminal()
         && std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty());
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(has_colors);
@@ -48,22 +53,9 @@ fn main() -> ExitCode {
         LogFormat::Text => log.init(),
         LogFormat::Json => log.json().init(),
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let done = match runtime {
-        Ok(runtime) => {
-            let done = runtime.block_on(cli.run());
-            runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
-            done
-        }
-        Err(error) => Err(Failure::other(format!("cannot start the async runtime: {error}"))),
-    };
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            if !failure.message.is_empty() {
-                eprintln!("aspen: {}", failure.message);
-            }
-            ExitCode::from(failure.code())
-        }
-    }
+    let failed = |error| Failure::other(format!("cannot start the async runtime: {error}"));
+    let runtime = tokio::runtime::Runtime::new().map_err(failed)?;
+    let done = runtime.block_on(cli.run());
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    done
 }

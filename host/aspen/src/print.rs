@@ -5,6 +5,7 @@ use std::io::Write;
 
 use aspen_client::{Key, LeaseId, Manifest, Record, Timestamp};
 use comfy_table::{CellAlignment, presets};
+use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value as Json, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -19,9 +20,14 @@ pub fn print_line(line: &str) -> Result<(), Failure> {
     print_bytes(format!("{line}\n").as_bytes())
 }
 
+/// Prints a line of JSON.
+pub fn print_json(json: &Json) -> Result<(), Failure> {
+    print_bytes(format!("{json}\n").as_bytes())
+}
+
 /// Prints a result as human-readable text or JSON.
 pub fn emit(as_json: bool, text: &str, json: &Json) -> Result<(), Failure> {
-    if as_json { print_line(&json.to_string()) } else { print_line(text) }
+    if as_json { print_json(json) } else { print_line(text) }
 }
 
 /// Prints bytes. A closed pipe (`| head`) is not an error.
@@ -49,6 +55,17 @@ pub fn warn(component: &[u8], manifest: &Manifest) {
 /// Formats a size in binary units. Size arguments accept the same format.
 pub fn size(bytes: u64) -> String {
     bytesize::ByteSize(bytes).to_string()
+}
+
+/// Joins items with spaces.
+pub fn spaced(all: &[impl ToString]) -> String {
+    all.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
+}
+
+/// Creates a progress bar, which is drawn on standard error if that is a terminal.
+pub fn progress_bar(template: &'static str) -> ProgressBar {
+    let style = ProgressStyle::with_template(template).expect("the template is a valid constant");
+    ProgressBar::no_length().with_style(style)
 }
 
 /// A borderless table with two spaces between columns.

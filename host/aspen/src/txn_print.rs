@@ -1,102 +1,15 @@
-//! Transactions and their results as text: one line for each statement, result and conflict.
+//! A transaction's outcome as text: one line for each result and conflict.
 //!
-//! Guarantees that `txn_text.rs` can parse the output of [`print()`]. Each result echoes its
-//! operation. Out of scope: JSON (`commands/txn.rs`).
+//! Guarantees that each result echoes its operation. Out of scope: JSON (`commands/txn.rs`).
 
 use aspen_core::entry::Outcome;
 use aspen_core::ids::LeaseId;
-use aspen_core::key::{Key, KeyRange};
-use aspen_core::transaction::{
-    Compare, ConflictError, Expectation, Expiry, Operation, OperationResult, Read, Transact,
-    WriteOp,
-};
+use aspen_core::key::Key;
+use aspen_core::transaction::{ConflictError, Operation, OperationResult, Transact, WriteOp};
 use aspen_core::view::Record;
 
 use crate::print::time;
 use crate::txn_words::{quoted, word};
-
-/// Returns the statements of a transaction.
-pub fn print(transact: &Transact) -> String {
-    let mut lines: Vec<String> = transact.reads.iter().map(expectation).collect();
-    lines.extend(transact.then.iter().map(operation));
-    if let Some(otherwise) = &transact.otherwise {
-        lines.push("else".into());
-        lines.extend(otherwise.iter().map(operation));
-    }
-    lines.iter().map(|line| format!("{line}\n")).collect()
-}
-
-fn expectation(read: &Read) -> String {
-    match read {
-        Read::Key { key, expected } => {
-            let key = word(key.as_bytes());
-            match expected {
-                Expectation::Absent => format!("read {key} absent"),
-                Expectation::Version(version) => format!("read {key} version {}", version.get()),
-                Expectation::ModRevision(revision) => format!("read {key} mod {}", revision.get()),
-                Expectation::UnchangedSince(since) => format!("read {key} since {}", since.get()),
-                Expectation::Compare(compare) => format!("if {key} {}", comparison(compare)),
-            }
-        }
-        Read::Range { range, unchanged_since, .. } => {
-            format!("unchanged {} since {}", print_range(range), unchanged_since.get())
-        }
-    }
-}
-
-fn comparison(compare: &Compare) -> String {
-    match compare {
-        Compare::Value(relation, value) => format!("value {relation} {}", word(value.as_bytes())),
-        Compare::Version(relation, version) => format!("version {relation} {}", version.get()),
-        Compare::CreateRevision(relation, revision) => {
-            format!("create {relation} {}", revision.get())
-        }
-        Compare::ModRevision(relation, revision) => format!("mod {relation} {}", revision.get()),
-        Compare::Lease(relation, lease) => format!("lease {relation} {lease}"),
-    }
-}
-
-fn print_range(range: &KeyRange) -> String {
-    if KeyRange::prefix(range.start.clone()) == *range {
-        return word(&range.start);
-    }
-    // A dot next to the `..` separator would be parsed as part of it.
-    let side = |bytes: &[u8]| match bytes {
-        [] => String::new(),
-        [b'.', ..] | [.., b'.'] => quoted(bytes),
-        _ => word(bytes),
-    };
-    format!("{}..{}", side(&range.start), range.end.as_ref().map_or(String::new(), |end| side(end)))
-}
-
-/// Formats an operation as a statement.
-pub fn operation(operation: &Operation) -> String {
-    match operation {
-        Operation::Get(key) => format!("get {}", word(key.as_bytes())),
-        Operation::Write(WriteOp::Set { key, value, expiry }) => {
-            let set = format!("set {} {}", word(key.as_bytes()), word(value.as_bytes()));
-            if *expiry == Expiry::Never { set } else { format!("{set} {}", print_expiry(*expiry)) }
-        }
-        Operation::Write(WriteOp::Delete { key }) => format!("delete {}", word(key.as_bytes())),
-        Operation::Write(WriteOp::Expire { key, expiry }) => {
-            format!("expire {} {}", word(key.as_bytes()), print_expiry(*expiry))
-        }
-        Operation::Grant { ttl_ms } => {
-            format!("grant ttl {}", print_ms(*ttl_ms))
-        }
-        Operation::KeepAlive(lease) => format!("keepalive {lease}"),
-        Operation::Revoke(lease) => format!("revoke {lease}"),
-    }
-}
-
-fn print_expiry(expiry: Expiry) -> String {
-    match expiry {
-        Expiry::Never => "never".into(),
-        Expiry::Keep => "keep".into(),
-        Expiry::Lease(lease) => format!("lease {lease}"),
-        Expiry::After(ttl_ms) => format!("ttl {}", print_ms(ttl_ms)),
-    }
-}
 
 /// Formats milliseconds as a single word, such as `1h30m`.
 pub fn print_ms(ms: u64) -> String {
@@ -150,41 +63,41 @@ pub fn print_results<'a>(
     results: &'a [OperationResult],
 ) -> impl Iterator<Item = String> {
     let operations = operations_done(transact, succeeded).iter();
-    operations.zip(results).map(|(done, result)| match (done, result) {
-        (Operation::Get(key), OperationResult::Got(Some(record))) => {
-            format!("get {}", print_record(key, record))
-        }
-        (_, OperationResult::Got(Some(record))) => quoted(record.value.as_bytes()),
-        (_, OperationResult::Got(None)) => format!("{}: absent", operation(done)),
-        (_, OperationResult::Written { version } | OperationResult::Deleted { version })
-            if version.get() == 0 =>
-        {
-            format!("{}: was absent", subject(done))
-        }
-        (_, OperationResult::Written { version }) => {
-            format!("{}: version {}", subject(done), version.get())
-        }
-        (_, OperationResult::Deleted { version }) => {
-            format!("{}: removed version {}", subject(done), version.get())
-        }
-        (_, OperationResult::Granted { lease }) => {
-            format!("{}: lease {lease}", operation(done))
-        }
-        (_, OperationResult::KeptAlive { due }) => {
-            format!("{}: due at {}", operation(done), time(*due))
-        }
-        (_, OperationResult::Revoked { keys }) => {
-            format!("{}: removed {keys} keys", operation(done))
-        }
+    operations.zip(results).map(|(done, result)| {
+        let outcome = match result {
+            OperationResult::Got(Some(record)) => {
+                return match done {
+                    Operation::Get(key) => format!("get {}", print_record(key, record)),
+                    _ => quoted(record.value.as_bytes()),
+                };
+            }
+            OperationResult::Got(None) => "absent".into(),
+            OperationResult::Written { version } | OperationResult::Deleted { version }
+                if version.get() == 0 =>
+            {
+                "was absent".into()
+            }
+            OperationResult::Written { version } => format!("version {}", version.get()),
+            OperationResult::Deleted { version } => format!("removed version {}", version.get()),
+            OperationResult::Granted { lease } => format!("lease {lease}"),
+            OperationResult::KeptAlive { due } => format!("due at {}", time(*due)),
+            OperationResult::Revoked { keys } => format!("removed {keys} keys"),
+        };
+        let (verb, object) = statement(done);
+        format!("{verb} {object}: {outcome}")
     })
 }
 
-/// Formats an operation without its value and expiry.
-fn subject(done: &Operation) -> String {
-    match done {
-        Operation::Write(WriteOp::Set { key, .. }) => format!("set {}", word(key.as_bytes())),
-        Operation::Write(WriteOp::Expire { key, .. }) => format!("expire {}", word(key.as_bytes())),
-        other => operation(other),
+/// Returns an operation's keyword and its argument, without a value or an expiry.
+pub fn statement(operation: &Operation) -> (&'static str, String) {
+    match operation {
+        Operation::Get(key) => ("get", word_of(key)),
+        Operation::Write(WriteOp::Set { key, .. }) => ("set", word_of(key)),
+        Operation::Write(WriteOp::Delete { key }) => ("delete", word_of(key)),
+        Operation::Write(WriteOp::Expire { key, .. }) => ("expire", word_of(key)),
+        Operation::Grant { ttl_ms } => ("grant", format!("ttl {}", print_ms(*ttl_ms))),
+        Operation::KeepAlive(lease) => ("keepalive", lease.to_string()),
+        Operation::Revoke(lease) => ("revoke", lease.to_string()),
     }
 }
 

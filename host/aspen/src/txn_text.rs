@@ -21,6 +21,7 @@
 //! 2h or 1d. Guarantees that an error reports the line and the expected word. Out of scope:
 //! transaction limits (`aspen_core::transaction::Transact::check`) and printing (`txn_print.rs`).
 
+use std::str::FromStr;
 use std::vec::IntoIter;
 
 use aspen_core::ids::{LeaseId, Revision, Version};
@@ -49,48 +50,34 @@ pub struct TextError {
 /// Parses a transaction. On conflict, the resulting transaction returns the current values.
 pub fn parse(text: &str) -> Result<Transact, TextError> {
     let mut transact = Transact { return_values: true, ..Transact::default() };
-    let mut part = Part::Expectations;
+    let mut in_body = false;
     for (index, line) in text.lines().enumerate() {
-        let done = read_line(line, &mut part, &mut transact);
+        let done = read_line(line, &mut in_body, &mut transact);
         done.map_err(|problem| TextError { line: index + 1, problem })?;
     }
     Ok(transact)
 }
 
-/// The section of a transaction that a line belongs to.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Part {
-    Expectations,
-    Then,
-    Else,
-}
-
-fn read_line(line: &str, part: &mut Part, transact: &mut Transact) -> Result<(), Problem> {
+/// Adds a statement. `in_body` is set by the first statement that is not a condition.
+fn read_line(line: &str, in_body: &mut bool, transact: &mut Transact) -> Result<(), Problem> {
     let mut words = Words(split(line)?.into_iter());
     let Some(first) = words.0.next() else { return Ok(()) };
-    match (first.keyword(), *part) {
-        ("then", Part::Expectations) => *part = Part::Then,
-        ("then", _) => {
+    let is_condition = matches!(first.keyword(), "read" | "unchanged" | "if");
+    match first.keyword() {
+        keyword if is_condition && *in_body => return expected(EXPECTATIONS_FIRST, keyword),
+        keyword if is_condition => transact.reads.push(words.expectation(keyword)?),
+        "then" if *in_body => {
             return expected("an operation (`then` must precede all operations)", "then");
         }
-        ("else", Part::Else) => return expected("one `else`", "another"),
-        ("else", _) => {
-            *part = Part::Else;
-            transact.otherwise = Some(vec![]);
-        }
-        ("read" | "unchanged" | "if", Part::Expectations) => {
-            transact.reads.push(words.expectation(first.keyword())?);
-        }
-        ("read" | "unchanged" | "if", _) => return expected(EXPECTATIONS_FIRST, &first.shown()),
-        (keyword, Part::Else) => {
-            let operation = words.operation(keyword, &first)?;
-            transact.otherwise.get_or_insert_default().push(operation);
-        }
-        (keyword, _) => {
-            transact.then.push(words.operation(keyword, &first)?);
-            *part = Part::Then;
+        "then" => {}
+        "else" if transact.otherwise.is_some() => return expected("one `else`", "another"),
+        "else" => transact.otherwise = Some(vec![]),
+        keyword => {
+            let branch = transact.otherwise.as_mut().unwrap_or(&mut transact.then);
+            branch.push(words.operation(keyword, &first)?);
         }
     }
+    *in_body |= !is_condition;
     words.end()
 }
 
@@ -130,19 +117,17 @@ impl Words {
         Ok(Value::new(self.next("a value")?.bytes).map_err(BuildError::from)?)
     }
 
-    fn number(&mut self, wanted: &'static str) -> Result<u64, Problem> {
+    fn parsed<T: FromStr>(&mut self, wanted: &'static str) -> Result<T, Problem> {
         let word = self.next(wanted)?;
         word.keyword().parse().or_else(|_| expected(wanted, &word.shown()))
     }
 
     fn revision(&mut self) -> Result<Revision, Problem> {
-        self.number("a revision").map(Revision::new)
+        self.parsed("a revision").map(Revision::new)
     }
 
     fn lease(&mut self) -> Result<LeaseId, Problem> {
-        let wanted = "a lease such as 7:2";
-        let word = self.next(wanted)?;
-        word.keyword().parse().or_else(|_| expected(wanted, &word.shown()))
+        self.parsed("a lease such as 7:2")
     }
 
     fn ttl(&mut self) -> Result<u64, Problem> {
@@ -169,7 +154,7 @@ impl Words {
         let wanted = "version, mod, since or absent";
         let word = self.next(wanted)?;
         Ok(match word.keyword() {
-            "version" => Expectation::Version(Version::new(self.number("a version")?)),
+            "version" => Expectation::Version(Version::new(self.parsed("a version")?)),
             "mod" => Expectation::ModRevision(self.revision()?),
             "since" => Expectation::UnchangedSince(self.revision()?),
             "absent" => Expectation::Absent,
@@ -183,7 +168,7 @@ impl Words {
         let relation = self.relation()?;
         Ok(match of.keyword() {
             "value" => Compare::Value(relation, self.value()?),
-            "version" => Compare::Version(relation, Version::new(self.number("a version")?)),
+            "version" => Compare::Version(relation, Version::new(self.parsed("a version")?)),
             "create" => Compare::CreateRevision(relation, self.revision()?),
             "mod" => Compare::ModRevision(relation, self.revision()?),
             "lease" => Compare::Lease(relation, self.lease()?),
@@ -263,48 +248,84 @@ pub fn parse_ms(text: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::txn_print::print;
+    use crate::txn_print::statement;
+
+    fn key(text: &str) -> Key {
+        Key::new(text.as_bytes().to_vec()).unwrap()
+    }
+
+    fn value(text: &str) -> Value {
+        Value::new(text.as_bytes().to_vec()).unwrap()
+    }
+
+    fn lease(text: &str) -> LeaseId {
+        text.parse().unwrap()
+    }
+
+    fn set(name: &str, text: &str, expiry: Expiry) -> Operation {
+        WriteOp::Set { key: key(name), value: value(text), expiry }.into()
+    }
 
     #[test]
-    fn txn_statement_round_trips_through_text() {
-        for statement in [
-            "read a version 3",
-            "read a mod 7",
-            "read a since 7",
-            "read a absent",
-            "unchanged p/ since 4",
-            "unchanged \"\" since 4",
-            "unchanged a..c since 4",
-            "unchanged a\".\".. since 4",
-            "unchanged \"a b\"..\"\\xff\" since 4",
-            "unchanged ..b since 4",
-            "if a value = \"two words\"",
-            "if a version != 1",
-            "if a create < 2",
-            "if a mod > 3",
-            "if a lease = 0",
-            "if a lease != 7:2",
-            "set a b",
-            "set \"\\x00\\\"\\\\\\n\" \"\"",
-            "set a b ttl 1s500ms",
-            "set a b ttl 30s",
-            "set a b lease 7:2",
-            "set a b keep",
-            "get it's",
-            "get \"a..b\"",
-            "delete \"#a\"",
-            "expire a never",
-            "expire a keep",
-            "expire a ttl 5m",
-            "expire a lease 0:1",
-            "grant ttl 1d",
-            "keepalive 7:2",
-            "revoke l4",
+    fn txn_conditions_are_parsed() {
+        let read = |expected| Read::key(key("a"), expected);
+        let compare = |compare| read(Expectation::Compare(compare));
+        let range = |start: &'static [u8], end: Option<&'static [u8]>| {
+            Read::range(
+                KeyRange { start: start.into(), end: end.map(Into::into) },
+                Revision::new(4),
+            )
+        };
+        for (text, want) in [
+            ("read a version 3", read(Expectation::Version(Version::new(3)))),
+            ("read a mod 7", read(Expectation::ModRevision(Revision::new(7)))),
+            ("read a since 7", read(Expectation::UnchangedSince(Revision::new(7)))),
+            ("read a absent", read(Expectation::Absent)),
+            ("unchanged p/ since 4", range(b"p/", Some(b"p0"))),
+            ("unchanged \"\" since 4", range(b"", None)),
+            ("unchanged a..c since 4", range(b"a", Some(b"c"))),
+            ("unchanged a\".\".. since 4", range(b"a.", None)),
+            ("unchanged \"a b\"..\"\\xff\" since 4", range(b"a b", Some(b"\xff"))),
+            ("unchanged ..b since 4", range(b"", Some(b"b"))),
+            (
+                "if a value = \"two words\"",
+                compare(Compare::Value(Relation::Equal, value("two words"))),
+            ),
+            ("if a version != 1", compare(Compare::Version(Relation::NotEqual, Version::new(1)))),
+            ("if a create < 2", compare(Compare::CreateRevision(Relation::Less, Revision::new(2)))),
+            ("if a mod > 3", compare(Compare::ModRevision(Relation::Greater, Revision::new(3)))),
+            ("if a lease = 0", compare(Compare::Lease(Relation::Equal, LeaseId::NONE))),
+            ("if a lease != 7:2", compare(Compare::Lease(Relation::NotEqual, lease("7:2")))),
         ] {
-            let read = parse(statement).unwrap();
-            let want = statement.replace("a\".\"..", "\"a.\"..");
-            assert_eq!(print(&read), format!("{want}\n"));
-            assert_eq!(parse(&print(&read)), Ok(read), "{statement}");
+            assert_eq!(parse(text).unwrap().reads, [want], "{text}");
+        }
+    }
+
+    #[test]
+    fn txn_operations_are_parsed_and_echoed() {
+        let expire = |expiry| Operation::from(WriteOp::Expire { key: key("a"), expiry });
+        for (text, want) in [
+            ("set a b", set("a", "b", Expiry::Never)),
+            ("set \"\\x00\\\"\\\\\\n\" \"\"", set("\0\"\\\n", "", Expiry::Never)),
+            ("set a b ttl 1s500ms", set("a", "b", Expiry::After(1_500))),
+            ("set a b ttl 30s", set("a", "b", Expiry::After(30_000))),
+            ("set a b lease 7:2", set("a", "b", Expiry::Lease(lease("7:2")))),
+            ("set a b keep", set("a", "b", Expiry::Keep)),
+            ("get it's", Operation::Get(key("it's"))),
+            ("get \"a..b\"", Operation::Get(key("a..b"))),
+            ("delete \"#a\"", WriteOp::Delete { key: key("#a") }.into()),
+            ("expire a never", expire(Expiry::Never)),
+            ("expire a keep", expire(Expiry::Keep)),
+            ("expire a ttl 5m", expire(Expiry::After(300_000))),
+            ("expire a lease 0:1", expire(Expiry::Lease(lease("0:1")))),
+            ("grant ttl 1s500ms", Operation::Grant { ttl_ms: 1_500 }),
+            ("grant ttl 1d", Operation::Grant { ttl_ms: 86_400_000 }),
+            ("keepalive 7:2", Operation::KeepAlive(lease("7:2"))),
+            ("revoke l4", Operation::Revoke(lease("l4"))),
+        ] {
+            let (verb, object) = statement(&want);
+            assert!(format!("{text} ").starts_with(&format!("{verb} {object} ")), "{text}");
+            assert_eq!(parse(text).unwrap().then, [want], "{text}");
         }
     }
 
@@ -316,7 +337,9 @@ mod tests {
             |t: &Transact| (t.reads.len(), t.then.len(), t.otherwise.as_ref().map(Vec::len));
         assert_eq!(counts(&read), (1, 1, Some(1)));
         assert!(read.return_values);
-        assert_eq!(print(&read), "read a absent\nset a 1\nelse\nget a\n");
+        assert_eq!(read.reads, [Read::key(key("a"), Expectation::Absent)]);
+        assert_eq!(read.then, [set("a", "1", Expiry::Never)]);
+        assert_eq!(read.otherwise, Some(vec![Operation::Get(key("a"))]));
         assert_eq!(counts(&parse("").unwrap()), (0, 0, None));
         assert_eq!(counts(&parse("if a version = 1\nelse").unwrap()), (1, 0, Some(0)));
     }
@@ -330,7 +353,10 @@ mod tests {
     #[test]
     fn txn_quoted_keyword_is_an_ordinary_key() {
         let read = parse("set then else\nset \"ttl\" ttl ttl 1s").unwrap();
-        assert_eq!(print(&read), "set then else\nset ttl ttl ttl 1s\n");
+        assert_eq!(
+            read.then,
+            [set("then", "else", Expiry::Never), set("ttl", "ttl", Expiry::After(1_000))]
+        );
         let quoted = parse("\"set\" a 1").unwrap_err().to_string();
         assert!(quoted.ends_with("found set"), "{quoted}");
     }

@@ -53,38 +53,25 @@ pub fn split(line: &str) -> Result<Vec<Word>, Problem> {
 }
 
 fn first_word(mut rest: &[u8]) -> Result<(Word, &[u8]), Problem> {
-    let mut word = Word::default();
+    let (mut word, mut in_quotes) = (Word::default(), false);
     loop {
         rest = match rest {
+            [] if in_quotes => return expected("a closing quote", "the end of the line"),
             [] => return Ok((word, rest)),
-            [byte, ..] if byte.is_ascii_whitespace() => return Ok((word, rest)),
+            [byte, ..] if !in_quotes && byte.is_ascii_whitespace() => return Ok((word, rest)),
             [b'"', behind @ ..] => {
                 word.is_quoted = true;
-                read_quoted(behind, &mut word.bytes)?
+                in_quotes = !in_quotes;
+                behind
             }
             [b'\\', behind @ ..] => read_escape(behind, &mut word.bytes)?,
-            [b'.', b'.', behind @ ..] if word.dots.is_none() => {
+            [b'.', b'.', behind @ ..] if !in_quotes && word.dots.is_none() => {
                 word.dots = Some(word.bytes.len());
                 word.bytes.extend(b"..");
                 behind
             }
             [byte, behind @ ..] => {
                 word.bytes.push(*byte);
-                behind
-            }
-        }
-    }
-}
-
-/// Reads up to the closing quote and returns the remaining text.
-fn read_quoted<'a>(mut rest: &'a [u8], bytes: &mut Vec<u8>) -> Result<&'a [u8], Problem> {
-    loop {
-        rest = match rest {
-            [] => return expected("a closing quote", "the end of the line"),
-            [b'"', behind @ ..] => return Ok(behind),
-            [b'\\', behind @ ..] => read_escape(behind, bytes)?,
-            [byte, behind @ ..] => {
-                bytes.push(*byte);
                 behind
             }
         }

@@ -15,10 +15,9 @@ use aspen_net::{BoxFuture, PeerAddr, Ticket};
 use aspen_node::{Directory, Timing, secret_file};
 use snafu::ensure;
 
-use crate::listen_config::ListenConfig;
 use crate::server::{
-    BoundServer, MismatchSnafu, Server, ServerError, check_factor, check_shards, random_cluster,
-    same_shards, write_ticket,
+    BoundServer, MismatchSnafu, Server, ServerError, check_layout, random_cluster, same_shards,
+    write_ticket,
 };
 
 /// Maximum number of nodes in a development cluster.
@@ -41,32 +40,24 @@ impl DevCluster {
         timing: Timing,
     ) -> BoxFuture<Result<DevCluster, ServerError>> {
         let dir = dir.to_path_buf();
-        Box::pin(async move { Self::start_in(&dir, nodes, shards, factor, timing).await })
-    }
-
-    async fn start_in(
-        dir: &Path,
-        nodes: Option<u16>,
-        shards: Option<u16>,
-        factor: Option<u8>,
-        timing: Timing,
-    ) -> Result<DevCluster, ServerError> {
-        let ticket = dir.join("ticket");
-        let bound = if ticket.exists() {
-            reopen(dir, nodes, shards, factor).await?
-        } else {
-            let factor = factor.unwrap_or(REPLICATION_FACTOR_DEFAULT);
-            create(dir, nodes.unwrap_or(1), shards.unwrap_or(SHARDS_DEFAULT), factor).await?
-        };
-        let mut cluster = DevCluster { servers: vec![], ticket };
-        // Stop any started nodes on failure, because a running node holds its port and files.
-        match cluster.serve(bound, timing).await {
-            Ok(()) => Ok(cluster),
-            Err(error) => {
-                cluster.stop().await;
-                Err(error)
+        Box::pin(async move {
+            let ticket = dir.join("ticket");
+            let bound = if ticket.exists() {
+                reopen(&dir, nodes, shards, factor).await?
+            } else {
+                let factor = factor.unwrap_or(REPLICATION_FACTOR_DEFAULT);
+                create(&dir, nodes.unwrap_or(1), shards.unwrap_or(SHARDS_DEFAULT), factor).await?
+            };
+            let mut cluster = DevCluster { servers: vec![], ticket };
+            // Stop any started nodes on failure, because a running node holds its port and files.
+            match cluster.serve(bound, timing).await {
+                Ok(()) => Ok(cluster),
+                Err(error) => {
+                    cluster.stop().await;
+                    Err(error)
+                }
             }
-        }
+        })
     }
 
     async fn serve(&mut self, bound: Vec<BoundServer>, timing: Timing) -> Result<(), ServerError> {
@@ -124,27 +115,19 @@ fn directory(dir: &Path, node: usize) -> PathBuf {
     dir.join(format!("node-{node}"))
 }
 
-fn any_port() -> ListenConfig {
-    (Ipv4Addr::LOCALHOST, 0).into()
-}
-
 async fn create(
     dir: &Path,
     nodes: u16,
     shards: u16,
     factor: u8,
 ) -> Result<Vec<BoundServer>, ServerError> {
-    check_shards(shards)?;
-    check_factor(factor)?;
+    check_layout(shards, factor)?;
     let count = format!("a development cluster must have 1 to {DEV_NODES_MAX} nodes, not {nodes}");
     ensure!((1..=DEV_NODES_MAX).contains(&nodes), MismatchSnafu { reason: count });
     let half = format!("{} is only partially initialized; delete it and try again", dir.display());
     let is_half = directory(dir, 1).join("node.json").exists();
     ensure!(!is_half, MismatchSnafu { reason: half });
-    let mut bound = vec![];
-    for node in 1..=usize::from(nodes) {
-        bound.push(BoundServer::open(&directory(dir, node), any_port()).await?);
-    }
+    let bound = bind_all(dir, nodes.into()).await?;
     let client = secret_file(&dir.join("client.key"))?;
     let (cluster, peers) = (random_cluster(), bound.iter().map(BoundServer::address));
     let peers: Vec<PeerAddr> = peers.collect();
@@ -179,9 +162,14 @@ async fn reopen(
         let reason = format!("{} was created with {made} replicas, not {wanted}", dir.display());
         return MismatchSnafu { reason }.fail();
     }
+    bind_all(dir, has).await
+}
+
+async fn bind_all(dir: &Path, nodes: usize) -> Result<Vec<BoundServer>, ServerError> {
     let mut bound = vec![];
-    for node in 1..=has {
-        bound.push(BoundServer::open(&directory(dir, node), any_port()).await?);
+    for node in 1..=nodes {
+        bound
+            .push(BoundServer::open(&directory(dir, node), (Ipv4Addr::LOCALHOST, 0).into()).await?);
     }
     Ok(bound)
 }

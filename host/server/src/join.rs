@@ -11,13 +11,13 @@ use aspen_core::ids::NodeId;
 use aspen_net::{PeerAddr, Secret, Ticket};
 use aspen_node::{Directory, Identity, ShardedRaftNode, Timing, secret_file};
 use aspen_protocol::ClusterInfo;
-use snafu::{ResultExt, ensure};
+use snafu::ensure;
 
 use crate::listen_config::ListenConfig;
 use crate::member::{removed, update_ticket, was_removed};
 use crate::server::{
-    BoundServer, JoinSnafu, MismatchSnafu, Server, ServerError, check_factor, check_shards, found,
-    same_shards, write_ticket,
+    BoundServer, MismatchSnafu, Server, ServerError, check_layout, random_cluster, same_shards,
+    write_ticket,
 };
 
 /// Maximum time that a joining node waits for an unresponsive cluster.
@@ -30,8 +30,7 @@ pub async fn init(
     shards: u16,
     factor: u8,
 ) -> Result<Server, ServerError> {
-    check_shards(shards)?;
-    check_factor(factor)?;
+    check_layout(shards, factor)?;
     let directory = Directory::open(dir)?;
     directory.ensure_unused()?;
     let bound = BoundServer::bind(directory, listen_config).await?;
@@ -44,44 +43,44 @@ pub async fn init(
 /// Bootstraps a single-node cluster, loads its data with `fill`, and stops the node. The node
 /// serves no clients during the load and can be restarted afterward only if `fill` succeeded. An
 /// interrupted load restarts from scratch.
-pub async fn init_filled<T, E>(
+pub async fn init_filled<T, E: From<ServerError>>(
     dir: &Path,
     shards: u16,
     factor: u8,
     fill: impl AsyncFnOnce(&ShardedRaftNode) -> Result<T, E>,
-) -> Result<Result<T, E>, ServerError> {
+) -> Result<T, E> {
     let server = init_restoring(dir, shards, factor).await?;
     let filled = fill(server.node()).await;
     server.stop().await;
-    if filled.is_ok() {
-        let directory = Directory::open_existing(dir)?;
-        directory.save(&Identity { is_restoring: false, ..directory.identity()? })?;
-    }
+    let filled = filled?;
+    let finish = |directory: Directory| {
+        directory.save(&Identity { is_restoring: false, ..directory.identity()? })
+    };
+    Directory::open_existing(dir).and_then(finish).map_err(ServerError::from)?;
     Ok(filled)
 }
 
 async fn init_restoring(dir: &Path, shards: u16, factor: u8) -> Result<Server, ServerError> {
-    check_shards(shards)?;
-    check_factor(factor)?;
+    check_layout(shards, factor)?;
     let directory = Directory::open(dir)?;
     directory.clear_half_restored()?;
     directory.ensure_unused()?;
     let bound = BoundServer::bind(directory, ListenConfig::default()).await?.to_be_restored();
     let is_founded = become_bootstrap_node(&bound, shards, factor);
     let server = unless_failed(bound, is_founded).await?.start(Timing::default()).await?;
-    let (node, address) = (server.node().clone(), server.address());
-    if let Err(error) = node.initialize(&[(node.id(), address)]).await {
-        server.stop().await;
-        return Err(error.into());
-    }
-    node.wait_until_ready().await;
+    let server = initialize(server).await?;
+    server.node().wait_until_ready().await;
     Ok(server)
 }
 
 fn become_bootstrap_node(bound: &BoundServer, shards: u16, factor: u8) -> Result<(), ServerError> {
     let dir = bound.directory().path();
     let client = secret_file(&dir.join("client.key"))?;
-    let identity = found(bound, shards, factor, &client)?;
+    let mut identity = bound.identity(random_cluster(), NodeId::new(1), shards);
+    identity.factor = factor;
+    identity.peers.push(bound.address());
+    identity.clients.push(client.public());
+    bound.directory().create(&identity)?;
     let ticket = Ticket::new(identity.cluster, vec![bound.address()], Some(client))?;
     write_ticket(&dir.join("ticket"), &ticket)
 }
@@ -106,15 +105,6 @@ pub async fn join(
     dir: &Path,
     listen_config: ListenConfig,
     ticket: &Ticket,
-) -> Result<Server, ServerError> {
-    join_within(dir, listen_config, ticket, Options::default()).await
-}
-
-/// Like [`join`], but with caller-supplied timeouts.
-pub async fn join_within(
-    dir: &Path,
-    listen_config: ListenConfig,
-    ticket: &Ticket,
     options: Options,
 ) -> Result<Server, ServerError> {
     let directory = Directory::open(dir)?;
@@ -130,20 +120,14 @@ pub async fn join_within(
     }
     directory.ensure_unused()?;
     let client = Client::connect_with(ticket, options).await?;
-    let joined = enter(directory, listen_config, &client, ticket).await;
+    let enter = async {
+        let bound = BoundServer::bind(directory, listen_config).await?;
+        let is_member = become_member(&bound, &client, ticket).await;
+        unless_failed(bound, is_member).await
+    };
+    let joined = enter.await;
     client.close().await;
     serve(joined?).await
-}
-
-async fn enter(
-    directory: Directory,
-    listen_config: ListenConfig,
-    client: &Client,
-    ticket: &Ticket,
-) -> Result<BoundServer, ServerError> {
-    let bound = BoundServer::bind(directory, listen_config).await?;
-    let is_member = become_member(&bound, client, ticket).await;
-    unless_failed(bound, is_member).await
 }
 
 async fn become_member(
@@ -160,9 +144,9 @@ async fn become_member(
         // same key.
         bound.directory().keep();
     }
-    let (node, clients) = added.context(JoinSnafu)?;
+    let (node, clients) = added?;
     let is_in = |info: &ClusterInfo| info.placement.nodes.contains_key(&node);
-    let info = client.admin().wait_for_placement(is_in).await.context(JoinSnafu)?;
+    let info = client.admin().wait_for_placement(is_in).await?;
     let mut identity = bound.identity(info.cluster, node, info.shards);
     let nodes = info.placement.nodes.values();
     let members = nodes.filter_map(|node| node.address.parse().ok());
@@ -206,7 +190,11 @@ async fn resume(directory: Directory, listen_config: ListenConfig) -> Result<Ser
 }
 
 async fn serve(bound: BoundServer) -> Result<Server, ServerError> {
-    let server = bound.serve(Timing::default()).await?;
+    initialize(bound.serve(Timing::default()).await?).await
+}
+
+/// Initializes the cluster if this is its bootstrap node. Stops the node on failure.
+async fn initialize(server: Server) -> Result<Server, ServerError> {
     let (node, address) = (server.node().clone(), server.address());
     // This step is idempotent. Repeat it in case the first startup was interrupted before reaching
     // it.

@@ -12,7 +12,7 @@ use std::path::Path;
 
 use aspen_core::function::{FunctionStatistics, Histogram};
 use aspen_core::ids::{ShardId, Timestamp};
-use aspen_protocol::{NodeMetrics, ReplicaStatus};
+use aspen_protocol::{ClientUsage, NodeMetrics, ReplicaStatus};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, prometheus_text, text};
 use prometheus_client::metrics::MetricType;
@@ -76,7 +76,7 @@ pub fn replace_file(path: &Path, text: &str) -> std::io::Result<()> {
 struct Nodes(Vec<NodeMetrics>);
 
 impl Collector for Nodes {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let out = &mut encoder;
         self.nodes(out)?;
         self.disks(out)?;
@@ -94,7 +94,7 @@ fn counters(
     name: &str,
     help: &str,
     values: impl IntoIterator<Item = (Labels, u64)>,
-) -> Result<(), fmt::Error> {
+) -> fmt::Result {
     let mut family = out.encode_descriptor(name, help, None, MetricType::Counter)?;
     let mut each = values.into_iter();
     each.try_for_each(|(labels, value)| {
@@ -108,7 +108,7 @@ fn gauges(
     name: &str,
     help: &str,
     values: impl IntoIterator<Item = (Labels, f64)>,
-) -> Result<(), fmt::Error> {
+) -> fmt::Result {
     let mut family = out.encode_descriptor(name, help, None, MetricType::Gauge)?;
     let mut each = values.into_iter();
     each.try_for_each(|(labels, value)| {
@@ -122,7 +122,7 @@ fn histograms<'a>(
     name: &str,
     help: &str,
     values: impl IntoIterator<Item = (Labels, &'a Histogram)>,
-) -> Result<(), fmt::Error> {
+) -> fmt::Result {
     let mut family = out.encode_descriptor(name, help, None, MetricType::Histogram)?;
     for (labels, micros) in values {
         let mut before = 0;
@@ -173,7 +173,7 @@ impl Nodes {
         self.0.iter().flat_map(of_node).collect()
     }
 
-    fn nodes(&self, out: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+    fn nodes(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let info = |node: &NodeMetrics| (with(of(node), "version", node.version.clone()), 1.0);
         gauges(out, "build_info", "Version of the node's binary.", self.0.iter().map(info))?;
         let up = self.each(|node| node.up_ms as f64 / 1e3);
@@ -186,7 +186,7 @@ impl Nodes {
         histograms(out, "log_commit_duration_seconds", help, commits)
     }
 
-    fn activity(&self, out: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+    fn activity(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let each = || self.0.iter().map(|node| (of(node), &node.activity));
         let help = "Memtable flush duration, including throttling.";
         histograms(out, "flush_duration_seconds", help, each().map(|(of, it)| (of, &it.flushes)))?;
@@ -208,7 +208,7 @@ impl Nodes {
         )
     }
 
-    fn disks(&self, out: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+    fn disks(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let parts = |node: &NodeMetrics| {
             let disk = node.disk;
             let parts = [
@@ -226,7 +226,7 @@ impl Nodes {
         gauges(out, "log_entries_limit_bytes", help, self.each(|node| node.disk.log_max as f64))
     }
 
-    fn replicas(&self, out: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+    fn replicas(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let flag = |is_true: bool| if is_true { 1.0 } else { 0.0 };
         let help = "1 if the replica's shard has a known leader.";
         let led = self.each_replica(|_, replica| flag(replica.leader.is_some()));
@@ -261,7 +261,7 @@ impl Nodes {
         )
     }
 
-    fn requests(&self, out: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+    fn requests(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let ends = |node: &NodeMetrics| {
             let of_kind = |it: &aspen_protocol::RequestMetrics| {
                 let labels = with(of(node), "kind", it.kind.name());
@@ -285,7 +285,7 @@ impl Nodes {
     }
 
     /// Writes function metrics, labeled by component alias or hash.
-    fn functions(&self, out: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+    fn functions(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let mut calls = vec![];
         let mut fuel: BTreeMap<Labels, u64> = BTreeMap::new();
         let mut times: BTreeMap<Labels, Histogram> = BTreeMap::new();
@@ -322,32 +322,26 @@ impl Nodes {
         histograms(out, "function_duration_seconds", help, times)
     }
 
-    fn principals(&self, out: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        type Count = fn(&aspen_protocol::ClientUsage) -> u64;
-        let counts: [(&str, &str, Count); 4] = [
-            (
-                "principal_requests",
-                "Requests per principal, for the most active principals.",
-                |it| it.requests,
-            ),
-            ("principal_units", "Work units consumed per principal.", |it| it.units),
-            ("principal_denied", "Requests denied because of a missing permission.", |it| {
-                it.denied
-            }),
-            ("principal_over_budget", "Requests that exceeded the principal's budget.", |it| {
-                it.over_budget
-            }),
-        ];
-        for (name, help, count) in counts {
-            let each = self.0.iter().flat_map(|node| {
-                let of = |(name, usage): &(aspen_core::ids::Name, _)| {
-                    (with(of(node), "principal", name.to_string()), count(usage))
-                };
-                node.clients.iter().map(of).collect::<Vec<_>>()
-            });
-            counters(out, name, help, each)?;
-        }
-        Ok(())
+    fn principals(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let each = |count: fn(&ClientUsage) -> u64| {
+            let clients =
+                self.0.iter().flat_map(|node| node.clients.iter().map(move |it| (node, it)));
+            clients.map(move |(node, (name, usage))| {
+                (with(of(node), "principal", name.to_string()), count(usage))
+            })
+        };
+        let help = "Requests per principal, for the most active principals.";
+        counters(out, "principal_requests", help, each(|it| it.requests))?;
+        counters(
+            out,
+            "principal_units",
+            "Work units consumed per principal.",
+            each(|it| it.units),
+        )?;
+        let help = "Requests denied because of a missing permission.";
+        counters(out, "principal_denied", help, each(|it| it.denied))?;
+        let help = "Requests that exceeded the principal's budget.";
+        counters(out, "principal_over_budget", help, each(|it| it.over_budget))
     }
 }
 

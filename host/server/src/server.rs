@@ -11,6 +11,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::UNIX_EPOCH;
 
 use aspen_core::ids::NodeId;
+use aspen_core::limits::REPLICATION_FACTORS;
+use aspen_core::placement::ShardRouter;
 use aspen_functions::CompileCheck;
 use aspen_net::{
     BoxFuture, IrohConfig, IrohTransport, NetError, PeerAddr, Secret, Ticket, Transport,
@@ -59,11 +61,8 @@ pub enum ServerError {
     /// The ticket cannot be used.
     #[snafu(display("invalid ticket: {source}"), context(false))]
     Ticket { source: aspen_net::TicketError },
-    /// The cluster to join cannot be reached.
+    /// The cluster to join cannot be reached, or rejected the request.
     #[snafu(display("cannot join: {source}"), context(false))]
-    Connect { source: aspen_client::Error },
-    /// The cluster rejected the join request.
-    #[snafu(display("cannot join: {source}"))]
     Join { source: aspen_client::Error },
     /// The node in the data directory conflicts with the specified options.
     #[snafu(display("{reason}"))]
@@ -146,13 +145,12 @@ impl BoundServer {
         // Box the future so that it is compiled once in this crate, not in every binary.
         Box::pin(async move {
             let server = self.start(timing).await?;
-            server.serve();
+            server.transport.serve(Arc::new(NodeHandler(server.node.clone())));
             Ok(server)
         })
     }
 
-    /// Starts the node, which handles no requests until [`Server::serve`]. Closes the socket on
-    /// failure.
+    /// Starts the node without accepting connections. Closes the socket on failure.
     pub async fn start(self, timing: Timing) -> Result<Server, ServerError> {
         let transport = self.transport.clone();
         let started = self.start_node(timing).await;
@@ -202,11 +200,6 @@ impl BoundServer {
 }
 
 impl Server {
-    /// Starts accepting connections. Called once.
-    pub fn serve(&self) {
-        self.transport.serve(Arc::new(NodeHandler(self.node.clone())));
-    }
-
     pub fn node(&self) -> &Arc<ShardedRaftNode> {
         &self.node
     }
@@ -287,37 +280,12 @@ pub(crate) async fn ensure_no_duplicate(
     Ok(Some(known))
 }
 
-/// Bootstraps the first node of a new cluster; `client` is the client key embedded in tickets.
-pub fn found(
-    bound: &BoundServer,
-    shards: u16,
-    factor: u8,
-    client: &Secret,
-) -> Result<Identity, ServerError> {
-    check_shards(shards)?;
-    check_factor(factor)?;
-    let cluster = random_cluster();
-    let mut identity = bound.identity(cluster, NodeId::new(1), shards);
-    identity.factor = factor;
-    identity.peers.push(bound.address());
-    identity.clients.push(client.public());
-    bound.directory.create(&identity)?;
-    Ok(identity)
-}
-
-/// Checks that a cluster has 1 to 256 shards.
-pub fn check_shards(shards: u16) -> Result<(), ServerError> {
-    match aspen_core::placement::ShardRouter::new(shards) {
-        Ok(_) => Ok(()),
-        Err(error) => MismatchSnafu { reason: error.to_string() }.fail(),
-    }
-}
-
-/// Checks that a shard has 1, 3 or 5 replicas.
-pub fn check_factor(factor: u8) -> Result<(), ServerError> {
+/// Checks that a new cluster has 1 to 256 shards, each with 1, 3 or 5 replicas.
+pub(crate) fn check_layout(shards: u16, factor: u8) -> Result<(), ServerError> {
+    ShardRouter::new(shards)
+        .map_err(|error| ServerError::Mismatch { reason: error.to_string() })?;
     let reason = format!("replication factor must be 1, 3 or 5, not {factor}");
-    let is_one = aspen_core::limits::REPLICATION_FACTORS.contains(&factor);
-    snafu::ensure!(is_one, MismatchSnafu { reason });
+    snafu::ensure!(REPLICATION_FACTORS.contains(&factor), MismatchSnafu { reason });
     Ok(())
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use aspen_client::{AuditEvent, AuditKind, Client, ErrorKind};
 use clap::Args;
 use serde_json::json;
+use tokio_real::time::timeout;
 
 use crate::commands::values::past;
 use crate::failure::Failure;
@@ -53,17 +54,17 @@ fn kind(text: &str) -> Result<AuditKind, &'static str> {
     found.ok_or("expected change, deploy, denial or unauthenticated")
 }
 
-/// Runs `aspen auth audit`.
-pub async fn run(client: &Client, options: &Audit, limit: Option<Duration>) -> Result<(), Failure> {
-    match limit.filter(|_| options.follow) {
-        Some(limit) => {
-            tokio_real::time::timeout(limit, print(client, options)).await.unwrap_or(Ok(()))
-        }
-        None => print(client, options).await,
-    }
+/// Runs `aspen auth audit --follow`, for which reaching `limit` is a normal exit.
+pub async fn follow(
+    client: &Client,
+    options: &Audit,
+    limit: Option<Duration>,
+) -> Result<(), Failure> {
+    timeout(limit.unwrap_or(Duration::MAX), run(client, options)).await.unwrap_or(Ok(()))
 }
 
-async fn print(client: &Client, options: &Audit) -> Result<(), Failure> {
+/// Runs `aspen auth audit`.
+pub async fn run(client: &Client, options: &Audit) -> Result<(), Failure> {
     if client.admin().access().await?.0 == 0 {
         eprintln!("aspen: audit logging requires access control: see `aspen auth --help`");
     }

@@ -26,10 +26,10 @@ use serde_json::json;
 use self::holdings::{holdings, owner, release};
 use self::keys::{complete, new_key, rescue, ticket};
 use self::reports::{full_list, list, log, usage, who};
-use crate::commands::values::{Limit, duration, limit, name};
+use crate::commands::values::{Limit, duration, limit, millis, name};
 use crate::commands::{audit, quota};
 use crate::failure::Failure;
-use crate::print::{emit, print_line};
+use crate::print::{emit, print_json};
 
 const AUTH_HELP: &str = "\
 Permissions:
@@ -271,19 +271,23 @@ impl Auth {
 }
 
 /// Runs `aspen auth`.
-pub async fn run(client: &Client, options: &Auth, limit: Option<Duration>) -> Result<(), Failure> {
+pub async fn run(client: &Client, options: &Auth) -> Result<(), Failure> {
     use AuthCommand as Action;
     let Some(command) = &options.command else { return list(client, options.json).await };
     let json = options.json;
-    let change = |client, wanted| change_and_report(client, wanted, json);
+    let report = |result| if json { print_json(&result) } else { Ok(()) };
+    let change = async |wanted: AccessChange| {
+        let text = wanted.to_string();
+        report(json!({ "change": text, "silent": change(client, wanted).await? }))
+    };
     match command {
         Action::Role { role, permissions } => {
             let (role, permissions) = (role.clone(), permissions.clone());
-            change(client, AccessChange::SetRole { role, permissions }).await
+            change(AccessChange::SetRole { role, permissions }).await
         }
         Action::RemoveRole { role } => {
             ensure_exists("role", role, full_list(client).await?.roles.contains_key(role))?;
-            change(client, AccessChange::RemoveRole { role: role.clone() }).await
+            change(AccessChange::RemoveRole { role: role.clone() }).await
         }
         Action::Add { principal, roles, limits, ticket, key } => {
             let secret = key.is_none().then(Secret::generate);
@@ -292,22 +296,23 @@ pub async fn run(client: &Client, options: &Auth, limit: Option<Duration>) -> Re
             add(client, principal, secret, ticket.as_deref(), json).await
         }
         Action::Invite { principal, expires, node_key, ticket } => {
-            let (principal, secret) = invitation(client, principal, *expires, *node_key).await?;
+            let (role, secret) = (joining_role(client, *node_key).await?, Secret::generate());
+            let limits = Limits { expires: Some(Limit(Some(*expires))), budget: None };
+            let principal = set_principal(principal, &[role], &limits, Some(secret.public()));
             add(client, principal, Some(secret), ticket.as_deref(), json).await
         }
         Action::Change { roles, limits: Limits { expires: None, budget: None }, .. }
             if roles.is_empty() =>
         {
-            let message = "nothing to change: specify --role, --expires or --budget".into();
-            Err(Failure::usage(message))
+            Err(Failure::usage("nothing to change: specify --role, --expires or --budget"))
         }
         Action::Change { principal, roles, limits } => {
-            change(client, set_principal(principal, roles, limits, None)).await
+            change(set_principal(principal, roles, limits, None)).await
         }
         Action::Remove { principal } => {
             let list = full_list(client).await?;
             ensure_exists("principal", principal, list.principals.contains_key(principal))?;
-            change(client, AccessChange::RemovePrincipal { principal: principal.clone() }).await
+            change(AccessChange::RemovePrincipal { principal: principal.clone() }).await
         }
         Action::Scope { names, keys, everything } => {
             if *everything {
@@ -315,31 +320,24 @@ pub async fn run(client: &Client, options: &Auth, limit: Option<Duration>) -> Re
                 ensure_exists("key scope for", names, list.key_scopes.contains_key(names))?;
             }
             let (names, keys) = (names.clone(), keys.clone());
-            change(client, AccessChange::SetKeyScope { names, keys }).await
+            change(AccessChange::SetKeyScope { names, keys }).await
         }
-        Action::Budget { prefix, units } => budget(client, prefix, units.0, json).await,
+        Action::Budget { prefix, units } => {
+            client.admin().set_budget(prefix, units.0.and_then(NonZeroU32::new)).await?;
+            report(json!({ "prefix": prefix.to_prefix(), "budget": units.0 }))
+        }
         Action::Rotate(options) => rotate(client, options, json).await,
         Action::Quota(options) => quota::run(client, options).await,
-        Action::Audit(options) => audit::run(client, options, limit).await,
+        Action::Audit(options) => audit::run(client, options).await,
         Action::Holdings => holdings(client, json).await,
         Action::Release { principal, leases } => release(client, *principal, *leases, json).await,
         Action::Who { permission } => who(client, permission, json).await,
         Action::Usage => usage(client, json).await,
         Action::Log => log(client, json).await,
         Action::NewKey { .. } | Action::Complete { .. } | Action::Rescue { .. } => {
-            Err(Failure::usage("this command runs offline".into()))
+            Err(Failure::usage("this command runs offline"))
         }
     }
-}
-
-async fn change_and_report(
-    client: &Client,
-    wanted: AccessChange,
-    json: bool,
-) -> Result<(), Failure> {
-    let text = wanted.to_string();
-    let silent = change(client, wanted).await?;
-    if json { print_line(&json!({ "change": text, "silent": silent }).to_string()) } else { Ok(()) }
 }
 
 async fn rotate(client: &Client, options: &Rotate, as_json: bool) -> Result<(), Failure> {
@@ -355,34 +353,8 @@ async fn rotate(client: &Client, options: &Rotate, as_json: bool) -> Result<(), 
     }
     let secret = Secret::generate();
     let public = Caller::new(*key.unwrap_or_else(|| secret.public()).as_bytes());
-    let rotation = rotation(public, u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX));
+    let rotation = rotation(public, millis(*overlap));
     add(client, rotation, key.is_none().then_some(secret), ticket.as_deref(), as_json).await
-}
-
-async fn budget(
-    client: &Client,
-    prefix: &Pattern,
-    units: Option<u32>,
-    as_json: bool,
-) -> Result<(), Failure> {
-    client.admin().set_budget(prefix, units.and_then(NonZeroU32::new)).await?;
-    if as_json {
-        print_line(&json!({ "prefix": prefix.to_prefix(), "budget": units }).to_string())
-    } else {
-        Ok(())
-    }
-}
-
-/// Returns a new principal and its secret key, which authorize one node to join the cluster.
-async fn invitation(
-    client: &Client,
-    principal: &Name,
-    expires: Duration,
-    node: Option<PeerId>,
-) -> Result<(AccessChange, Secret), Failure> {
-    let (role, secret) = (joining_role(client, node).await?, Secret::generate());
-    let limits = Limits { expires: Some(Limit(Some(expires))), budget: None };
-    Ok((set_principal(principal, &[role], &limits, Some(secret.public())), secret))
 }
 
 /// Returns a role that only allows a node to join, creating it if necessary.
@@ -417,13 +389,12 @@ fn set_principal(
     limits: &Limits,
     key: Option<PeerId>,
 ) -> AccessChange {
-    let ms = |lasts: Duration| u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX);
     let key = key.map(|key| Caller::new(*key.as_bytes()));
     AccessChange::SetPrincipal {
         principal: principal.clone(),
         key,
         roles: roles.to_vec(),
-        lasts_ms: limits.expires.map(|Limit(expires)| expires.map(ms)),
+        lasts_ms: limits.expires.map(|Limit(expires)| expires.map(millis)),
         budget: limits.budget.map(|Limit(budget)| budget),
     }
 }
@@ -474,9 +445,5 @@ async fn add(
         eprintln!("aspen: warning: {error}; printing the ticket instead");
         return print();
     }
-    if as_json {
-        print_line(&json!({ "file": file.to_string_lossy() }).to_string())
-    } else {
-        Ok(())
-    }
+    if as_json { print_json(&json!({ "file": file.to_string_lossy() })) } else { Ok(()) }
 }

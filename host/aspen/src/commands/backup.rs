@@ -15,13 +15,12 @@ use crate::commands::backup_bar::Bar;
 use crate::commands::from_node::FromNode;
 use crate::commands::metrics::check_metrics_file;
 use crate::commands::restore::Restore;
-use crate::commands::serving::{keep_files_private, stop_signal};
+use crate::commands::serving::{interruptible, keep_files_private, stop_signal};
 use crate::commands::values::{interval, past, rate};
 use crate::failure::Failure;
-use crate::print::{emit, exact_time, print_line, size};
+use crate::print::{emit, exact_time, print_json, print_line, size};
 use aspen_backup::{
-    self as backup, BackupError, CheckReport, Files, FollowEvent, FollowOptions, Keys, RecordsHash,
-    Restorable, Totals,
+    self as backup, CheckReport, Files, FollowEvent, FollowOptions, Keys, Restorable, Totals,
 };
 use aspen_server::metrics::{replace_file, text_of_backup};
 
@@ -38,6 +37,9 @@ Examples:
   # Restore to five minutes ago, then start the new cluster
   aspen backup restore /backup/all --to 5m --data n1
   aspen node --data n1";
+
+/// The message for a command that was interrupted and left no files behind.
+pub const INTERRUPTED: &str = "interrupted: no backup was created";
 
 /// `aspen backup`
 #[derive(Debug, Args)]
@@ -149,44 +151,32 @@ pub struct NewKey {
 
 /// Makes a backup.
 pub async fn run(client: &Client, options: &Backup) -> Result<(), Failure> {
-    if let Some(BackupCommand::Follow(options)) = &options.command {
-        return follow(client, options).await;
-    }
     let Some(directory) = &options.directory else {
-        return Err(Failure::usage("a backup directory is required".into()));
+        return Err(Failure::usage("a backup directory is required"));
     };
     keep_files_private();
     if directory == Path::new("-") {
         return stream(client, options).await;
     }
-    tokio_real::select! {
-        made = make(client, directory, &options.copying, options.json) => made,
-        () = stop_signal() => {
-            Err(Failure::other( "interrupted: run the same command to resume".into()))
-        }
-    }
+    let (bar, files) = (Bar::new("copied"), options.copying.encryption.files(directory));
+    let made = backup::create(client, &files, options.copying.rate, |size| bar.add(size));
+    let manifest = interruptible(made, "interrupted: run the same command to resume").await??;
+    bar.saved(options.json, &manifest, &manifest.functions.differences)
 }
 
 /// Streams a backup as a tar archive. Only files that are still being written use local disk space.
 async fn stream(client: &Client, options: &Backup) -> Result<(), Failure> {
     if options.json || std::io::stdout().is_terminal() {
         let message =
-            "streaming a backup requires redirected output and cannot be combined with --json"
-                .into();
+            "streaming a backup requires redirected output and cannot be combined with --json";
         return Err(Failure::usage(message));
     }
-    let spool = tempfile::tempdir().map_err(|error| refused_at(&std::env::temp_dir(), &error))?;
+    let spool = tempfile::tempdir().map_err(|error| Failure::at(&std::env::temp_dir(), error))?;
     let (bar, files) =
         (Bar::new("copied"), options.copying.encryption.files(spool.path()).streamed());
-    let manifest = tokio_real::select! {
-        made = backup::create(client, &files, options.copying.rate, |size| bar.add(size)) => {
-            made.map_err(refused)?
-        }
-        () = stop_signal() => {
-            remove_spool(spool.path());
-            return Err(interrupted());
-        }
-    };
+    let made = backup::create(client, &files, options.copying.rate, |size| bar.add(size));
+    let manifest =
+        interruptible(made, INTERRUPTED).await.inspect_err(|_| remove_spool(spool.path()))??;
     bar.bar.finish_and_clear();
     let (Totals { keys, bytes }, time) = (manifest.totals(), Timestamp::new(manifest.time));
     eprintln!("saved: {keys} keys, {}, as of {}", size(bytes), exact_time(time));
@@ -200,33 +190,8 @@ pub fn remove_spool(directory: &Path) {
     while std::fs::remove_dir_all(directory).is_err_and(is_filled) {}
 }
 
-/// Returns the failure for a command that was interrupted and left no files behind.
-pub fn interrupted() -> Failure {
-    Failure::other("interrupted: no backup was created".into())
-}
-
-async fn make(
-    client: &Client,
-    directory: &Path,
-    copying: &Copying,
-    json: bool,
-) -> Result<(), Failure> {
-    let (bar, files) = (Bar::new("copied"), copying.encryption.files(directory));
-    let made = backup::create(client, &files, copying.rate, |size| bar.add(size)).await;
-    let manifest = made.map_err(refused)?;
-    let (time, hash) = (Timestamp::new(manifest.time), RecordsHash::of_manifest(&manifest));
-    bar.end(
-        "saved",
-        json,
-        manifest.totals(),
-        hash,
-        &[(time, time)],
-        &manifest.functions.differences,
-    )
-}
-
 /// Runs a continuous backup.
-async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
+pub async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
     keep_files_private();
     let Follow { directory, every, full_every, keep, metrics_file, copying, json } = options;
     metrics_file.as_deref().map(check_metrics_file).transpose()?;
@@ -244,9 +209,7 @@ async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
             }
             if *json {
                 // The backup continues even if the output is closed.
-                let _ = print_line(
-                    &json!({ "until": time.get(), "change_sets": change_sets }).to_string(),
-                );
+                let _ = print_json(&json!({ "until": time.get(), "change_sets": change_sets }));
             }
         }
         FollowEvent::Base(manifest) => {
@@ -258,12 +221,7 @@ async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
         FollowEvent::Failed(error) => eprintln!("aspen: {error}; retrying"),
     };
     let files = copying.encryption.files(directory);
-    backup::follow(client, &files, follow, stop_signal(), emit).await.map_err(refused)
-}
-
-/// Converts an error into a command failure that names the path.
-pub fn refused_at(path: &Path, error: &dyn std::fmt::Display) -> Failure {
-    Failure::other(format!("{}: {error}", path.display()))
+    Ok(backup::follow(client, &files, follow, stop_signal(), emit).await?)
 }
 
 /// Checks a backup.
@@ -272,12 +230,12 @@ pub fn check(options: &Check) -> Result<(), Failure> {
     let bar = Bar::new("read");
     let Some(at) = options.at.map(Timestamp::new) else {
         let CheckReport { totals, hash, ranges, differences, .. } =
-            backup::check(&files, |size| bar.add(size)).map_err(refused)?;
+            backup::check(&files, |size| bar.add(size))?;
         return bar.end("valid", options.json, totals, hash, &ranges, &differences);
     };
-    let restore_point = Restorable::find(&files, Some(at)).map_err(refused)?;
+    let restore_point = Restorable::find(&files, Some(at))?;
     let differences = restore_point.differences().to_vec();
-    let (totals, hash) = restore_point.hash().map_err(refused)?;
+    let (totals, hash) = restore_point.hash()?;
     bar.end("valid", options.json, totals, Some(hash), &[(at, at)], &differences)
 }
 
@@ -323,12 +281,4 @@ pub fn secret_keys(path: Option<&Path>) -> Result<Keys, Failure> {
         return Err(refused(&"no AGE-SECRET-KEY line found"));
     }
     Ok(Keys { recipients: vec![], identities })
-}
-
-/// Converts a backup error into a command failure.
-pub fn refused(error: BackupError) -> Failure {
-    match error {
-        BackupError::Request { source } => source.into(),
-        error => Failure::other(error.to_string()),
-    }
 }

@@ -4,12 +4,12 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use aspen_client::Timestamp;
-use indicatif::{HumanCount, ProgressBar, ProgressStyle};
+use indicatif::{HumanCount, ProgressBar};
 use serde_json::json;
 
 use crate::failure::Failure;
-use crate::print::{emit, size};
-use aspen_backup::{RecordsHash, Totals, format_ranges};
+use crate::print::{emit, progress_bar, size};
+use aspen_backup::{Manifest, RecordsHash, Totals, format_ranges};
 
 /// A progress bar, shown on standard error only if it is a terminal.
 pub struct Bar {
@@ -20,11 +20,7 @@ pub struct Bar {
 
 impl Bar {
     pub fn new(what: &str) -> Bar {
-        let bar = ProgressBar::new_spinner();
-        // The output tests would catch an invalid template.
-        if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}") {
-            bar.set_style(style);
-        }
+        let bar = progress_bar("{spinner} {msg}");
         bar.set_message(format!("nothing {what} yet"));
         bar.enable_steady_tick(Duration::from_millis(100));
         Bar { bar, done: Mutex::default(), started: Instant::now() }
@@ -43,6 +39,12 @@ impl Bar {
     /// Returns the amount of data processed so far.
     pub fn done(&self) -> Totals {
         *self.done.lock().expect("the lock is never poisoned")
+    }
+
+    /// Prints the summary of a new backup.
+    pub fn saved(&self, json: bool, backup: &Manifest, warnings: &[String]) -> Result<(), Failure> {
+        let (time, hash) = (Timestamp::new(backup.time), RecordsHash::of_manifest(backup));
+        self.end("saved", json, backup.totals(), hash, &[(time, time)], warnings)
     }
 
     /// Prints the summary: size, hash of all records, and restorable time ranges.

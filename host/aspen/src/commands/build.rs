@@ -57,29 +57,30 @@ pub fn run(options: &Build) -> Result<(), Failure> {
 /// Builds and writes a component as [`run`] does, and returns it.
 pub(super) fn component(options: &Build) -> Result<Vec<u8>, Failure> {
     let Build { dir, output, target_dir } = options;
-    let message = |error: &dyn std::fmt::Display| Failure::other(error.to_string());
+
     if !dir.exists() {
-        return Err(message(&format!("{} does not exist", dir.display())));
+        return Err(Failure::other(format!("{} does not exist", dir.display())));
     }
     let (component, usual) = if dir.is_file() {
-        let component = componentize(dir).map_err(|e| message(&e))?;
+        let component = componentize(dir).map_err(Failure::other)?;
         (component, dir.with_extension("component.wasm"))
     } else {
         let wit = dir.join("wit");
         let functions = if wit.is_dir() && !dir.join("Cargo.toml").exists() {
-            signatures(&wit).map_err(|e| message(&e))?
+            signatures(&wit).map_err(Failure::other)?
         } else {
             vec![]
         };
         let options = BuildOptions { target_dir: target_dir.clone(), functions };
-        let built = build(dir, &options).map_err(|e| message(&with_reason(dir, &e)))?;
+        let built = build(dir, &options).map_err(|e| Failure::other(with_reason(dir, &e)))?;
         (built.component, dir.join(file_name(&built.path)))
     };
-    let manifest = check(&component)
-        .map_err(|error| message(&format!("{} cannot be uploaded: {error}", dir.display())))?;
+    let manifest = check(&component).map_err(|error| {
+        Failure::other(format!("{} cannot be uploaded: {error}", dir.display()))
+    })?;
     let output = output.as_ref().unwrap_or(&usual);
     std::fs::write(output, &component)
-        .map_err(|error| message(&format!("cannot write {}: {error}", output.display())))?;
+        .map_err(|error| Failure::other(format!("cannot write {}: {error}", output.display())))?;
     print_line(&format!("{} ({} bytes)", output.display(), component.len()))?;
     warn(&component, &manifest);
     Ok(component)

@@ -11,7 +11,7 @@ use crate::commands::dry_run::{effects_json, print_effects};
 use crate::commands::names;
 use crate::commands::values::{at, duration, key};
 use crate::failure::Failure;
-use crate::print::print_line;
+use crate::print::{print_json, print_line};
 
 const ARGUMENTS_HELP: &str = r#"Arguments and results:
   Strings are passed verbatim, without quotes or escapes.
@@ -93,7 +93,7 @@ pub async fn call(client: &Client, options: &Call) -> Result<(), Failure> {
         client.call(&name, function, key, &args).await?
     };
     if *json {
-        return print_line(&reply_json(&reply).to_string());
+        return print_json(&reply_json(&reply));
     }
     reply.value.as_ref().map_or(Ok(()), |value| print_line(&wave::text(value)))
 }
@@ -110,7 +110,7 @@ async fn dry_run(client: &Client, options: &Call) -> Result<(), Failure> {
         let mut did = effects_json(&ran.effects);
         did["reply"] = reply;
         did["error"] = error;
-        print_line(&did.to_string())?;
+        print_json(&did)?;
         return ran.reply.map(|_| ()).map_err(Failure::from);
     }
     print_effects(&ran.effects)?;
@@ -127,18 +127,12 @@ pub async fn query(client: &Client, options: &Query) -> Result<(), Failure> {
     let Query { name, function, args, key, stale: max_age, at, json } = options;
     let mode = if at.is_some() { RunMode::DryRun } else { RunMode::Query };
     let (name, args) = parse(client, mode, name, function, args).await?;
-    let consistency = max_age.map_or(ReadAt::Latest, ReadAt::Stale);
-    let key = key.as_bytes();
-    let reply = match at {
-        None => client.query(&name, function, key, &args, consistency).await?,
-        Some(at) => client.query(&name, function, key, &args, *at).await?,
-    };
+    let at = at.or(max_age.map(ReadAt::Stale)).unwrap_or(ReadAt::Latest);
+    let reply = client.query(&name, function, key.as_bytes(), &args, at).await?;
     let value = reply.value.as_ref().map(wave::text);
     if *json {
         let (revision, fuel) = (reply.revision.get(), reply.fuel.get());
-        return print_line(
-            &json!({ "value": value, "revision": revision, "fuel": fuel }).to_string(),
-        );
+        return print_json(&json!({ "value": value, "revision": revision, "fuel": fuel }));
     }
     value.map_or(Ok(()), |value| print_line(&value))
 }
@@ -157,11 +151,9 @@ pub async fn parse(
     let Some(signature) = found else {
         let suggestion =
             names::suggestion(function, manifest.functions.iter().map(|f| f.name.as_str()));
-        let message = format!("{name} has no function {function}{suggestion}");
-        return Err(Failure::not_found(message));
+        return Err(Failure::not_found(format!("{name} has no function {function}{suggestion}")));
     };
-    let args = wave::parse_args(signature, args);
-    let args = args.map_err(|error| Failure::usage(error.to_string()))?;
+    let args = wave::parse_args(signature, args).map_err(Failure::usage)?;
     Ok((component, args))
 }
 

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use aspen_client::{
-    Cause, Change, ChangeBatch, ChangeLogStatus, ChangeSet, Client, ErrorKind, Image, Key,
+    Cause, Change, ChangeBatch, ChangeLogStatus, ChangeSet, Client, Error, ErrorKind, Image, Key,
     KeyRange, LeaseId, OrderedWatch, ReadAt, Retention, WatchFrom, WatchOptions, WatchToken,
 };
 use aspen_core::key::escape;
@@ -12,9 +12,9 @@ use clap::Args;
 use serde_json::{Value as Json, json};
 
 use crate::commands::serving::stop_signal;
-use crate::commands::values::{at, bytes, duration, key, prefix};
+use crate::commands::values::{at, bytes, duration, key, millis, prefix};
 use crate::failure::Failure;
-use crate::print::{bytes_json, exact_time, print_line, size, time, try_print, vals};
+use crate::print::{bytes_json, exact_time, print_json, print_line, size, time, try_print, vals};
 use crate::txn_print::print_ms;
 
 const WATCH_HELP: &str = "\
@@ -127,48 +127,31 @@ pub async fn watch(
     let Watch { before, keys_only, json, .. } = *options;
     let from = options.from.clone().unwrap_or_default();
     if let (WatchFrom::Token(_), Some(_)) = (&from, &options.prefix) {
-        let message = "a prefix cannot be combined with a resume token".into();
-        return Err(Failure::usage(message));
+        return Err(Failure::usage("a prefix cannot be combined with a resume token"));
     }
     let range = options.prefix.clone().unwrap_or_else(KeyRange::all);
+    let wanted = WatchOptions::default().from(from).before(before).keys_only(keys_only);
+    let end = || tokio_real::time::timeout(timeout.unwrap_or(Duration::MAX), stop_signal());
     if options.cuts {
-        let cuts = client
-            .watch_ordered(
-                range,
-                WatchOptions::default().from(from).before(before).keys_only(keys_only),
-            )
-            .await?;
-        return watch_cuts(cuts, options, timeout).await;
+        let cuts = client.watch_ordered(range, wanted).await?;
+        return tokio_real::select! {
+            printed = watch_cuts(cuts, options) => printed,
+            _ = end() => Ok(()),
+        };
     }
-    let mut watch = client
-        .watch(range, WatchOptions::default().from(from).before(before).keys_only(keys_only))
-        .await?;
-    let end = async {
-        match timeout {
-            Some(timeout) => tokio_real::time::sleep(timeout).await,
-            None => std::future::pending().await,
-        }
-    };
-    let (mut stopped, mut end) = (pin!(stop_signal()), pin!(end));
+    let mut watch = client.watch(range, wanted).await?;
+    let mut end = pin!(end());
     let mut left = options.commits.unwrap_or(u64::MAX);
     while left > 0 {
         let next = tokio_real::select! {
             next = watch.recv() => next,
             () = tokio_real::time::sleep(IDLE), if json => {
-                print_line(&json!({ "next": watch.token().to_string() }).to_string())?;
+                print_json(&json!({ "next": watch.token().to_string() }))?;
                 continue;
             }
-            () = &mut stopped => break,
-            () = &mut end => break,
+            _ = &mut end => break,
         };
-        let set = match next {
-            Ok(set) => set,
-            Err(error) if error.kind() == ErrorKind::Unavailable => {
-                eprintln!("aspen: {error}; retrying");
-                continue;
-            }
-            Err(error) => return Err(error.into()),
-        };
+        let Some(set) = unless_unavailable(next)? else { continue };
         let text = if json {
             let mut line = set_json(&set, before);
             line["next"] = json!(watch.token().to_string());
@@ -183,33 +166,29 @@ pub async fn watch(
     }
     let token = watch.token().to_string();
     if json {
-        print_line(&json!({ "next": token }).to_string())?
+        print_json(&json!({ "next": token }))?
     } else {
         eprintln!("(to resume, use --from {token})")
     }
     Ok(())
 }
 
-/// Prints commits in time order with watermarks, until Ctrl-C or `timeout`.
-async fn watch_cuts(
-    mut cuts: OrderedWatch,
-    options: &Watch,
-    timeout: Option<Duration>,
-) -> Result<(), Failure> {
-    let end = tokio_real::time::sleep(timeout.unwrap_or(Duration::MAX));
-    let (mut stopped, mut end) = (pin!(stop_signal()), pin!(end));
+/// Reports an outage and returns `None`, so that the caller retries.
+fn unless_unavailable<T>(received: Result<T, Error>) -> Result<Option<T>, Error> {
+    match received {
+        Err(error) if error.kind() == ErrorKind::Unavailable => {
+            eprintln!("aspen: {error}; retrying");
+            Ok(None)
+        }
+        received => received.map(Some),
+    }
+}
+
+/// Prints commits in time order with watermarks, until the output is closed.
+async fn watch_cuts(mut cuts: OrderedWatch, options: &Watch) -> Result<(), Failure> {
     loop {
-        let next = tokio_real::select! {
-            next = cuts.recv() => next,
-            () = &mut stopped => return Ok(()),
-            () = &mut end => return Ok(()),
-        };
-        let ChangeBatch { time, sets } = match next {
-            Err(error) if error.kind() == ErrorKind::Unavailable => {
-                eprintln!("aspen: {error}; retrying");
-                continue;
-            }
-            next => next?,
+        let Some(ChangeBatch { time, sets }) = unless_unavailable(cuts.recv().await)? else {
+            continue;
         };
         let text = |set: &ChangeSet| {
             if options.json {
@@ -259,7 +238,7 @@ pub async fn retention(client: &Client, options: &Retain) -> Result<(), Failure>
     let logs = match (options.time, options.size) {
         (None, None) => logs,
         (time, size) => {
-            let ms = time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+            let ms = time.map(millis);
             // Setting either limit enables the change log, so if the other limit is 0, reset it to
             // its default.
             let or_default = |present, usual| if present == 0 { usual } else { present };
@@ -273,14 +252,11 @@ pub async fn retention(client: &Client, options: &Retain) -> Result<(), Failure>
     for (shard, log) in &logs {
         let ChangeLogStatus { retention, horizon, horizon_time, bytes } = *log;
         if options.json {
-            print_line(
-                &json!({
-                    "shard": shard.get(), "retention_ms": retention.ms,
-                    "retention_bytes": retention.bytes,
-                    "horizon": horizon.get(), "horizon_ms": horizon_time.get(), "bytes": bytes,
-                })
-                .to_string(),
-            )?;
+            print_json(&json!({
+                "shard": shard.get(), "retention_ms": retention.ms,
+                "retention_bytes": retention.bytes,
+                "horizon": horizon.get(), "horizon_ms": horizon_time.get(), "bytes": bytes,
+            }))?;
             continue;
         }
         let kept = if retention.is_on() {

@@ -23,7 +23,7 @@ use crate::commands::doctor::Doctor;
 use crate::commands::status::{observe, old_profiles};
 use crate::commands::values::now;
 use crate::failure::Failure;
-use crate::print::{exact_time, print_line, time};
+use crate::print::{exact_time, print_json, print_line, time};
 use crate::txn_print::print_ms;
 use aspen_backup::{BackupError, Files, check, latest};
 
@@ -58,7 +58,7 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     advice.extend(versions(&metrics));
     advice.extend(old_profiles(&Profiles::of(&diagnosis.nodes)));
     if options.json {
-        print_line(&json!({ "problems": problems, "advice": advice }).to_string())?;
+        print_json(&json!({ "problems": problems, "advice": advice }))?;
     } else {
         if problems.is_empty() {
             print_line(&diagnosis.healthy_summary())?;
@@ -70,7 +70,7 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
         Ok(())
     } else {
         // The problems have already been printed.
-        Err(Failure::other(String::new()))
+        Err(Failure::other(""))
     }
 }
 

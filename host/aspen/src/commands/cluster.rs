@@ -18,7 +18,7 @@ use serde_json::{Value as Json, json};
 use crate::commands::values::{node_number, shard_number};
 use crate::commands::{changes, checkup, doctor, metrics, restore, verify};
 use crate::failure::Failure;
-use crate::print::{Table, emit, print_line, size};
+use crate::print::{Table, emit, print_json, print_line, size, spaced};
 
 const BOOTSTRAP_TICKET: &str = "\
     the bootstrap node's directory contains the cluster's first ticket, which remains valid; \
@@ -195,8 +195,7 @@ async fn upgrade(client: &Client, wanted: Option<ProfileId>, as_json: bool) -> R
     let Profiles { present, newest, .. } = client.admin().profiles().await?;
     let Some(profile) = wanted.or(newest) else {
         let message =
-            "the reachable nodes have no function profile (runtime settings version) in common"
-                .into();
+            "the reachable nodes have no function profile (runtime settings version) in common";
         return Err(Failure::other(message));
     };
     client.admin().switch_profile(profile).await?;
@@ -239,8 +238,8 @@ async fn members(client: &Client, as_json: bool) -> Result<(), Failure> {
         };
         let members: Vec<Json> = placement.nodes.iter().map(member).collect();
         let cluster = format!("{:032x}", info.cluster);
-        return print_line(
-            &json!({ "cluster": cluster, "shards": info.shards, "members": members }).to_string(),
+        return print_json(
+            &json!({ "cluster": cluster, "shards": info.shards, "members": members }),
         );
     }
     let mut table = Table::new("node, >replicas, state, address");
@@ -257,13 +256,10 @@ async fn status(client: &Client, all: bool, as_json: bool) -> Result<(), Failure
         (0..).map(ShardId::new).zip(&placement.shards).collect();
     if as_json {
         let shards = shards.iter().map(|(shard, replicas)| shard_json(*shard, replicas));
-        return print_line(
-            &json!({
-                "epoch": info.epoch, "factor": placement.factor, "settled": placement.is_settled(),
-                "shards": shards.collect::<Vec<_>>(),
-            })
-            .to_string(),
-        );
+        return print_json(&json!({
+            "epoch": info.epoch, "factor": placement.factor, "settled": placement.is_settled(),
+            "shards": shards.collect::<Vec<_>>(),
+        }));
     }
     let moving = shards.iter().filter(|(_, replicas)| !replicas.is_settled()).count();
     print_line(&format!(
@@ -291,17 +287,13 @@ async fn status(client: &Client, all: bool, as_json: bool) -> Result<(), Failure
     }
 }
 
-fn names(nodes: &[NodeId]) -> String {
-    nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ")
-}
-
 fn shard_line(shard: ShardId, replicas: &Replicas) -> String {
     let target = if replicas.is_settled() {
         String::new()
     } else {
-        format!("  ->  {}", names(&replicas.target))
+        format!("  ->  {}", spaced(&replicas.target))
     };
-    format!("{:<5} {}{target}", shard.to_string(), names(&replicas.now))
+    format!("{:<5} {}{target}", shard.to_string(), spaced(&replicas.now))
 }
 
 fn shard_json(shard: ShardId, replicas: &Replicas) -> Json {

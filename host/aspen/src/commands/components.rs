@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use aspen_client::{AliasTarget, Client, ComponentHash, ComponentRef};
 use aspen_functions::check;
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value as Json, json};
 
 use crate::commands::compatibility::{Compatibility, interface};
@@ -13,7 +12,9 @@ use crate::commands::names;
 use crate::commands::sign::SignatureOption;
 use crate::commands::values::read_file;
 use crate::failure::Failure;
-use crate::print::{Table, emit, print_line, size, time as print_time, warn};
+use crate::print::{
+    Table, emit, print_json, print_line, progress_bar, size, time as print_time, warn,
+};
 
 /// `aspen upload`
 #[derive(Debug, Args)]
@@ -134,10 +135,7 @@ pub async fn upload(client: &Client, options: &Upload) -> Result<(), Failure> {
     compatibility.check(client, name, &manifest, Some(&bytes)).await?;
     signature.send(client, name, manifest.component).await?;
     let size = bytes.len();
-    let bar = ProgressBar::no_length();
-    if let Ok(style) = ProgressStyle::with_template("{bar:40} {bytes} of {total_bytes}") {
-        bar.set_style(style);
-    }
+    let bar = progress_bar("{bar:40} {bytes} of {total_bytes}");
     let show = |progress: aspen_client::UploadProgress| {
         bar.set_length(progress.total);
         bar.set_position(progress.sent);
@@ -166,16 +164,13 @@ pub async fn list(client: &Client, options: &Functions) -> Result<(), Failure> {
     for component in &components {
         let hash = component.component.to_string();
         if options.json {
-            print_line(
-                &json!({
-                    "name": component.name.as_str(), "component": hash, "bytes": component.bytes,
-                    "uploaded_ms": component.uploaded.get(),
-                    "canary": component.canary.map(|(hash, percent)| {
-                        json!({ "component": hash.to_string(), "percent": percent })
-                    }),
-                })
-                .to_string(),
-            )?;
+            print_json(&json!({
+                "name": component.name.as_str(), "component": hash, "bytes": component.bytes,
+                "uploaded_ms": component.uploaded.get(),
+                "canary": component.canary.map(|(hash, percent)| {
+                    json!({ "component": hash.to_string(), "percent": percent })
+                }),
+            }))?;
         } else {
             let canary =
                 component.canary.map(|(hash, percent)| format!("{percent}% to {}", short(hash)));
@@ -199,13 +194,10 @@ pub async fn history(client: &Client, options: &History) -> Result<(), Failure> 
         let AliasTarget { component, time, caller, .. } = pointed;
         let is_now = at + 1 == history.len();
         if options.json {
-            print_line(
-                &json!({
-                    "component": component.to_string(), "since_ms": time.get(), "now": is_now,
-                    "caller": caller.to_string(),
-                })
-                .to_string(),
-            )?;
+            print_json(&json!({
+                "component": component.to_string(), "since_ms": time.get(), "now": is_now,
+                "caller": caller.to_string(),
+            }))?;
         } else {
             let mark = if is_now { "now" } else { "   " };
             let time = print_time(*time);
@@ -263,8 +255,7 @@ pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
         let source = names::component(client, to).await?;
         let to = names::hash_of(client, to).await?;
         if names::history(client, name).await?.now().component == to {
-            let message = format!("{name} already points to {}", sha256(to));
-            return Err(Failure::other(message));
+            return Err(Failure::other(format!("{name} already points to {}", sha256(to))));
         }
         let manifest = client.functions().describe(&sha256(to)).await?;
         compatibility.check(client, name, &manifest, None).await?;
@@ -321,10 +312,9 @@ pub async fn describe(client: &Client, options: &Describe) -> Result<(), Failure
             })
             .collect();
         let component = manifest.component.to_string();
-        return print_line(&json!({
+        return print_json(&json!({
             "name": name, "component": component, "bytes": manifest.bytes, "functions": functions,
-        })
-        .to_string());
+        }));
     }
     print_line(&format!("component {} ({} bytes)", sha256(manifest.component), manifest.bytes))?;
     print_line(&interface(client, &manifest, None).await?.lines().join("\n"))

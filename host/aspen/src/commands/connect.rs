@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use aspen_client::{Client, Error, ErrorKind, Options, PeerAddr, Secret, Ticket};
 
+use crate::commands::values::millis;
 use crate::failure::Failure;
 use crate::txn_print::print_ms;
 
@@ -73,7 +74,7 @@ pub async fn within(
     let Some(timeout) = timeout else { return command.await };
     let done = tokio_real::time::timeout(timeout + GRACE_PERIOD, command).await;
     done.unwrap_or_else(|_| {
-        let limit = print_ms(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
+        let limit = print_ms(millis(timeout));
         let message = format!("timed out after {limit}");
         if is_read_only {
             return Err(Failure::unavailable(message));
@@ -102,7 +103,7 @@ pub fn read_secret(file: &Path) -> Result<Secret, Failure> {
     if !file.exists() {
         return Err(Failure::not_found(format!("{} does not exist", file.display())));
     }
-    aspen_node::secret_file(file).map_err(|error| Failure::other(error.to_string()))
+    aspen_node::secret_file(file).map_err(Failure::other)
 }
 
 /// Returns the nodes' responses. Fails if any node reports that this client is over budget. Also

@@ -6,9 +6,7 @@ use aspen_node::Timing;
 use clap::Args;
 
 use crate::commands::full_disk::{restart_with_retry, space_reclaimed};
-use crate::commands::serving::{
-    compile_in_subprocess, keep_files_private, ready, refused, stop_signal,
-};
+use crate::commands::serving::{compile_in_subprocess, keep_files_private, ready, stop_signal};
 use crate::failure::Failure;
 use aspen_server::dev::DevCluster;
 
@@ -62,7 +60,7 @@ pub async fn run(options: &Dev) -> Result<(), Failure> {
 async fn start(options: &Dev) -> Result<DevCluster, Failure> {
     let Dev { dir, nodes, shards, replicas } = options;
     let cluster = DevCluster::start(dir, *nodes, *shards, *replicas, Timing::default());
-    let cluster = cluster.await.map_err(refused)?;
+    let cluster = cluster.await?;
     // Enable tag checks, because a call whose keys happen to share a shard here could fail on a
     // cluster with a different shard count.
     cluster.servers().iter().for_each(|server| server.node().check_tags());

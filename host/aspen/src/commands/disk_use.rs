@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::commands::connect::answers;
 use crate::failure::Failure;
-use crate::print::{Table, print_line, size};
+use crate::print::{Table, print_json, print_line, size};
 
 /// Prints a line for each reachable node; `name` identifies the nodes.
 pub async fn print(
@@ -40,7 +40,7 @@ pub async fn print(
 }
 
 /// Prints disk usage as JSON.
-pub async fn print_json(client: &Client) -> Result<(), Failure> {
+pub async fn print_as_json(client: &Client) -> Result<(), Failure> {
     let responses = answers(client.admin().disk_usage().await)?;
     let nodes = responses.iter().map(|(address, disk)| match disk {
         Ok(disk) => json!({
@@ -50,5 +50,5 @@ pub async fn print_json(client: &Client) -> Result<(), Failure> {
         }),
         Err(error) => json!({ "address": address.to_string(), "error": error.to_string() }),
     });
-    print_line(&json!(nodes.collect::<Vec<_>>()).to_string())
+    print_json(&json!(nodes.collect::<Vec<_>>()))
 }

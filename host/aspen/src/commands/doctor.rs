@@ -73,7 +73,7 @@ pub async fn run(data: &Path, as_json: bool) -> Result<(), Failure> {
         table.print()?;
     }
     let space = rustix::fs::statvfs(data).map(|disk| disk.f_bavail * disk.f_frsize);
-    let space = space.map_err(|error| Failure::other(error.to_string()))?;
+    let space = space.map_err(Failure::other)?;
     if space < FREE_MIN {
         problems.push(format!(
             "only {} of disk space is available: free up space before starting the node",
@@ -97,8 +97,7 @@ pub async fn run(data: &Path, as_json: bool) -> Result<(), Failure> {
     if problems.is_empty() {
         return Ok(());
     }
-    let message = if as_json { String::new() } else { problems.join("\naspen: ") };
-    Err(Failure::other(message))
+    Err(Failure::other(if as_json { String::new() } else { problems.join("\naspen: ") }))
 }
 
 /// Returns a warning if a node with `shards` shards may exceed the open file limit.

@@ -11,12 +11,12 @@ use clap::Args;
 use futures::executor::block_on;
 use serde_json::json;
 
-use crate::commands::backup::{Encryption, interrupted, refused, refused_at, remove_spool};
+use crate::commands::backup::{Encryption, INTERRUPTED, remove_spool};
 use crate::commands::backup_bar::Bar;
-use crate::commands::serving::{keep_files_private, stop_signal};
+use crate::commands::serving::{interruptible, keep_files_private};
 use crate::failure::Failure;
 use crate::print::{emit, exact_time};
-use aspen_backup::{Files, Manifest, RecordsHash, save_recovered};
+use aspen_backup::{Files, Manifest, save_recovered};
 use aspen_server::health::names;
 
 const HELP: &str = "\
@@ -62,7 +62,7 @@ pub async fn run(options: &FromNode) -> Result<(), Failure> {
     keep_files_private();
     let (files, _lock) = (!options.dry_run).then(|| claim(options)).transpose()?.unzip();
     let temporary = options.dry_run.then(tempfile::tempdir).transpose();
-    let temporary = temporary.map_err(|error| refused_at(&std::env::temp_dir(), &error))?;
+    let temporary = temporary.map_err(|error| Failure::at(&std::env::temp_dir(), error))?;
     let scratch = match (&files, &temporary) {
         (Some(files), _) => files.directory().join(Manifest::SCRATCH),
         (None, temporary) => temporary.iter().map(|it| it.path()).collect(),
@@ -72,11 +72,9 @@ pub async fn run(options: &FromNode) -> Result<(), Failure> {
     // The logs may contain calls, which need the same stack size as the apply thread.
     let thread = std::thread::Builder::new().stack_size(aspen_store::APPLY_STACK_BYTES);
     let work = move || drop(done.send(block_on(work(&own, into.as_ref(), &within))));
-    thread.spawn(work).map_err(|error| refused_at(&scratch, &error))?;
-    let made = tokio_real::select! {
-        made = result => made.unwrap_or_else(|_| Err(interrupted())),
-        () = stop_signal() => Err(interrupted()),
-    };
+    thread.spawn(work).map_err(|error| Failure::at(&scratch, error))?;
+    let made = interruptible(result, INTERRUPTED).await;
+    let made = made.and_then(|made| made.map_err(|_| Failure::other(INTERRUPTED))?);
     // Remove a failed backup unless its directory is a file system root, which cannot be removed.
     // In that case, rerunning the command discards the contents.
     let failed =
@@ -89,17 +87,15 @@ pub async fn run(options: &FromNode) -> Result<(), Failure> {
 fn claim(options: &FromNode) -> Result<(Files, std::fs::File), Failure> {
     let (backup, data) =
         options.directories.split_last().filter(|(_, data)| !data.is_empty()).ok_or_else(|| {
-            Failure::usage(
-                "specify one or more data directories, followed by the backup directory".into(),
-            )
+            Failure::usage("specify one or more data directories, followed by the backup directory")
         })?;
     if backup.join("node.json").exists() {
-        return Err(refused_at(
+        return Err(Failure::at(
             backup,
-            &"this is a data directory; the last argument must be the backup directory",
+            "this is a data directory; the last argument must be the backup directory",
         ));
     }
-    std::fs::create_dir_all(backup).map_err(|error| refused_at(backup, &error))?;
+    std::fs::create_dir_all(backup).map_err(|error| Failure::at(backup, error))?;
     let is_inside = |data: &PathBuf| {
         let both = backup.canonicalize().ok().zip(data.canonicalize().ok());
         both.is_some_and(|(backup, data)| backup.starts_with(data))
@@ -107,14 +103,14 @@ fn claim(options: &FromNode) -> Result<(Files, std::fs::File), Failure> {
     if data.iter().any(is_inside) {
         // The directory is removed only if it is empty.
         let _ = std::fs::remove_dir(backup);
-        return Err(refused_at(
+        return Err(Failure::at(
             backup,
-            &"the backup directory must be outside the data directories",
+            "the backup directory must be outside the data directories",
         ));
     }
     let files = options.encryption.files(backup);
-    let lock = files.lock().map_err(refused)?;
-    Manifest::claim(&files).map_err(refused)?;
+    let lock = files.lock()?;
+    Manifest::claim(&files)?;
     Ok((files, lock))
 }
 
@@ -162,9 +158,7 @@ async fn save(
     }
     let differences = differences(&recovered);
     let manifest = save_recovered(&mut recovered, differences.clone(), files, |it| bar.add(it));
-    let manifest = manifest.map_err(refused)?;
-    let (time, hash) = (Timestamp::new(manifest.time), RecordsHash::of_manifest(&manifest));
-    bar.end("saved", options.json, manifest.totals(), hash, &[(time, time)], &differences)?;
+    bar.saved(options.json, &manifest?, &differences)?;
     if differences.is_empty() && !options.json {
         eprintln!(
             "the directories contain a quorum of every shard's replicas: no acknowledged write is \

@@ -20,13 +20,12 @@ use aspen_core::limits::{
 use aspen_node::ShardedRaftNode;
 use clap::Args;
 use futures::future::join_all;
-use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value as Json, json};
 
 use crate::commands::keys::INCOMPLETE_EXPORT;
-use crate::commands::serving::{keep_files_private, refused};
+use crate::commands::serving::keep_files_private;
 use crate::failure::Failure;
-use crate::print::emit;
+use crate::print::{emit, progress_bar};
 use aspen_server::join::init_filled;
 
 const IMPORT_HELP: &str = "\
@@ -96,7 +95,7 @@ pub async fn found(data: &Path, options: &Import) -> Result<(), Failure> {
         }
     };
     let filled = init_filled(data, options.shards, REPLICATION_FACTOR_DEFAULT, fill).await;
-    report(options, filled.map_err(refused)??, leased.get())?;
+    report(options, filled?, leased.get())?;
     eprintln!("start the cluster: aspen node --data {}", data.display());
     Ok(())
 }
@@ -133,10 +132,7 @@ async fn import(
     mut entries: impl Iterator<Item = ParsedLine>,
     options: &Import,
 ) -> Result<(u64, u64), Failure> {
-    let bar = ProgressBar::new_spinner().with_message("keys");
-    if let Ok(style) = ProgressStyle::with_template("{spinner} {human_pos} {msg}, {per_sec}") {
-        bar.set_style(style);
-    }
+    let bar = progress_bar("{spinner} {human_pos} keys, {per_sec}");
     let (mut written, mut continues) = (0, Ok(true));
     while let Ok(true) = continues {
         let mut shards: BTreeMap<_, BTreeMap<Key, Value>> = BTreeMap::new();
@@ -147,8 +143,7 @@ async fn import(
                 of_shard.insert(key, value);
             }
         });
-        continues =
-            read.map_err(|reason| Failure::other(format!("{}: {reason}", options.file.display())));
+        continues = read.map_err(|reason| Failure::at(&options.file, reason));
         for done in
             join_all(shards.into_values().map(|keys| write(client, keys, options.if_absent))).await
         {
@@ -209,11 +204,11 @@ fn open(file: &Path) -> Result<BufReader<Box<dyn Read + Send>>, Failure> {
 /// Reads a CSV table with the columns `key` and `value`.
 fn table(read: impl Read) -> Result<impl Iterator<Item = ParsedLine>, Failure> {
     let mut table = csv::Reader::from_reader(read);
-    let refused = Failure::other;
-    let columns = table.headers().map_err(|error| refused(error.to_string()))?.clone();
+
+    let columns = table.headers().map_err(Failure::other)?.clone();
     let column = |name: &str| {
         let found = columns.iter().position(|column| column == name);
-        found.ok_or_else(|| refused(format!("the header row has no column `{name}`")))
+        found.ok_or_else(|| Failure::other(format!("the header row has no column `{name}`")))
     };
     let (key, value) = (column("key")?, column("value")?);
     Ok(table.into_records().map(move |row| {

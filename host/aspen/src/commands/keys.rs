@@ -4,18 +4,20 @@ use std::io::{IsTerminal, Read};
 use std::time::Duration;
 
 use aspen_client::{
-    Client, Expiry, Item, Key, KeyRange, LeaseId, ReadAt, Record, ScanOptions, ScanToken,
-    WriteReply,
+    Client, Expiry, Item, Key, KeyRange, LeaseId, ReadAt, Record, ScanOptions, WriteReply,
 };
 use aspen_core::key::escape;
-use aspen_core::placement::{ShardRouter, tag, tag_hash};
+use aspen_core::placement::{tag, tag_hash};
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use serde_json::json;
 
+use crate::commands::serving::interruptible;
 use crate::commands::values::{at, duration, key, prefix};
 use crate::failure::Failure;
-use crate::print::{bytes_json, emit, print_bytes, print_line, record_json, try_print};
+use crate::print::{
+    bytes_json, emit, print_bytes, print_json, print_line, progress_bar, record_json, try_print,
+};
 
 /// `aspen put`
 #[derive(Debug, Args)]
@@ -190,23 +192,13 @@ fn report_written(
 /// Prints a value.
 pub async fn get(client: &Client, options: &Get) -> Result<(), Failure> {
     let Get { key, raw, stale: max_age, at, json } = options;
-    let consistency = max_age.map_or(ReadAt::Latest, ReadAt::Stale);
-    let record = match at {
-        Some(at) => client.get_at(key.as_bytes(), *at).await?,
-        None => client
-            .get_many([key.as_bytes()], consistency)
-            .await?
-            .records
-            .into_iter()
-            .next()
-            .flatten(),
-    };
-    let Some(record) = record else {
+    let read_at = at.or(max_age.map(ReadAt::Stale)).unwrap_or(ReadAt::Latest);
+    let Some(record) = client.get_at(key.as_bytes(), read_at).await? else {
         let then = if at.is_some() { " at that point in time" } else { "" };
         return Err(Failure::not_found(format!("{key}: not found{then}")));
     };
     if *json {
-        return print_line(&record_json(key, &record).to_string());
+        return print_json(&record_json(key, &record));
     }
     let is_raw = *raw || !std::io::stdout().is_terminal();
     let end: &[u8] = if is_raw { b"" } else { b"\n" };
@@ -262,18 +254,10 @@ fn some_prefix(text: &str) -> Result<KeyRange, String> {
 }
 
 async fn delete_range(client: &Client, range: KeyRange, as_json: bool) -> Result<(), Failure> {
-    let bar = ProgressBar::new_spinner();
-    if let Ok(style) = ProgressStyle::with_template("{spinner} {human_pos} keys removed, {per_sec}")
-    {
-        bar.set_style(style);
-    }
+    let bar = progress_bar("{spinner} {human_pos} keys removed, {per_sec}");
     let unfinished = InterruptionNotice(&bar);
-    let removed = tokio_real::select! {
-        removed = client.delete_range(range, |keys| bar.inc(keys)) => removed?,
-        () = crate::commands::serving::stop_signal() => {
-            return Err(Failure::other( "interrupted".into()));
-        }
-    };
+    let removed = client.delete_range(range, |keys| bar.inc(keys));
+    let removed = interruptible(removed, "interrupted").await??;
     std::mem::forget(unfinished);
     bar.finish_and_clear();
     emit(as_json, &format!("{removed} keys removed"), &json!({ "removed": removed }))
@@ -299,8 +283,8 @@ pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
     let at = at.or(snapshot.then_some(ReadAt::Snapshot)).or(options.stale.map(ReadAt::Stale));
     let scan = ScanOptions::default().reverse(reverse).keys_only(keys_only);
     let scan = scan.limit((limit > 0).then_some(limit)).at(at.unwrap_or_default());
-    let mut scan = match options.token.as_deref().map(read_token).transpose()? {
-        Some(token) => client.resume_scan(&token, scan).await?,
+    let mut scan = match options.token.as_deref().map(str::trim) {
+        Some(token) => client.resume_scan(&token.parse().map_err(Failure::usage)?, scan).await?,
         None => client.scan(options.prefix.clone(), scan).await?,
     };
     // Print the header with the first rows, so that an earlier error produces no output.
@@ -315,9 +299,7 @@ pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
     }
     names.map_or(Ok(()), |names| print_bytes(&names))?;
     match scan.token() {
-        Some(token) if options.json => {
-            print_line(&json!({ "next": token.to_string() }).to_string())
-        }
+        Some(token) if options.json => print_json(&json!({ "next": token.to_string() })),
         Some(token) => {
             eprintln!(
                 "(showing the first {limit}; use --limit 0 for all, or resume with --token {token})"
@@ -338,22 +320,13 @@ pub async fn export(client: &Client, options: &Export) -> Result<(), Failure> {
     let (consistent, json) = (at.is_none(), !csv);
     let options =
         Scan { prefix, limit, reverse, keys_only, stale, consistent, at, token, json, csv };
-    let exported = tokio_real::select! {
-        exported = scan(client, &options) => exported,
-        () = crate::commands::serving::stop_signal() => {
-            Err(Failure::other( "interrupted".into()))
-        }
-    };
+    let exported = interruptible(scan(client, &options), "interrupted").await.flatten();
     if exported.is_err() {
         // This marker is neither JSON nor a two-column row, so `aspen data import` fails on an
         // incomplete export.
         let _ = crate::print::print_line(INCOMPLETE_EXPORT);
     }
     exported
-}
-
-fn read_token(text: &str) -> Result<ScanToken, Failure> {
-    text.trim().parse().map_err(|error: aspen_client::TokenError| Failure::usage(error.to_string()))
 }
 
 fn line(options: &Scan, Item { key, record }: &Item) -> Result<Vec<u8>, Failure> {
@@ -401,22 +374,17 @@ pub struct Route {
 /// Fetches the placement map and asks one of the shard's replicas for its leader.
 pub async fn route(client: &Client, options: &Route) -> Result<(), Failure> {
     let info = client.admin().cluster().await?;
-    let router = ShardRouter::new(info.shards);
-    let router = router.map_err(|error| Failure::other(error.to_string()))?;
     let key = options.key.as_bytes();
-    let shard = router.shard(key);
+    let shard = client.router().shard(key);
     let leader = client.admin().leader(shard).await?;
     let address = leader.and_then(|leader| info.placement.address(leader));
     let hash = format!("{:016x}", tag_hash(key));
     if options.json {
         let leader = leader.map(|leader| leader.get());
-        return print_line(
-            &json!({
-                "key": bytes_json(key), "tag": bytes_json(tag(key)), "hash": hash,
-                "shard": shard.get(), "shards": info.shards, "leader": leader, "address": address,
-            })
-            .to_string(),
-        );
+        return print_json(&json!({
+            "key": bytes_json(key), "tag": bytes_json(tag(key)), "hash": hash,
+            "shard": shard.get(), "shards": info.shards, "leader": leader, "address": address,
+        }));
     }
     let leader = leader.zip(address).map(|(leader, address)| format!("{leader} at {address}"));
     let leader = leader.unwrap_or_else(|| "none".into());

@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 
 use crate::commands::values::{duration, key};
 use crate::failure::Failure;
-use crate::print::{bytes_json, print_line, time};
+use crate::print::{bytes_json, emit, print_json, print_line, time};
 use crate::txn_print::print_ms;
 
 /// `aspen lease`
@@ -52,21 +52,21 @@ pub async fn run(client: &Client, command: &Lease) -> Result<(), Failure> {
             let lease = client.leases().grant(key.as_bytes(), *ttl).await?;
             let answer = json!({ "lease": lease.id.to_string(), "shard": lease.shard.get() });
             let text = format!("lease {}", lease.id);
-            print_line(&if *json { answer.to_string() } else { text })
+            emit(*json, &text, &answer)
         }
         Lease::Keepalive(named) => {
             let lease = find(named)?;
             let due = client.leases().keep_alive(lease).await?;
             let answer = json!({ "lease": lease.id.to_string(), "due_ms": due.get() });
             let text = format!("lease {} expires at {}", lease.id, time(due));
-            print_line(&if named.json { answer.to_string() } else { text })
+            emit(named.json, &text, &answer)
         }
         Lease::Revoke(named) => {
             let lease = find(named)?;
             let keys = client.leases().revoke(lease).await?;
             let answer = json!({ "lease": lease.id.to_string(), "keys_removed": keys });
             let text = format!("lease {} revoked, removed {keys} keys", lease.id);
-            print_line(&if named.json { answer.to_string() } else { text })
+            emit(named.json, &text, &answer)
         }
         Lease::Show(named) => show(client, named).await,
     }
@@ -79,13 +79,10 @@ async fn show(client: &Client, named: &NamedLease) -> Result<(), Failure> {
     };
     if named.json {
         let keys: Vec<Json> = info.keys.iter().map(|key| bytes_json(key.as_bytes())).collect();
-        return print_line(
-            &json!({
-                "lease": info.lease.to_string(), "ttl_ms": info.ttl_ms, "left_ms": info.left_ms,
-                "keys": keys,
-            })
-            .to_string(),
-        );
+        return print_json(&json!({
+            "lease": info.lease.to_string(), "ttl_ms": info.ttl_ms, "left_ms": info.left_ms,
+            "keys": keys,
+        }));
     }
     // Omit milliseconds if at least ten seconds remain.
     let unit_ms = if info.left_ms >= 10_000 { 1_000 } else { 1 };

@@ -13,7 +13,7 @@ use serde_json::{Value as Json, json};
 
 use crate::commands::names;
 use crate::failure::Failure;
-use crate::print::{Table, print_line, time as print_time, try_print};
+use crate::print::{Table, print_json, print_line, time as print_time, try_print};
 
 /// `aspen function logs`
 #[derive(Debug, Args)]
@@ -121,7 +121,7 @@ pub async fn statistics(client: &Client, options: &Stats) -> Result<(), Failure>
     let wanted = all.iter().filter(|one| of.is_none_or(|of| one.component == of));
     if options.json {
         let mut lines = wanted.map(|one| statistics_json(one, names_of(one)));
-        return lines.try_for_each(|line| print_line(&line.to_string()));
+        return lines.try_for_each(|line| print_json(&line));
     }
     let mut table = Table::new(
         "alias, sha256, function, >calls, >aborted, >faulted, >fuel p50, >p99, >us p50, >p99",

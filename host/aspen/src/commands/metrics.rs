@@ -36,7 +36,7 @@ pub async fn run(client: &Client, options: &Metrics) -> Result<(), Failure> {
     }
     let format = if options.openmetrics { Format::OpenMetrics } else { Format::Text };
     let text = text_of(nodes, format);
-    let text = text.map_err(|_| Failure::other("cannot encode the metrics".into()))?;
+    let text = text.map_err(|_| Failure::other("cannot encode the metrics"))?;
     print_bytes(text.as_bytes())
 }
 
@@ -44,8 +44,7 @@ pub async fn run(client: &Client, options: &Metrics) -> Result<(), Failure> {
 /// otherwise go unnoticed.
 pub fn check_metrics_file(file: &Path) -> Result<(), Failure> {
     let refused = |reason: &str| {
-        let message = format!("cannot use metrics file {}: {reason}", file.display());
-        Err(Failure::other(message))
+        Err(Failure::other(format!("cannot use metrics file {}: {reason}", file.display())))
     };
     match std::fs::read(file) {
         Ok(text) if text.is_empty() || text.starts_with(b"# ") => Ok(()),
@@ -56,8 +55,9 @@ pub fn check_metrics_file(file: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Keeps a node's metrics file up to date until the future is dropped.
-pub async fn maintain_file(node: &ShardedRaftNode, path: &Path) {
+/// Keeps a node's metrics file, if it has one, up to date until the future is dropped.
+pub async fn maintain_file(node: &ShardedRaftNode, path: Option<&Path>) {
+    let Some(path) = path else { return std::future::pending().await };
     let _removed = RemoveOnDrop(path);
     loop {
         let text = text_of(vec![node.metrics()], Format::Text);

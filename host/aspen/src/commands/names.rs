@@ -35,7 +35,7 @@ pub async fn component(client: &Client, text: &str) -> Result<ComponentRef, Fail
     match (text.parse(), text.strip_prefix("sha256:")) {
         (Ok(component), _) => Ok(component),
         (Err(_), Some(start)) => Ok(ComponentRef::Hash(by_prefix(client, start).await?)),
-        (Err(error), None) => Err(Failure::usage(error.to_string())),
+        (Err(error), None) => Err(Failure::usage(error)),
     }
 }
 

@@ -1,7 +1,7 @@
 //! `aspen node`: one node of a cluster in the foreground.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use aspen_core::ids::NodeId;
@@ -13,9 +13,7 @@ use crate::commands::connect::{limits, read_ticket};
 use crate::commands::full_disk::{restart_with_retry, space_reclaimed};
 use crate::commands::metrics::{check_metrics_file, maintain_file};
 use crate::commands::replace::{ensure_member, replace_node};
-use crate::commands::serving::{
-    compile_in_subprocess, keep_files_private, ready, refused, stop_signal,
-};
+use crate::commands::serving::{compile_in_subprocess, keep_files_private, ready, stop_signal};
 use crate::commands::values::{bytes, duration, node_number};
 use crate::failure::Failure;
 use aspen_server::listen_config::{ListenConfig, advertised};
@@ -89,12 +87,10 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
             let factor = replicas.unwrap_or(REPLICATION_FACTOR_DEFAULT);
             join::init(data, listen_config, shards, factor).await
         }
-        (false, Some(ticket)) => {
-            join::join_within(data, listen_config, ticket, limits(timeout)).await
-        }
+        (false, Some(ticket)) => join::join(data, listen_config, ticket, limits(timeout)).await,
         (false, None) => join::restart(data, listen_config, *shards).await,
     };
-    serve_until_stopped(started.map_err(refused)?, options, ticket.as_ref()).await
+    serve_until_stopped(started?, options, ticket.as_ref()).await
 }
 
 async fn serve_until_stopped(
@@ -116,30 +112,21 @@ async fn serve_until_stopped(
             server.node().log_slow_requests(*limit);
         }
         let ended = tokio_real::select! {
-            error = member::follow(&server, hints) => Some(Err(refused(error))),
+            error = member::follow(&server, hints) => Some(Err(error.into())),
             () = &mut stopped => Some(Ok(())),
             () = space_reclaimed(std::slice::from_ref(&server)) => None,
-            () = maintain_metrics(&server, metrics_file.as_deref()) => None,
+            () = maintain_file(server.node(), metrics_file.as_deref()) => None,
             () = replace_node(&server, replace.map(NodeId::new), ticket) => None,
         };
         server.stop().await;
         if let Some(ended) = ended {
             return ended;
         }
-        let restart =
-            async || join::restart(data, ListenConfig::default(), None).await.map_err(refused);
+        let restart = async || Ok(join::restart(data, ListenConfig::default(), None).await?);
         server = tokio_real::select! {
             started = restart_with_retry(restart) => started?,
             () = &mut stopped => return Ok(()),
         };
         eprintln!("node {id} has resumed serving requests");
-    }
-}
-
-/// Maintains the metrics file, if configured. Never returns.
-async fn maintain_metrics(server: &Server, file: Option<&Path>) {
-    match file {
-        Some(file) => maintain_file(server.node(), file).await,
-        None => std::future::pending().await,
     }
 }

@@ -9,7 +9,6 @@ use aspen_client::{Client, ErrorKind, NodeId, Options};
 use aspen_net::Ticket;
 use tokio_real::time::sleep;
 
-use crate::commands::serving::refused;
 use crate::failure::Failure;
 use aspen_server::server::{Server, ServerError};
 
@@ -18,8 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Fails before joining if the ticket's cluster has no such node.
 pub async fn ensure_member(ticket: &Ticket, node: NodeId, options: Options) -> Result<(), Failure> {
-    let client = Client::connect_with(ticket, options).await;
-    let client = client.map_err(|error| refused(ServerError::from(error)))?;
+    let client = Client::connect_with(ticket, options).await.map_err(ServerError::from)?;
     let info = client.admin().cluster().await;
     client.close().await;
     let placement = info?.placement;

@@ -13,7 +13,7 @@ use serde_json::{Value as Json, json};
 use crate::commands::dry_run::{effects_json, print_effects};
 use crate::commands::values::shard_number;
 use crate::failure::Failure;
-use crate::print::{print_line, time as print_time, vals};
+use crate::print::{print_json, print_line, time as print_time, vals};
 
 /// `aspen debug replay`
 #[derive(Debug, Args)]
@@ -43,11 +43,10 @@ pub fn run(options: &Replay) -> Result<(), Failure> {
         );
         return Err(Failure::not_found(message));
     }
-    let replayed = aspen_node::replay(data, shard, index);
-    let replayed = replayed.map_err(|error| Failure::other(error.to_string()))?;
+    let replayed = aspen_node::replay(data, shard, index).map_err(Failure::other)?;
     replayed.iter().try_for_each(|replayed| {
         if options.json {
-            print_line(&replayed_json(replayed, shard, index).to_string())
+            print_json(&replayed_json(replayed, shard, index))
         } else {
             print_replayed(replayed, shard, index)
         }

@@ -14,7 +14,7 @@ use crate::commands::dry_run::{effects_json, print_effects};
 use crate::commands::names;
 use crate::commands::values::past;
 use crate::failure::Failure;
-use crate::print::{print_line, vals};
+use crate::print::{print_json, print_line, vals};
 
 const DRY_RUN_HELP: &str = "\
 Calls are read from the change log, which records calls that wrote data and have at most 256
@@ -98,12 +98,11 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
                 "was": was, "now": now,
             })
         });
-        return print_line(&json!({
+        return print_json(&json!({
             "calls": calls, "other_results": results, "other_writes": writes, "other_fuel": fuel,
             "fuel_was": fuel_was, "fuel_now": fuel_now, "without_arguments": without_arguments,
             "scheduled": scheduled, "beyond_limit": beyond_limit, "first": first,
-        })
-        .to_string());
+        }));
     }
     let ratio = fuel_now as f64 / fuel_was.max(1) as f64;
     print_line(&format!(

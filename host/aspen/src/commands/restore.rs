@@ -2,7 +2,6 @@
 //! its schedules and consumers.
 
 use std::path::PathBuf;
-use std::time::UNIX_EPOCH;
 
 use aspen_client::{Client, PausedConsumer, Timestamp};
 use aspen_core::access::{Policy, PrincipalPolicy};
@@ -12,11 +11,11 @@ use aspen_node::ShardedRaftNode;
 use clap::Args;
 use serde_json::json;
 
-use crate::commands::backup::{BACKUP_HELP, refused, secret_keys};
+use crate::commands::backup::{BACKUP_HELP, secret_keys};
 use crate::commands::backup_bar::Bar;
 use crate::commands::import::wait_for_disk_failure;
-use crate::commands::serving::{self, compile_in_subprocess, keep_files_private};
-use crate::commands::values::past;
+use crate::commands::serving::{compile_in_subprocess, keep_files_private};
+use crate::commands::values::{now, past};
 use crate::failure::Failure;
 use crate::print::{bytes_json, emit};
 use aspen_backup::{Files, Restorable};
@@ -84,10 +83,10 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     compile_in_subprocess();
     let Restore { directory, data, to, key_file, shards, replicas, paused, json } = options;
     let files = Files::new(directory, secret_keys(key_file.as_deref())?);
-    let mut restore_point = Restorable::find(&files, to.map(Timestamp::new)).map_err(refused)?;
+    let mut restore_point = Restorable::find(&files, to.map(Timestamp::new))?;
     // An invalid shard count is reported later, when the cluster is created.
     if let Some(Ok(router)) = shards.map(ShardRouter::new) {
-        restore_point.place_schedules(router).map_err(refused)?;
+        restore_point.place_schedules(router)?;
     }
     let (bar, time, before) = (Bar::new("restored"), restore_point.time(), restore_point.shards());
     let (differences, policy) =
@@ -105,14 +104,10 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
         tokio_real::select! {
             biased;
             failure = wait_for_disk_failure(node) => Err(failure),
-            hash = restore_point.restore(node, paused, |size| bar.add(size)) => {
-                hash.map_err(refused)
-            }
+            hash = restore_point.restore(node, paused, |size| bar.add(size)) => Ok(hash?),
         }
     };
-    let hash = init_filled(data, shards.unwrap_or(before), *replicas, fill)
-        .await
-        .map_err(serving::refused)??;
+    let hash = init_filled(data, shards.unwrap_or(before), *replicas, fill).await?;
     bar.end("restored", *json, bar.done(), Some(hash), &[(time, time)], &differences)?;
     if shards.is_some_and(|shards| shards != before) {
         eprintln!(
@@ -141,7 +136,7 @@ fn print_credentials(policy: &Policy) {
          and other principals need new credentials; review `aspen function schedules` before you \
          resume them"
     );
-    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let now = now().get() / 1_000;
     for (name, PrincipalPolicy { roles, until, budget }) in &policy.principals {
         let left = until.map(|until| (until.get() / 1_000).saturating_sub(now));
         if left == Some(0) {

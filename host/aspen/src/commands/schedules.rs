@@ -9,9 +9,9 @@ use serde_json::{Value as Json, json};
 
 use crate::commands::calls::parse;
 use crate::commands::names::suggestion;
-use crate::commands::values::{duration, key, timestamp};
+use crate::commands::values::{duration, key, millis, timestamp};
 use crate::failure::Failure;
-use crate::print::{bytes_json, emit, print_line, time as print_time, vals};
+use crate::print::{bytes_json, emit, print_json, print_line, time as print_time, vals};
 use crate::txn_print::print_ms;
 
 /// `aspen function schedule`
@@ -69,14 +69,13 @@ pub async fn schedule(client: &Client, options: &Schedule) -> Result<(), Failure
     let Schedule { name, component, function, args, key, every, after, at, json } = options;
     let (component, args) = parse(client, RunMode::Call, component, function, args).await?;
     let call = ScheduledCall::new(&component, function, key.as_bytes(), &args);
-    let call = call.map_err(|error| Failure::usage(error.to_string()))?;
+    let call = call.map_err(Failure::usage)?;
     let first = match (at, after, every) {
         (Some(at), _, _) => FirstRun::At(Timestamp::new(*at)),
         (None, Some(after), _) | (None, None, Some(after)) => FirstRun::After(millis(*after)),
         (None, None, None) => {
             let message =
-                "a start time is required: use --every 10m, --in 30s or --at 2030-01-01T00:00:00Z"
-                    .into();
+                "a start time is required: use --every 10m, --in 30s or --at 2030-01-01T00:00:00Z";
             return Err(Failure::usage(message));
         }
     };
@@ -87,16 +86,12 @@ pub async fn schedule(client: &Client, options: &Schedule) -> Result<(), Failure
     emit(*json, &text, &json!({ "name": name, "due_ms": due.get() }))
 }
 
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
 /// Lists the schedules.
 pub async fn list(client: &Client, options: &Schedules) -> Result<(), Failure> {
     let schedules = client.functions().schedules().await?;
     if options.json {
         let mut lines = schedules.iter().map(|(name, schedule)| schedule_json(name, schedule));
-        return lines.try_for_each(|line| print_line(&line.to_string()));
+        return lines.try_for_each(|line| print_json(&line));
     }
     schedules.iter().try_for_each(|(name, schedule)| print_line(&row(name, schedule)))
 }

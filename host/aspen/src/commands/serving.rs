@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use aspen_functions::CompileCheck;
 
 use crate::failure::Failure;
-use aspen_server::server::{self, ServerError};
+use aspen_server::server;
 
 /// Compiles uploads in a child process of this binary. On Linux, this works even if the binary has
 /// been replaced.
@@ -27,17 +27,6 @@ pub fn keep_files_private() {
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
 }
 
-/// Converts a server error and its causes into a failure.
-pub fn refused(error: ServerError) -> Failure {
-    let message = aspen_core::error_text::text_of(&error);
-    match error {
-        ServerError::Connect { source, .. } | ServerError::Join { source } => {
-            Failure::new(source.kind(), message)
-        }
-        _ => Failure::other(message),
-    }
-}
-
 /// Announces that the node is serving requests. A parent process may wait for this line.
 pub fn ready(line: &str) {
     let mut out = std::io::stdout().lock();
@@ -55,6 +44,14 @@ pub fn stop_signal() -> impl Future<Output = ()> {
             () = received(interrupt) => {}
             () = received(terminate) => {}
         }
+    }
+}
+
+/// Runs `work`, or fails with `message` if a signal arrives first.
+pub async fn interruptible<T>(work: impl Future<Output = T>, message: &str) -> Result<T, Failure> {
+    tokio_real::select! {
+        done = work => Ok(done),
+        () = stop_signal() => Err(Failure::other(message)),
     }
 }
 

@@ -3,7 +3,7 @@
 //! The file is JSON with `name` and the hex fields `component` (SHA-256), `publisher` (public key)
 //! and `signature`. Out of scope: verification, which the nodes perform.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use aspen_client::{Caller, Client, ComponentHash, Name, Signature};
 use clap::Args;
@@ -69,7 +69,7 @@ pub fn run(options: &Sign) -> Result<(), Failure> {
     let Sign { file, name, key_file, output, json } = options;
     let secret = read_secret(key_file)?;
     let checked = aspen_functions::check(&read_file(file)?);
-    let component = checked.map_err(|error| refused(file, error))?.component;
+    let component = checked.map_err(|error| Failure::at(file, error))?.component;
     let content = json!(SignatureFile {
         name: name.to_string(),
         component: component.to_string(),
@@ -78,9 +78,9 @@ pub fn run(options: &Sign) -> Result<(), Failure> {
     });
     let output = output.clone().unwrap_or_else(|| file.with_added_extension("sig"));
     if std::fs::read(&output).is_ok_and(|old| !old.is_empty() && parse(&old).is_none()) {
-        return Err(refused(&output, "the file exists and is not a signature"));
+        return Err(Failure::at(&output, "the file exists and is not a signature"));
     }
-    std::fs::write(&output, format!("{content}\n")).map_err(|error| refused(&output, error))?;
+    std::fs::write(&output, format!("{content}\n")).map_err(|error| Failure::at(&output, error))?;
     emit(
         *json,
         &format!("{}: signed sha256:{component} for alias {name}", output.display()),
@@ -99,15 +99,15 @@ impl SignatureOption {
         let Some(path) = &self.signature else { return Ok(()) };
         let found = parse(&read_file(path)?);
         let (signed, signature) =
-            found.ok_or_else(|| refused(path, "not a valid signature file"))?;
+            found.ok_or_else(|| Failure::at(path, "not a valid signature file"))?;
         if signed != name {
-            return Err(refused(
+            return Err(Failure::at(
                 path,
                 format!("the signature is for alias {signed}, not for {name}"),
             ));
         }
         if signature.component != component {
-            return Err(refused(
+            return Err(Failure::at(
                 path,
                 "the signature is for a different component: sign the component again after each \
                  build",
@@ -123,8 +123,4 @@ fn parse(text: &[u8]) -> Option<(String, Signature)> {
     let publisher = Caller::new(unhex(&file.publisher)?.try_into().ok()?);
     let (component, bytes) = (file.component.parse().ok()?, unhex(&file.signature)?.into());
     Some((file.name, Signature { component, publisher, bytes }))
-}
-
-fn refused(path: &Path, reason: impl std::fmt::Display) -> Failure {
-    Failure::other(format!("{}: {reason}", path.display()))
 }

@@ -19,6 +19,7 @@
 //! `--shards` is given. `--json` prints every replica's own status, plus the horizon reported by
 //! the shard's leader.
 
+use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -35,7 +36,7 @@ use crate::commands::disk_use;
 use crate::commands::metrics::check_metrics_file;
 use crate::commands::values::interval;
 use crate::failure::Failure;
-use crate::print::{Table, print_line, size, time};
+use crate::print::{Table, print_json, print_line, size, time};
 use aspen_server::health::{CHECKS, Check, Diagnosis, Observation};
 use aspen_server::metrics::{replace_file, text_of_checks};
 
@@ -93,7 +94,7 @@ pub async fn run(client: &Client, options: &Status) -> Result<(), Failure> {
 /// error.
 async fn sample(client: &Client, options: &Status) -> Result<(), Failure> {
     if options.disk {
-        return disk_use::print_json(client).await;
+        return disk_use::print_as_json(client).await;
     }
     let observed = observe(client).await;
     if let Some(file) = &options.metrics_file {
@@ -105,7 +106,7 @@ async fn sample(client: &Client, options: &Status) -> Result<(), Failure> {
     let logs = change_logs(client, &diagnosis).await;
     if options.json {
         let json = |answer| answer_json(info, &logs, answer);
-        print_line(&json!(responses.iter().flat_map(json).collect::<Vec<_>>()).to_string())?;
+        print_json(&json!(responses.iter().flat_map(json).collect::<Vec<_>>()))?;
         diagnosis.problems().iter().for_each(|problem| eprintln!("aspen: {problem}"));
     } else {
         print(&diagnosis, options.shards)?;
@@ -119,7 +120,7 @@ async fn sample(client: &Client, options: &Status) -> Result<(), Failure> {
         Ok(())
     } else {
         // The problems have already been printed.
-        Err(Failure::other(String::new()))
+        Err(Failure::other(""))
     }
 }
 
@@ -168,7 +169,7 @@ fn print(diagnosis: &Diagnosis<'_>, all_shards: bool) -> Result<(), Failure> {
         Table::new("shard, leader, term, >applied, >applied/s, >size, >keys, digest, replicas");
     for shard in &shown {
         match shards[shard] {
-            Some((_, status)) => add_shard(&mut table, status, !idle.contains(shard)),
+            Some((_, status)) => add_shard(&mut table, diagnosis, status, !idle.contains(shard)),
             None => table.row(&[shard, &"none"]),
         }
     }
@@ -227,20 +228,28 @@ pub fn old_profiles(profiles: &Profiles) -> Option<String> {
 fn add_node(table: &mut Table, status: &NodeStatus) {
     let sum = |of: fn(&ReplicaStatus) -> u64| status.shards.iter().map(of).sum::<u64>();
     let leads = status.shards.iter().filter(|shard| shard.leader == Some(status.node)).count();
-    let failed = status.shards.iter().filter(|shard| shard.failed.is_some()).count();
+    let replicas = status.shards.iter().chain(status.system.as_deref());
+    let failed = replicas.filter(|shard| shard.failed.is_some()).count();
     let state = if failed > 0 { format!("{failed} FAILED") } else { "up".into() };
     let (rate, bytes) = (sum(|shard| shard.rate), sum(|shard| shard.bytes));
     table.row(&[&status.node, &state, &leads, &status.shards.len(), &rate, &size(bytes)]);
 }
 
-fn add_shard(table: &mut Table, shard: &ReplicaStatus, is_led: bool) {
-    let replica = |(node, votes): &(NodeId, bool)| {
-        if *votes { node.to_string() } else { format!("{node}(learner)") }
-    };
-    let replicas: Vec<String> = shard.replicas.iter().map(replica).collect();
+/// Lists a shard's replicas, and marks those that have failed or do not vote.
+fn members(diagnosis: &Diagnosis<'_>, shard: &ReplicaStatus) -> String {
+    let role = |(node, votes): &(NodeId, bool)| (*node, if *votes { "" } else { "(learner)" });
+    let mut marks: BTreeMap<NodeId, &str> = shard.replicas.iter().map(role).collect();
+    let failed =
+        diagnosis.replicas().filter(|(_, it)| it.shard == shard.shard && it.failed.is_some());
+    marks.extend(failed.map(|(node, _)| (node, "(FAILED)")));
+    marks.iter().map(|(node, mark)| format!("{node}{mark}")).collect::<Vec<_>>().join(" ")
+}
+
+fn add_shard(table: &mut Table, diagnosis: &Diagnosis<'_>, shard: &ReplicaStatus, is_led: bool) {
+    let replicas = members(diagnosis, shard);
     let leader = shard.leader.filter(|_| is_led).map_or("none".into(), |it| it.to_string());
     let ReplicaStatus { shard, term, applied, rate, bytes, keys, digest, .. } = shard;
-    let (applied, replicas) = (applied.get(), replicas.join(" "));
+    let applied = applied.get();
     table.row(&[shard, &leader, term, &applied, rate, &size(*bytes), keys, digest, &replicas]);
 }
 
@@ -291,4 +300,40 @@ fn replica_json(
         "bytes": shard.bytes, "rate": shard.rate, "profile": shard.profile.get(),
         "receiving": shard.receiving.map(|(has, all)| json!({ "bytes": has, "of": all })),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use aspen_core::placement::Placement;
+
+    use super::*;
+
+    fn replica(shard: ShardId, has_failed: bool) -> ReplicaStatus {
+        let replicas = (1..=3).map(|id| (NodeId::new(id), id < 3)).collect();
+        let failed = has_failed.then(|| "corrupt".into());
+        ReplicaStatus { shard, replicas, failed, ..ReplicaStatus::default() }
+    }
+
+    #[test]
+    fn failed_replica_is_marked_in_the_row_of_its_shard() {
+        let node = NodeId::new(2);
+        let address = format!("{}@127.0.0.1:4002", "ab".repeat(32));
+        let placement = Placement::initial([(node, address)], 2, 3).unwrap();
+        let info =
+            ClusterInfo { cluster: 7, shards: 2, node, epoch: 1, placement, leaders: vec![] };
+        let shards = vec![replica(ShardId::new(0), true), replica(ShardId::new(1), false)];
+        let status = NodeStatus { node, shards, ..NodeStatus::default() };
+        let diagnosis = Diagnosis::new(&info, vec![&status]);
+        let row = |shard| members(&diagnosis, &replica(ShardId::new(shard), false));
+        assert_eq!(row(0), "n1 n2(FAILED) n3(learner)");
+        assert_eq!(row(1), "n1 n2 n3(learner)");
+    }
+
+    #[test]
+    fn failed_system_replica_is_counted_in_the_row_of_its_node() {
+        let system = Some(Box::new(replica(ShardId::SYSTEM, true)));
+        let mut table = Table::new("node, state");
+        add_node(&mut table, &NodeStatus { system, ..NodeStatus::default() });
+        assert!(table.to_string().contains("1 FAILED"), "{table}");
+    }
 }

@@ -70,7 +70,7 @@ pub async fn run(options: &Test) -> Result<(), Failure> {
     }
     let status = tokio::select! {
         biased;
-        () = stop => return Err(Failure::other( "interrupted".into())),
+        () = stop => return Err(Failure::other("interrupted")),
         status = runner.status() => status.map_err(|error| failed("start the tests", &error))?,
     };
     print_line(&report(&engine.calls(), *calls))?;

@@ -46,14 +46,13 @@ pub async fn run(client: &Client, options: &Top) -> Result<(), Failure> {
     if !std::io::stdout().is_terminal() || !std::io::stdin().is_terminal() {
         let message = "this command requires a terminal; use `aspen status --watch` or \
                        `aspen cluster metrics` instead";
-        return Err(Failure::usage(message.into()));
+        return Err(Failure::usage(message));
     }
     let first = sample(client).await?;
-    let no_terminal = |error: std::io::Error| Failure::other(error.to_string());
-    let mut ended = signal(SignalKind::terminate()).map_err(no_terminal)?;
-    let mut terminal = ratatui::try_init().map_err(no_terminal)?;
+    let mut ended = signal(SignalKind::terminate()).map_err(Failure::other)?;
+    let mut terminal = ratatui::try_init().map_err(Failure::other)?;
     let shown = tokio::select! {
-        shown = show(client, options.every, first, &mut terminal) => shown.map_err(no_terminal),
+        shown = show(client, options.every, first, &mut terminal) => shown.map_err(Failure::other),
         _ = ended.recv() => Ok(()),
     };
     ratatui::restore();

@@ -5,15 +5,16 @@ use std::path::PathBuf;
 
 use aspen_client::{
     Client, Commit, ConflictError, ErrorKind, Operation, OperationResult, Revision, Transact,
-    WriteOp,
 };
 use aspen_core::limits::{TXN_BYTES_MAX, TXN_OPS_MAX};
 use clap::Args;
 use serde_json::{Value as Json, json};
 
 use crate::failure::Failure;
-use crate::print::{bytes_json, print_line, record_json};
-use crate::txn_print::{operations_done, print_committed, print_conflict, print_results};
+use crate::print::{bytes_json, print_json, print_line, record_json};
+use crate::txn_print::{
+    operations_done, print_committed, print_conflict, print_results, statement,
+};
 use crate::txn_text::parse;
 
 /// `aspen txn`
@@ -61,7 +62,7 @@ const TEXT_BYTES_MAX: usize = 4 * TXN_BYTES_MAX + 256 * TXN_OPS_MAX;
 
 /// Commits the transaction, or prints its conflicts.
 pub async fn run(client: &Client, options: &Txn) -> Result<(), Failure> {
-    let transact = parse(&read(options)?).map_err(|error| Failure::usage(error.to_string()))?;
+    let transact = parse(&read(options)?).map_err(Failure::usage)?;
     match client.commit(transact.clone()).await {
         Ok(committed) => print_done(&transact, &committed, options.json),
         Err(error) => match error.revision() {
@@ -100,13 +101,10 @@ fn print_done(transact: &Transact, committed: &Commit, as_json: bool) -> Result<
     let done = operations_done(transact, *succeeded).iter().zip(results);
     let results: Vec<Json> =
         done.map(|(operation, result)| result_json(operation, result)).collect();
-    print_line(
-        &json!({
-            "committed": true, "succeeded": succeeded, "revision": revision.get(),
-            "time_ms": time.get(), "results": results,
-        })
-        .to_string(),
-    )
+    print_json(&json!({
+        "committed": true, "succeeded": succeeded, "revision": revision.get(),
+        "time_ms": time.get(), "results": results,
+    }))
 }
 
 fn refuse(revision: Revision, conflicts: &[ConflictError], as_json: bool) -> Result<(), Failure> {
@@ -116,10 +114,7 @@ fn refuse(revision: Revision, conflicts: &[ConflictError], as_json: bool) -> Res
         return Err(Failure::new(ErrorKind::Conflict, first + &lines.collect::<String>()));
     }
     let conflicts: Vec<Json> = conflicts.iter().map(conflict_json).collect();
-    print_line(
-        &json!({ "committed": false, "revision": revision.get(), "conflicts": conflicts })
-            .to_string(),
-    )?;
+    print_json(&json!({ "committed": false, "revision": revision.get(), "conflicts": conflicts }))?;
     Err(Failure::new(ErrorKind::Conflict, first))
 }
 
@@ -136,15 +131,7 @@ fn result_json(operation: &Operation, result: &OperationResult) -> Json {
         OperationResult::KeptAlive { due } => json!({ "due_ms": due.get() }),
         OperationResult::Revoked { keys } => json!({ "keys_removed": keys }),
     };
-    let name = match operation {
-        Operation::Get(_) => "get",
-        Operation::Write(WriteOp::Set { .. }) => "set",
-        Operation::Write(WriteOp::Delete { .. }) => "delete",
-        Operation::Write(WriteOp::Expire { .. }) => "expire",
-        Operation::Grant { .. } => "grant",
-        Operation::KeepAlive(_) => "keepalive",
-        Operation::Revoke(_) => "revoke",
-    };
+    let (name, _) = statement(operation);
     object["operation"] = json!(name);
     if let Some(key) = operation.key() {
         object["key"] = bytes_json(key.as_bytes());

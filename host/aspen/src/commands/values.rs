@@ -4,7 +4,7 @@
 //! format.
 
 use std::path::Path;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use aspen_client::{Name, ReadAt, Revision, Timestamp};
 use aspen_core::key::{Key, KeyRange, unescape};
@@ -74,8 +74,12 @@ pub fn interval(text: &str) -> Result<Duration, String> {
 
 /// Returns the current time from the local clock.
 pub fn now() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp::new(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+    Timestamp::new(millis(UNIX_EPOCH.elapsed().unwrap_or_default()))
+}
+
+/// Converts a duration to milliseconds, saturating on overflow.
+pub fn millis(time: Duration) -> u64 {
+    time.as_millis().try_into().unwrap_or(u64::MAX)
 }
 
 /// Parses a past time, either relative (`10m`) or RFC 3339, into milliseconds since 1970.

@@ -12,15 +12,13 @@
 
 use aspen_client::{Client, KeyRange, ReplicaVerification, ShardVerification, VerificationError};
 use aspen_core::ids::{NodeId, ShardId, Timestamp};
-use aspen_core::placement::ShardRouter;
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value as Json, json};
 
 use crate::commands::backup_bar::Bar;
 use crate::commands::values::{past, shard_number};
 use crate::failure::Failure;
-use crate::print::{Table, print_line, size};
+use crate::print::{Table, print_json, progress_bar, size, spaced};
 use aspen_backup::RecordsHash;
 
 /// `aspen cluster verify`
@@ -49,8 +47,7 @@ pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
     if options.records {
         return records(client, options).await;
     }
-    let shards = client.admin().cluster().await?.shards;
-    let router = ShardRouter::new(shards).map_err(|error| Failure::other(error.to_string()))?;
+    let (router, shards) = (client.router(), client.admin().cluster().await?.shards);
     let shards: Vec<ShardId> = match options.shard {
         Some(shard) if shard >= shards => {
             let message = format!("shard {shard} does not exist; the cluster has {shards} shards");
@@ -60,10 +57,7 @@ pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
         None => router.all().collect(),
     };
     let mut table = Table::new("shard, >entry, >keys, >size, hash, replicas");
-    // The progress bar is drawn on standard error, and only if it is a terminal.
-    let bar = ProgressBar::no_length();
-    let style = ProgressStyle::with_template("{msg} {bar:40} {pos}/{len} keys {per_sec}");
-    bar.set_style(style.map_err(|error| Failure::other(error.to_string()))?);
+    let bar = progress_bar("{msg} {bar:40} {pos}/{len} keys {per_sec}");
     let mut all = vec![];
     for shard in shards {
         bar.set_message(shard.to_string());
@@ -82,7 +76,7 @@ pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
     bar.finish_and_clear();
     table.print()?;
     if options.json {
-        print_line(&json!(all.iter().map(to_json).collect::<Vec<_>>()).to_string())?;
+        print_json(&json!(all.iter().map(to_json).collect::<Vec<_>>()))?;
     }
     check_results(&all)
 }
@@ -133,7 +127,7 @@ fn difference(verified: &ShardVerification) -> Option<String> {
     if differing.is_empty() {
         return None;
     }
-    let (who, at) = (names(&differing), verified.index.get());
+    let (who, at) = (spaced(&differing), verified.index.get());
     Some(match verified.majority() {
         Some(_) => format!(
             "{shard} on {who} differs from the majority as of entry {at}\nstop {who}, remove \
@@ -147,10 +141,6 @@ fn difference(verified: &ShardVerification) -> Option<String> {
     })
 }
 
-fn names(nodes: &[NodeId]) -> String {
-    nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ")
-}
-
 /// Adds a row for each distinct hash.
 fn add_rows(table: &mut Table, verified: &ShardVerification) {
     let differing = verified.differing();
@@ -161,7 +151,7 @@ fn add_rows(table: &mut Table, verified: &ShardVerification) {
         let (group, rest): (Vec<_>, Vec<_>) = left.into_iter().partition(same);
         let nodes: Vec<NodeId> = group.iter().map(|replica| replica.node).collect();
         let differs = if nodes.iter().any(|it| differing.contains(it)) { " DIFFERS" } else { "" };
-        let (digits, nodes) = (&hash.to_string()[..DIGITS], names(&nodes) + differs);
+        let (digits, nodes) = (&hash.to_string()[..DIGITS], spaced(&nodes) + differs);
         let index = verified.index.get();
         table.row(&[&verified.shard, &index, &hash.keys, &size(hash.bytes), &digits, &nodes]);
         left = rest;

@@ -10,7 +10,7 @@ use super::reports::full_list;
 use crate::commands::connect::answers;
 use crate::commands::values::name;
 use crate::failure::Failure;
-use crate::print::{Table, print_line};
+use crate::print::{Table, print_json, print_line};
 
 const COLUMNS: [&str; 9] = [
     "sessions",
@@ -78,7 +78,7 @@ pub async fn holdings(client: &Client, as_json: bool) -> Result<(), Failure> {
                 .map(|(column, count)| (column.to_string(), json!(count)));
             Json::Object(Map::from_iter(counts.chain([("principal".into(), json!(principal))])))
         };
-        return print_line(&Json::from_iter(rows.into_iter().map(row)).to_string());
+        return print_json(&Json::from_iter(rows.into_iter().map(row)));
     }
     let mut table = Table::new(&format!("principal, >{}", COLUMNS.join(", >")));
     for (principal, counts) in &rows {
@@ -101,8 +101,7 @@ pub async fn release(
     let held: Vec<Holdings> = held.map(|(_, held)| held).collect();
     let is_known = full_list(client).await?.principals.keys().any(|name| Owner::of(name) == owner);
     if held.is_empty() && !is_known {
-        let message = "principal does not exist and holds no resources".into();
-        return Err(Failure::not_found(message));
+        return Err(Failure::not_found("principal does not exist and holds no resources"));
     }
     client.admin().release(owner, leases).await?;
     let sum = |field: fn(&Holdings) -> u64| held.iter().map(field).sum::<u64>();
@@ -114,7 +113,7 @@ pub async fn release(
             "sessions": sessions, "views": views, "schedules": schedules, "uploads": uploads,
             "leases": ended, "leases_kept": kept,
         });
-        return print_line(&released.to_string());
+        return print_json(&released);
     }
     print_line(&format!(
         "released {sessions} sessions, {views} views, {schedules} schedules, {uploads} uploads and \

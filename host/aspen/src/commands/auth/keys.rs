@@ -16,7 +16,7 @@ pub fn ticket(
     secret: Option<Secret>,
 ) -> Result<String, Failure> {
     let ticket = Ticket::new(cluster, nodes, secret);
-    ticket.map(|ticket| ticket.to_string()).map_err(|error| Failure::other(error.to_string()))
+    ticket.map(|ticket| ticket.to_string()).map_err(Failure::other)
 }
 
 /// Generates a secret key in a new file and returns the public key.
@@ -27,7 +27,7 @@ pub fn new_key(file: &Path) -> Result<String, Failure> {
     }
     // If the directory cannot be created, the write below fails.
     let _ = std::fs::create_dir_all(directory_of(file));
-    let secret = secret_file(file).map_err(|error| Failure::other(error.to_string()))?;
+    let secret = secret_file(file).map_err(Failure::other)?;
     Ok(secret.public().to_string())
 }
 
@@ -36,22 +36,21 @@ pub fn complete(text: &str, key_file: &Path) -> Result<String, Failure> {
     let secret = read_secret(key_file)?;
     let without = read_ticket(text)?;
     if without.secret().is_some() {
-        let message = "the ticket already contains a secret key and is ready to use".into();
-        return Err(Failure::other(message));
+        return Err(Failure::other("the ticket already contains a secret key and is ready to use"));
     }
     ticket(without.cluster(), without.nodes().to_vec(), Some(secret))
 }
 
 /// Returns an administrator's ticket for a stopped node.
 pub fn rescue(data: &Path) -> Result<String, Failure> {
-    let refused = |error: aspen_node::DirectoryError| Failure::other(error.to_string());
     let directory = Directory::open_existing(data).map_err(|error| match error {
         DirectoryError::InUse { .. } => Failure::other(format!("{error}: stop the node first")),
-        error => refused(error),
+        error => Failure::other(error),
     })?;
-    let (mut identity, secret) = (directory.identity().map_err(refused)?, Secret::generate());
+    let (mut identity, secret) =
+        (directory.identity().map_err(Failure::other)?, Secret::generate());
     identity.rescuer = Some(secret.public());
-    directory.save(&identity).map_err(refused)?;
+    directory.save(&identity).map_err(Failure::other)?;
     eprintln!("start the node now; this ticket grants administrator access until the next restart");
     ticket(identity.cluster, vec![identity.address], Some(secret))
 }

@@ -13,7 +13,7 @@ use crate::commands::connect::answers;
 use crate::commands::quota;
 use crate::commands::values::now;
 use crate::failure::Failure;
-use crate::print::{Table, emit, print_line, time};
+use crate::print::{Table, emit, print_json, print_line, spaced, time};
 
 /// Returns the access list; only administrators see all of it.
 pub async fn full_list(client: &Client) -> Result<AccessList, Failure> {
@@ -37,13 +37,10 @@ pub async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
             })
         };
         let principals: Vec<Json> = list.principals.iter().map(principal).collect();
-        return print_line(
-            &json!({
-                "epoch": epoch, "roles": list.roles, "principals": principals,
-                "key_scopes": list.key_scopes,
-            })
-            .to_string(),
-        );
+        return print_json(&json!({
+            "epoch": epoch, "roles": list.roles, "principals": principals,
+            "key_scopes": list.key_scopes,
+        }));
     }
     if epoch == 0 {
         print_line("access control is disabled: all tickets have full access")?;
@@ -72,10 +69,6 @@ pub async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-fn spaced(all: &[impl ToString]) -> String {
-    all.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
-}
-
 /// Prints the principals that have a permission.
 pub async fn who(client: &Client, permission: &Permission, as_json: bool) -> Result<(), Failure> {
     let list = full_list(client).await?;
@@ -86,7 +79,7 @@ pub async fn who(client: &Client, permission: &Permission, as_json: bool) -> Res
         list.holders(permission, now()).into_iter().map(|(name, _)| name).collect();
     names.dedup();
     if as_json {
-        return print_line(&json!({ "permission": permission, "principals": names }).to_string());
+        return print_json(&json!({ "permission": permission, "principals": names }));
     }
     names.iter().try_for_each(|name| print_line(name.as_str()))
 }
@@ -116,7 +109,7 @@ pub async fn usage(client: &Client, as_json: bool) -> Result<(), Failure> {
             })
         };
         let rows = all.iter().map(row).chain(budgets.iter().map(|used| json!(used)));
-        return print_line(&Json::from_iter(rows).to_string());
+        return print_json(&Json::from_iter(rows));
     }
     let mut table = Table::new("principal, >requests, >units, >denied, >over budget");
     for (name, [requests, units, denied, over]) in &all {

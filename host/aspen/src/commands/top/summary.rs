@@ -105,12 +105,13 @@ impl Summary {
         let earlier = before.nodes.iter().map(|node| (node.node, node)).collect();
         let change = Change { now, earlier, seconds };
         let statuses: Vec<NodeStatus> = now.nodes.iter().map(status).collect();
+        let diagnosis = Diagnosis::new(&now.info, statuses.iter().collect());
         Summary {
-            headline: headline(&Diagnosis::new(&now.info, statuses.iter().collect())),
+            headline: headline(&diagnosis),
             requests: RequestKind::ALL.iter().map(|kind| change.requests(*kind)).collect(),
             tables: vec![
                 change.nodes(),
-                change.shards(),
+                change.shards(&diagnosis),
                 replicas(now),
                 change.functions(),
                 change.clients(),
@@ -265,9 +266,7 @@ impl Change<'_> {
         }
     }
 
-    fn shards(&self) -> Table {
-        let statuses: Vec<NodeStatus> = self.now.nodes.iter().map(status).collect();
-        let diagnosis = Diagnosis::new(&self.now.info, statuses.iter().collect());
+    fn shards(&self, diagnosis: &Diagnosis<'_>) -> Table {
         let replicas = || self.now.nodes.iter().flat_map(|node| &node.replicas);
         let row = |(shard, best): (_, Option<(NodeId, &ReplicaStatus)>)| {
             let Some((_, best)) = best else { return vec![Cell::text(shard), Cell::text("none")] };
