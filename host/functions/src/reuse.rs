@@ -16,7 +16,7 @@ use crate::host::call_data::CallData;
 use crate::instrument::eligibility::is_reserved;
 use crate::instrument::reset::{LOCATE, RESET, SWAP};
 use crate::profile::class::Class;
-use crate::profile::limits::{COPY_OUT_MAX, REUSE_BACKOFF_CALLS, REUSE_CALLS_MAX, REUSE_CALLS_MIN};
+use crate::profile::limits::{COPY_OUT_MAX, REUSE_BACKOFF_MAX, REUSE_CALLS_MAX, REUSE_CALLS_MIN};
 use crate::reset_bug::{ResetBug, is_injected};
 
 mod memory;
@@ -49,6 +49,8 @@ pub(crate) struct Reusable {
     /// The initial memory, copied from the first instance; `None` if it is too large.
     image: OnceLock<Option<Arc<Image>>>,
     /// The number of instances to create before preparing another one for reuse.
+    skips: AtomicU32,
+    /// The last value assigned to `skips`, or 0 if an instance has paid off since then.
     backoff: AtomicU32,
 }
 
@@ -71,8 +73,14 @@ impl Reusable {
         let resets: Vec<_> = (0..).map_while(export).collect();
         // A guest must not be able to supply its own implementation.
         let is_imitation = exports.iter().any(|name| is_reserved(name));
-        let (image, backoff) = Default::default();
-        (!resets.is_empty() && !is_imitation).then_some(Self { class, resets, image, backoff })
+        let (image, skips, backoff) = Default::default();
+        (!resets.is_empty() && !is_imitation).then_some(Self {
+            class,
+            resets,
+            image,
+            skips,
+            backoff,
+        })
     }
 
     /// Prepares a new instance for reuse before it runs any guest code. Returns `None` if the
@@ -82,7 +90,7 @@ impl Reusable {
         store: &mut Store<CallData>,
         instance: Instance,
     ) -> wasmtime::Result<Option<Resetter>> {
-        if self.backoff.fetch_update(Relaxed, Relaxed, |calls| calls.checked_sub(1)).is_ok() {
+        if self.skips.fetch_update(Relaxed, Relaxed, |calls| calls.checked_sub(1)).is_ok() {
             return Ok(None);
         }
         let resets = self.resets.iter().map(|reset| instance.get_typed_func(&mut *store, reset));
@@ -125,9 +133,11 @@ impl Resetter {
 
 impl Drop for Resetter {
     fn drop(&mut self) {
-        if self.calls < REUSE_CALLS_MIN {
-            self.shared.backoff.store(REUSE_BACKOFF_CALLS, Relaxed);
-        }
+        let Reusable { skips, backoff, .. } = &*self.shared;
+        let doubled = (2 * backoff.load(Relaxed)).clamp(1, REUSE_BACKOFF_MAX);
+        let next = if self.calls < REUSE_CALLS_MIN { doubled } else { 0 };
+        backoff.store(next, Relaxed);
+        skips.store(next, Relaxed);
     }
 }
 

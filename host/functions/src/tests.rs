@@ -13,7 +13,7 @@ use aspen_core::val::{Val, encode_vals};
 use wasm_encoder::{ComponentSection, CustomSection};
 use wasmtime::PoolingAllocationConfig;
 
-use crate::limits::{REUSE_BACKOFF_CALLS, REUSE_CALLS_MAX};
+use crate::limits::REUSE_CALLS_MAX;
 use crate::reset_bug::{INJECTED, ResetBug};
 use crate::{CONCURRENT_CALLS_MAX, Options, STACK_BYTES, WasmFunctions, check};
 
@@ -215,9 +215,10 @@ fn clients_cannot_call_the_reset_exports() {
 fn instances_are_retired_and_reuse_resumes_after_a_fault() {
     let calls = u64::from(REUSE_CALLS_MAX) + 10;
     assert_eq!(Guest::with_items("", LEAK).compare(calls, None), Ok(calls - 2));
-    let faults_once = format!("(if (i64.eqz (local.get $number)) (then unreachable)) {LEAK}");
-    let calls = u64::from(REUSE_BACKOFF_CALLS) + 10;
-    assert_eq!(Guest::with_items("", &faults_once).compare(calls, None), Ok(8));
+    let faults =
+        format!("(if (i64.lt_u (local.get $number) (i64.const 6)) (then unreachable)) {LEAK}");
+    // Calls 0, 2, 5 and 10 prepare an instance for reuse.
+    assert_eq!(Guest::with_items("", &faults).compare(20, None), Ok(9));
 }
 
 #[test]

@@ -122,11 +122,11 @@ pub const LARGE_CONCURRENT_CALLS_MAX: usize = 8;
 pub const REUSE_CALLS_MAX: u32 = 4096;
 
 /// Number of calls that an instance must serve to repay the cost of preparing it for reuse.
-pub const REUSE_CALLS_MIN: u32 = 4;
+pub const REUSE_CALLS_MIN: u32 = 8;
 
-/// Number of calls that get a new instance after one served fewer than [`REUSE_CALLS_MIN`] calls.
-/// This limits the overhead for a function that always faults or grows its memory.
-pub const REUSE_BACKOFF_CALLS: u32 = 128;
+/// Maximum number of calls between attempts to reuse an instance. The interval doubles whenever an
+/// instance serves fewer than [`REUSE_CALLS_MIN`] calls, for example because it faults.
+pub const REUSE_BACKOFF_MAX: u32 = 1024;
 
 /// Maximum amount of memory that a reset restores in addition to static data. Beyond this amount,
 /// the instance is dropped so that it does not slow down later calls.
