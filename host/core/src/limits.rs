@@ -243,8 +243,8 @@ pub const ENTRY_BYTES_MAX: usize = 6 << 20;
 /// sent together, so a larger batch would add latency to its earliest requests.
 pub const BATCH_OPERATIONS_MAX: usize = 128;
 
-/// Maximum number of function calls and transactions with reads in a batch. These take longer than
-/// plain writes, and each can return about 1 MiB.
+/// Maximum number of function calls and transactions with reads in a request batch. Each can return
+/// about 1 MiB, so this limits the size of the reply.
 pub const BATCH_READERS_MAX: usize = 32;
 
 /// Maximum encoded size of the operations in a batch. A larger operation is sent and proposed on

@@ -35,7 +35,6 @@ const NEXT_PUT: u8 = 0x82;
 pub struct EntryBatch {
     encoded: Vec<u8>,
     count: usize,
-    weight: usize,
     previous: Option<(Timestamp, Caller, Option<Tenant>)>,
     ends_with_put: bool,
 }
@@ -55,24 +54,17 @@ impl EntryBatch {
         }
         self.ends_with_put = put.is_some();
         self.count += 1;
-        self.weight += entry.command.weight();
     }
 
     /// Appends the entries of `other`.
     pub fn merge(&mut self, other: &EntryBatch) {
         self.encoded.extend_from_slice(&other.encoded);
         self.count += other.count;
-        self.weight += other.weight;
         self.previous = None;
     }
 
     pub fn count(&self) -> usize {
         self.count
-    }
-
-    /// Returns the sum of the entries' [weights](crate::entry::Command::weight).
-    pub fn weight(&self) -> usize {
-        self.weight
     }
 
     /// Returns the encoded size of the entries.

@@ -159,7 +159,7 @@ impl Command {
         }
     }
 
-    /// Returns the number of operations that this command counts as for the purposes of
+    /// Returns the number of operations that this command counts as in a request batch; see
     /// [`BATCH_OPERATIONS_MAX`].
     pub fn weight(&self) -> usize {
         let is_get = |operation: &Operation| matches!(operation, Operation::Get(_));

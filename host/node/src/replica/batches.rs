@@ -99,7 +99,7 @@ impl Queue {
         caller: OutcomeSender,
     ) -> Option<oneshot::Receiver<()>> {
         let has_capacity = |batch: &Batch| {
-            batch.entries.weight() + entries.weight() <= BATCH_OPERATIONS_MAX
+            batch.entries.count() + entries.count() <= BATCH_OPERATIONS_MAX
                 && batch.entries.bytes() + entries.bytes() <= BATCH_BYTES_MAX
         };
         let begun = (!self.waiting.back().is_some_and(has_capacity)).then(|| {
@@ -112,7 +112,7 @@ impl Queue {
         let batch = self.waiting.back_mut()?;
         batch.entries.merge(entries);
         batch.callers.push((caller, entries.count()));
-        if 2 * batch.entries.weight() >= BATCH_OPERATIONS_MAX
+        if 2 * batch.entries.count() >= BATCH_OPERATIONS_MAX
             || 2 * batch.entries.bytes() >= BATCH_BYTES_MAX
         {
             self.hold = None;
