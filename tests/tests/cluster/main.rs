@@ -22,6 +22,7 @@ mod paths;
 mod query;
 mod ranges;
 mod replay;
+mod reuse;
 mod space;
 mod scan;
 mod schedules;
