@@ -251,11 +251,11 @@ mod tests {
     use crate::txn_print::statement;
 
     fn key(text: &str) -> Key {
-        Key::new(text.as_bytes().to_vec()).unwrap()
+        Key::new(text.as_bytes()).unwrap()
     }
 
     fn value(text: &str) -> Value {
-        Value::new(text.as_bytes().to_vec()).unwrap()
+        Value::new(text.as_bytes()).unwrap()
     }
 
     fn lease(text: &str) -> LeaseId {
