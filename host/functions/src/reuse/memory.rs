@@ -47,12 +47,19 @@ impl TrackedMemory {
         if pagemap.is_none() && bytes.len() > RESET_BYTES_MAX {
             return None;
         }
+        let unneeded = match (&pagemap, class) {
+            // The memory may map a file, so only its clean pages can be discarded.
+            (Some(pagemap), Class::Large) => clean_ranges(pagemap, bytes.len())?,
+            _ => std::iter::once(0..bytes.len()).collect(),
+        };
         let image = image.get_or_init(|| Image::new(bytes, class).map(Arc::new)).clone()?;
-        // Pages that earlier instances left resident in this pool slot would be reported as dirty
-        // after every call. Only a small component's memory is known to have no file mapping.
-        if let (Some(pagemap), Class::Small) = (&pagemap, class) {
-            pagemap.discard(bytes);
-            image.restore(bytes, 0..memory.len(), true);
+        // Copying the image maps every page, and earlier instances leave pages in a pool slot.
+        // Both would slow down every reset.
+        if let Some(pagemap) = &pagemap {
+            unneeded.into_iter().for_each(|range| pagemap.discard(&mut bytes[range]));
+            if class == Class::Small {
+                image.restore(bytes, 0..memory.len(), true);
+            }
         }
         Some(Self { memory, image, pagemap })
     }
@@ -106,6 +113,19 @@ impl Image {
         }
         written
     }
+}
+
+/// Returns the ranges of a memory of size `bytes` that have never been written.
+fn clean_ranges(pagemap: &Pagemap, bytes: usize) -> Option<Vec<Range<usize>>> {
+    let (mut clean, mut start) = (vec![], 0);
+    let is_complete = pagemap.scan(&mut |dirty, _| {
+        clean.push(start..dirty.start);
+        start = start.max(dirty.end);
+        true
+    });
+    clean.push(start..bytes);
+    clean.retain(|range| !range.is_empty());
+    is_complete.then_some(clean)
 }
 
 #[cfg(test)]

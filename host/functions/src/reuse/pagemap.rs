@@ -63,7 +63,8 @@ impl Pagemap {
         pagemap.scan(&mut |_, _| true).then_some(pagemap)
     }
 
-    /// Tries to free the pages of anonymous `memory`. Each page is either zeroed or unchanged.
+    /// Tries to unmap the pages of `memory`. Each page is either unchanged, or reverts to zeros or
+    /// to the contents of the mapped file.
     pub(super) fn discard(&self, memory: &mut [u8]) {
         advise(memory, libc::MADV_DONTNEED);
     }
