@@ -12,7 +12,10 @@ export MALLOC_CONF ?= thp:always,metadata_thp:always
 # `--workspace` selects the same dependency features in every build, so nothing is compiled twice.
 ALL_PROGRAMS = --workspace --bins --tests
 DEMO_PROGRAMS = --workspace --bin aspen --bin aspen-demo
-BENCH_PROGRAMS = --bin aspen --bin aspen-bench --bin aspen-load
+LOAD_PROGRAMS = --bin aspen --bin aspen-load
+# Empty if the selected benchmarks only run `aspen-load`. Linking each other program takes minutes.
+OTHER_PARTS = $(filter-out path transfers large-state,$(or $(PARTS),$(if $(BASE),path,all)))
+BASE_DIR = target/base/$(shell git rev-parse --short=12 $(BASE))
 
 # cargo-nextest runs test binaries in parallel; `cargo test` runs them one at a time.
 TESTS = $(if $(shell $(CARGO) nextest --version 2>/dev/null),$(NEXTEST),$(CARGO) test --workspace --tests $(FLAGS))
@@ -77,19 +80,16 @@ check: format spelling dependencies
 ## With BASE, the default is PARTS=path: puts, gets and watches against their targets
 bench: guest-toolchain
 ifdef BASE
-	rm -rf target/base/source && mkdir -p target/base/source
-	git archive $(BASE) | tar xm -C target/base/source
+	test -d $(BASE_DIR) || git archive --prefix=$(BASE_DIR)/ $(BASE) | tar x
 	@# Both builds use the current load generator, which Cargo discovers in src/bin.
-	install -D -m 644 -t target/base/source/benches/src/bin benches/src/bin/aspen-load.rs
-	cd target/base/source && $(CARGO) build --target-dir .. --profile dist --workspace $(BENCH_PROGRAMS)
+	install -CD -m 644 -t $(BASE_DIR)/benches/src/bin benches/src/bin/aspen-load.rs
+	cd $(BASE_DIR) && $(CARGO) build --profile dist --workspace $(LOAD_PROGRAMS) $(if $(OTHER_PARTS),--bin aspen-bench)
 	@# An older build may reject the current examples, so it runs with its own.
-	mkdir -p target/base/source/target
-	printf '#!/bin/sh\ncd target/base/source && exec ../dist/aspen-bench "$$@"\n' > target/base/bench
-	chmod +x target/base/bench
-	ln -sf dist/aspen-load target/base/aspen-load
+	printf '#!/bin/sh\ncd $(BASE_DIR) && exec target/dist/aspen-bench "$$@"\n' > $(BASE_DIR)/target/dist/bench
+	chmod +x $(BASE_DIR)/target/dist/bench
 endif
-	$(CARGO) build --profile dist --workspace --lib $(BENCH_PROGRAMS)
-	target/dist/aspen-bench $(if $(BASE),--base target/base/bench) $(PARTS)
+	$(CARGO) build --profile dist --workspace $(LOAD_PROGRAMS) --bin aspen-bench $(if $(OTHER_PARTS),--lib)
+	target/dist/aspen-bench $(if $(BASE),--base $(BASE_DIR)/target/dist/bench) $(PARTS)
 
 ## package: build a Debian package in target/
 package:
