@@ -172,6 +172,7 @@ impl Link {
     ) -> Result<Delivery, Error> {
         // The batch's task exits without replying only when its runtime shuts down.
         let lost = |_| Error::new(ErrorKind::Closed, "runtime shut down").after_ambiguous_attempt();
+        let _active = self.batches.active.clone();
         let first = match self.enqueue(request) {
             None => None,
             Some(reply) => match reply.await.map_err(lost)? {

@@ -37,6 +37,8 @@ pub(super) struct OpenBatches {
     latest: Mutex<BTreeMap<Queue, Weak<SharedBatch>>>,
     /// The number of requests added to any batch so far.
     added: AtomicUsize,
+    /// Each request to a leader holds a reference until its caller receives the response.
+    pub active: Arc<()>,
 }
 
 type SharedBatch = Mutex<Option<Batch>>;
@@ -89,7 +91,9 @@ impl Link {
 
     async fn send_batch(self: Arc<Self>, shard: ShardId, shared: Arc<SharedBatch>) {
         let added = || self.batches.added.load(Ordering::Relaxed);
-        for _ in 0..YIELDS_MAX {
+        // A client with a single active request is unlikely to have another one ready.
+        let is_alone = Arc::strong_count(&self.batches.active) <= 2;
+        for _ in 0..if is_alone { 0 } else { YIELDS_MAX } {
             let before = added();
             tokio::task::yield_now().await;
             if added() == before {
