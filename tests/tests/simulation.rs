@@ -309,6 +309,7 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::LoseChanges | Bug::RepeatRevision | Bug::PruneEarly => "--workload watches",
         Bug::UncheckedCursor | Bug::NonAtomicCursor => "--workload consumers",
         Bug::OwnTimes
+        | Bug::UnindexedSpill
         | Bug::IgnoreVotes
         | Bug::SlowFinish
         | Bug::TimelessConflict

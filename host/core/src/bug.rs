@@ -98,6 +98,8 @@ pub enum Bug {
     SnapshotGap,
     /// A flush commits without syncing the change log segment that it wrote.
     UnsyncedChanges,
+    /// A flush omits previously spilled change sets from the change log's index.
+    UnindexedSpill,
     /// A consumer commits its effects first and then stores its cursor in a separate transaction.
     NonAtomicCursor,
     /// Callers in a batch receive each other's outcomes.
@@ -138,7 +140,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 58] = [
+    pub const ALL: [Bug; 59] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -180,6 +182,7 @@ impl Bug {
         Bug::PruneEarly,
         Bug::SnapshotGap,
         Bug::UnsyncedChanges,
+        Bug::UnindexedSpill,
         Bug::NonAtomicCursor,
         Bug::MixedBatch,
         Bug::SharedPermission,
@@ -243,6 +246,7 @@ impl Bug {
             Bug::PruneEarly => "prune-early",
             Bug::SnapshotGap => "snapshot-gap",
             Bug::UnsyncedChanges => "unsynced-changes",
+            Bug::UnindexedSpill => "unindexed-spill",
             Bug::NonAtomicCursor => "non-atomic-cursor",
             Bug::MixedBatch => "mixed-batch",
             Bug::SharedPermission => "shared-permission",

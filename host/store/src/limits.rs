@@ -153,11 +153,19 @@ pub const APPLY_BATCH_ENTRIES_MAX: usize = 32;
 const _: () = assert!(APPLY_BATCH_ENTRIES_MAX <= APPLY_REQUEST_ENTRIES_MAX);
 
 /// Memory limit for a shard's unflushed writes, enough for tens of thousands of small entries. At
-/// this size, each page write is amortized over many entries, and crash recovery can reapply the
-/// entries in about a second. Including a flush in progress, a shard uses at most twice this amount
-/// plus one batch. Encoded change sets have a separate limit of the same size. Change sets that a
-/// watch has read are also kept in decoded form.
+/// this size, each page write is amortized over many entries. Including a flush in progress, a
+/// shard uses at most twice this amount plus one batch. Encoded change sets have a separate limit
+/// of the same size. Change sets that a watch has read are also kept in decoded form.
 pub const MEMTABLE_BYTES_MAX: usize = 32 << 20;
+
+/// Limit on the data written between flushes, as a multiple of [`MEMTABLE_BYTES_MAX`]. It includes
+/// overwritten records and spilled change sets, which use no memory. Reapplying this much after a
+/// crash takes a second or two for puts, and longer for function calls.
+pub const UNFLUSHED_MEMTABLES_MAX: usize = 3;
+
+/// Size at which a shard's change sets are spilled from memory to a segment file. Each spill costs
+/// at least one fsync.
+pub const CHANGE_SPILL_BYTES: usize = 3 << 20;
 
 /// Memory overhead per buffered record or alias: a map slot, plus allocator overhead for
 /// two small allocations.
@@ -233,7 +241,7 @@ pub const CHECKPOINT_WAIT: Duration = Duration::from_millis(100);
 pub const CHANGE_ROW_BYTES: usize = 64 << 10;
 
 /// Size at which a change log segment file is closed. Disk space is reclaimed in whole segments, so
-/// a change log can exceed its retention by about this amount.
+/// a change log can exceed its retention by about this amount, plus its spilled change sets.
 pub const CHANGE_SEGMENT_BYTES: u64 = 16 << 20;
 
 /// Maximum number of change log segments deleted per flush or vacuum, because the apply worker may

@@ -17,6 +17,7 @@ mod change_tail;
 mod record_cache;
 
 use std::collections::BTreeMap;
+use std::hint::black_box;
 use std::iter::from_fn;
 use std::sync::{Arc, OnceLock};
 
@@ -24,7 +25,9 @@ use aspen_core::ids::{ComponentHash, Name};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::view::{Alias, Record};
 use bytes::Bytes;
-use indexmap::IndexMap;
+use indexmap::map::{Entry, IndexMap};
+
+use crate::limits::RECORD_OVERHEAD_BYTES;
 
 pub use change_batch::ChangeBatch;
 pub use change_tail::{ChangeBatches, ChangeTail};
@@ -50,12 +53,29 @@ impl Memtable {
         self.records.get(key)
     }
 
-    pub fn insert(&mut self, key: Key, record: Option<Record>) {
+    /// Stores a write. Returns the size of the write that it replaces, or 0.
+    pub fn insert(&mut self, key: Key, record: Option<Record>) -> usize {
         let entry = self.records.entry(key);
         if let Some(sorted) = self.sorted.get_mut().filter(|it| it.len() == entry.index()) {
             sorted.insert(entry.key().clone(), entry.index());
         }
+        let replaced = match &entry {
+            Entry::Occupied(entry) => write_bytes(entry.key(), entry.get()),
+            Entry::Vacant(_) => 0,
+        };
         entry.insert_entry(record);
+        replaced
+    }
+
+    /// Loads the records of `keys` into the CPU cache. In these short loops the cache misses
+    /// overlap, whereas apply would wait for them one at a time ("group prefetching": Chen et al.,
+    /// "Improving Hash Join Performance through Prefetching", 2004).
+    pub fn prefetch(&self, keys: &[&[u8]]) {
+        let records: Vec<_> = keys.iter().map(|key| self.records.get(*key)).collect();
+        for record in records.into_iter().flatten().flatten() {
+            let value = record.value.as_bytes();
+            black_box((value.first().copied(), value.last().copied()));
+        }
     }
 
     pub fn reserve(&mut self, records: usize) {
@@ -71,11 +91,11 @@ impl Memtable {
         self.records.len() + self.components.len() + self.aliases.len()
     }
 
-    /// Merges a newer memtable into this one.
-    fn absorb(&mut self, newer: Memtable) {
-        newer.records.into_iter().for_each(|(key, record)| self.insert(key, record));
+    /// Merges a newer memtable into this one. Returns the size of the replaced writes.
+    fn absorb(&mut self, newer: Memtable) -> usize {
         self.components.extend(newer.components);
         self.aliases.extend(newer.aliases);
+        newer.records.into_iter().map(|(key, record)| self.insert(key, record)).sum()
     }
 
     fn range(&self, range: &KeyRange, reverse: bool) -> impl Iterator<Item = Write<'_>> + use<'_> {
@@ -84,6 +104,12 @@ impl Memtable {
         from_fn(move || if reverse { keys.next_back() } else { keys.next() })
             .map(|(key, at)| (key, &self.records[*at]))
     }
+}
+
+/// Returns the memory that a write occupies in a memtable.
+pub fn write_bytes(key: &Key, record: &Option<Record>) -> usize {
+    let value = record.as_ref().map_or(0, |record| record.value.as_bytes().len());
+    key.as_bytes().len() + value + RECORD_OVERHEAD_BYTES
 }
 
 /// A key and its record, which is `None` if the key was deleted.
@@ -99,19 +125,22 @@ impl Memtables {
     /// Pushes `batch`, merging it into the top memtable unless a reader is using that memtable. A
     /// shared memtable is copied only if it is small relative to the new writes, so each record is
     /// copied a logarithmic number of times. The oldest `immutable` memtables are not modified.
-    pub fn push(&mut self, mut batch: Memtable, immutable: usize) {
+    /// Returns the size of the writes that merging replaced.
+    pub fn push(&mut self, mut batch: Memtable, immutable: usize) -> usize {
         if batch.is_empty() {
-            return;
+            return 0;
         }
+        let mut replaced = 0;
         while self.oldest_first.len() > immutable
             && let Some(older) = self
                 .oldest_first
                 .pop_if(|older| Arc::strong_count(older) == 1 || older.len() <= 2 * batch.len())
         {
             let newer = std::mem::replace(&mut batch, Arc::unwrap_or_clone(older));
-            batch.absorb(newer);
+            replaced += batch.absorb(newer);
         }
         self.oldest_first.push(Arc::new(batch));
+        replaced
     }
 
     /// Drops the oldest `count` memtables.

@@ -22,7 +22,7 @@ mod vacuum;
 mod view;
 
 pub use change_index::{
-    BLOCK_HEADER_BYTES, extents as change_extents, first_after as first_change_after,
+    BLOCK_HEADER_BYTES, Block, extents as change_extents, first_after as first_change_after,
     read as read_changes,
 };
 pub use check::examine;

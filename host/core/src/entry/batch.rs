@@ -16,7 +16,7 @@ use bytes::Bytes;
 use crate::access::Tenant;
 use crate::codec::{CodecError, FORMAT, append, decode_first, take};
 use crate::entry::command::{Command, Entry};
-use crate::ids::{Caller, Timestamp};
+use crate::ids::{Caller, RequestId, Timestamp};
 use crate::key::{Key, Value};
 use crate::transaction::{Expiry, Operation, Transact, WriteOp};
 
@@ -111,6 +111,19 @@ impl<'a> EntryReader<'a> {
     pub fn new(bytes: &'a [u8]) -> Self {
         let remaining = entry_count(bytes);
         Self { rest: if remaining > 1 { &bytes[2..] } else { bytes }, remaining, current: None }
+    }
+
+    /// Returns the keys of the consecutive puts that follow the last entry read.
+    pub fn next_put_keys(&self) -> Vec<&'a [u8]> {
+        type Put<'a> = (Option<RequestId>, &'a [u8], &'a [u8]);
+        let (mut keys, mut rest) = (vec![], self.rest);
+        while let [NEXT_PUT, put @ ..] = rest
+            && let Ok(((_, key, _), after)) = postcard::take_from_bytes::<Put<'a>>(put)
+        {
+            keys.push(key);
+            rest = after;
+        }
+        keys
     }
 
     /// Returns the next entry. Bytes after the last entry are an error.

@@ -39,12 +39,19 @@ pub fn apply_entry(
         EntryPayload::Normal(Proposal(bytes)) => {
             let mut entries = EntryReader::new(&bytes);
             let malformed = |error| HostError::new("decoding the entry", error);
+            let mut prefetched = 0_usize;
             while let Some(entry) = entries.read().map_err(malformed)? {
                 let is_call = matches!(entry.command, Command::Call(_) | Command::RunSchedule(_));
                 let begun = is_call.then(Instant::now);
                 let applied = aspen_core::apply::apply(state, functions, shard, router, entry)?;
                 state.count_outcome(applied.outcome.len());
                 each(state, entry, applied, begun.map_or(Duration::ZERO, |it| it.elapsed()));
+                prefetched = prefetched.saturating_sub(1);
+                if prefetched == 0 {
+                    let keys = entries.next_put_keys();
+                    state.prefetch_records(&keys);
+                    prefetched = keys.len();
+                }
             }
         }
     }

@@ -26,6 +26,7 @@ use crate::error::chain;
 use crate::replica::{Shared, VerificationTask};
 use crate::runtime::{Pool, Worker};
 use crate::state::{ResidentStore, read_changes};
+use crate::sync::lock;
 
 /// A worker that hashes states one at a time. Started on first use.
 #[derive(Default)]
@@ -106,8 +107,9 @@ fn verify(
     drop(task);
     // Reading the change log on disk verifies each block.
     let _all = shared.snapshots.pins().pin_all();
+    let spilled = lock(&shared.live).spilled.clone();
     let transaction = shared.begin_dedicated_read()?;
-    read_changes(transaction.db(), &shared.dir, Revision::new(0), &mut |_| is_wanted())
+    read_changes(transaction.db(), &shared.dir, &spilled, Revision::new(0), &mut |_| is_wanted())
         .map_err(|error| HostError::new("reading the change log", error))?;
     // Keep the replica running even if a quota usage count is wrong. All replicas may have the same
     // wrong count, and the data itself is intact.

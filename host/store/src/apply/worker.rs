@@ -4,8 +4,9 @@
 //! behind. After the first fault, nothing more is applied or written: the fault is recorded, the
 //! replica stops, and a restart resumes from the last flush.
 //!
-//! A flush is triggered by full memtables, a snapshot, a vacuum or shutdown. Flush timing does not
-//! affect the result of applying an entry. Entries are applied in `batch.rs`.
+//! A flush is triggered by full memtables, the total amount written, a snapshot, a vacuum or
+//! shutdown. Flush timing does not affect the result of applying an entry. Entries are applied in
+//! `batch.rs`.
 
 use std::io;
 use std::pin::pin;
@@ -19,10 +20,14 @@ use tokio::sync::{OwnedMutexGuard, mpsc};
 use super::verifier::Verifier;
 use crate::buffer::{BufferedState, FileResult, Flusher, LiveState};
 use crate::error::{StoreError, chain};
+use crate::limits::CHANGE_SPILL_BYTES;
 use crate::replica::{ApplyRequest, Inspection, Shared};
 use crate::snapshot::Snapshot;
 use crate::sync::{CompletionSender, lock};
 use crate::{files, recovery};
+
+/// The simulator writes too little to reach the normal threshold.
+const SPILL_BYTES: usize = if cfg!(madsim) { 8 << 10 } else { CHANGE_SPILL_BYTES };
 
 /// The part of a state machine that the apply worker owns.
 pub struct ApplyWorker {
@@ -91,7 +96,9 @@ impl ApplyWorker {
                 let applied = self.guarded(|worker| worker.apply(entries));
                 // A full memtable stalls apply, so stop throttling the flush well before the
                 // memtable fills up.
-                if self.state.unwritten_bytes() >= self.memtable_bytes_max / 2 {
+                if self.state.unwritten_bytes() >= self.memtable_bytes_max / 2
+                    && !self.flusher.is_spilling()
+                {
                     self.flusher.boost();
                 }
                 (applied, done)
@@ -181,7 +188,7 @@ impl ApplyWorker {
     }
 
     /// Starts a flush if the memtables are full or a request is waiting for a flush, unless the
-    /// flusher is busy.
+    /// flusher is busy. Otherwise starts a vacuum or a spill if one is due.
     fn flush_if_due(&mut self) {
         let is_due = self.is_full() || !self.next_flush_waiters.is_empty();
         if self.flusher.is_running() {
@@ -196,6 +203,21 @@ impl ApplyWorker {
             answer(&mut self.next_flush_waiters, &failed.map_or(Ok(()), Err));
         }
         self.vacuum_if_requested();
+        self.spill_if_due();
+    }
+
+    /// Starts a spill, unless it could delay a flush that will soon be due.
+    fn spill_if_due(&mut self) {
+        let is_nearly_full = self.state.unwritten_bytes() >= self.memtable_bytes_max / 8 * 7;
+        if self.state.unspilled_bytes() < SPILL_BYTES || is_nearly_full {
+            return;
+        }
+        let log = lock(&self.shared.live).status.change_log;
+        // With a small retention, most change sets expire in memory and are never written.
+        let is_retained = log.retention.bytes >= self.memtable_bytes_max as u64;
+        if is_retained && !self.flusher.is_running() && self.shared.failed().is_none() {
+            self.flusher.spill(self.state.spill(), log.horizon);
+        }
     }
 
     /// Starts a requested vacuum, unless a snapshot is being copied from the file.
@@ -236,6 +258,11 @@ impl ApplyWorker {
                 lock(&self.shared.live).end_flush(flush.progress.applied);
                 self.flusher.free(flush);
                 lock(&self.shared.flush_times).count(self.flusher.elapsed().as_micros() as u64);
+                Ok(())
+            }
+            FileResult::Spilled(blocks, changes) => {
+                lock(&self.shared.live).end_spill(blocks);
+                self.flusher.free(changes);
                 Ok(())
             }
             FileResult::Vacuumed => Ok(()),

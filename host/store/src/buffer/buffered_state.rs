@@ -24,8 +24,10 @@ use rusqlite::Connection;
 use super::live_state::LiveState;
 use super::overlay::{OverlayView, find};
 use crate::error::StoreError;
-use crate::limits::{ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, RECORD_OVERHEAD_BYTES};
-use crate::memtable::{ChangeBatch, ChangeBatches, Memtable, Memtables, RecordCache};
+use crate::limits::{
+    ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, RECORD_OVERHEAD_BYTES, UNFLUSHED_MEMTABLES_MAX,
+};
+use crate::memtable::{ChangeBatch, ChangeBatches, Memtable, Memtables, RecordCache, write_bytes};
 use crate::state::{self, Flush, Progress, SqliteState, SqliteView};
 use crate::sync::lock;
 use crate::types::{LogId, StoredMembership};
@@ -54,8 +56,18 @@ pub struct BufferedState {
     progress: Progress,
     membership: StoredMembership,
     resident: Resident,
-    unwritten_bytes: usize,
-    unwritten_change_bytes: usize,
+    bytes: UnflushedBytes,
+}
+
+/// The amount of data written since the last flush began.
+#[derive(Default)]
+struct UnflushedBytes {
+    writes: usize,
+    /// The part of `writes` that later writes have replaced in memory.
+    replaced: usize,
+    changes: usize,
+    /// The part of `changes` that has been handed to a spill.
+    spilled: usize,
 }
 
 impl BufferedState {
@@ -77,8 +89,7 @@ impl BufferedState {
             progress: file.progress,
             membership: file.membership.clone(),
             resident: std::mem::take(&mut file.resident),
-            unwritten_bytes: 0,
-            unwritten_change_bytes: 0,
+            bytes: UnflushedBytes::default(),
         })
     }
 
@@ -99,11 +110,29 @@ impl BufferedState {
         &self.membership
     }
 
-    /// Returns the memory used by writes not yet handed to a flush, or by their change sets,
-    /// whichever is larger. If the two sizes were summed, the change log would cause more frequent
-    /// flushes, each of which rewrites the database pages that hold records.
+    /// Returns the size that counts toward the memtable limit. This is the memory used by writes or
+    /// by change sets, or a fraction of everything written since the last flush, whichever is
+    /// largest.
     pub fn unwritten_bytes(&self) -> usize {
-        self.unwritten_bytes.max(self.unwritten_change_bytes)
+        let UnflushedBytes { writes, replaced, changes, .. } = self.bytes;
+        let total = writes.max(changes) / UNFLUSHED_MEMTABLES_MAX;
+        (writes - replaced).max(self.unspilled_bytes()).max(total)
+    }
+
+    /// Returns the size of the change sets that have not been handed to a spill or flush.
+    pub fn unspilled_bytes(&self) -> usize {
+        self.bytes.changes - self.bytes.spilled
+    }
+
+    /// Returns the change sets to spill. Must be called between batches.
+    pub fn spill(&mut self) -> Arc<ChangeBatches> {
+        self.bytes.spilled = self.bytes.changes;
+        lock(&self.live).changes.begin_flush(self.progress.header.clock)
+    }
+
+    /// Prepares for writes to `keys`. Affects only performance.
+    pub fn prefetch_records(&self, keys: &[&[u8]]) {
+        self.below.newest_first().take(1).for_each(|memtable| memtable.prefetch(keys));
     }
 
     /// Starts a batch.
@@ -118,7 +147,7 @@ impl BufferedState {
 
     /// Accounts for the memory of an outcome that a session may retain.
     pub fn count_outcome(&mut self, bytes: usize) {
-        self.unwritten_bytes += bytes;
+        self.bytes.writes += bytes;
     }
 
     /// Records that `log_id` is applied, along with any membership change.
@@ -142,14 +171,15 @@ impl BufferedState {
         self.close_changes();
         let (batch, changes) = (std::mem::take(&mut self.batch), std::mem::take(&mut self.changes));
         let digests = self.digests.drain(..);
-        lock(&self.live).commit(batch, changes, digests, self.progress, &self.resident);
+        self.bytes.replaced +=
+            lock(&self.live).commit(batch, changes, digests, self.progress, &self.resident);
         Ok(())
     }
 
     /// Returns all unflushed data. Must be called between batches.
     pub fn flush(&mut self) -> Flush {
         assert!(self.batch.is_empty(), "cannot flush in the middle of a batch");
-        (self.unwritten_bytes, self.unwritten_change_bytes) = (0, 0);
+        self.bytes = UnflushedBytes::default();
         let (memtables, changes) = lock(&self.live).begin_flush();
         Flush {
             memtables,
@@ -171,9 +201,14 @@ impl BufferedState {
         Ok(&self.db)
     }
 
+    fn write(&mut self, key: &Key, record: Option<Record>) {
+        self.bytes.writes += write_bytes(key, &record);
+        self.bytes.replaced += self.batch.insert(key.clone(), record);
+    }
+
     fn close_changes(&mut self) {
         if let Some(batch) = self.open_changes.take() {
-            self.unwritten_change_bytes += batch.encoded().len() + RECORD_OVERHEAD_BYTES;
+            self.bytes.changes += batch.encoded().len() + RECORD_OVERHEAD_BYTES;
             self.changes.push(Arc::new(batch));
         }
     }
@@ -242,35 +277,32 @@ impl Components for BufferedState {
 
 impl State for BufferedState {
     fn set(&mut self, key: &Key, record: Record) {
-        let bytes = key.as_bytes().len() + record.value.as_bytes().len();
-        self.unwritten_bytes += bytes + RECORD_OVERHEAD_BYTES;
-        self.batch.insert(key.clone(), Some(record));
+        self.write(key, Some(record));
     }
 
     fn remove(&mut self, key: &Key) {
-        self.unwritten_bytes += key.as_bytes().len() + RECORD_OVERHEAD_BYTES;
-        self.batch.insert(key.clone(), None);
+        self.write(key, None);
     }
 
     fn set_component(&mut self, hash: &ComponentHash, bytes: &Bytes) {
-        self.unwritten_bytes += bytes.len() + RECORD_OVERHEAD_BYTES;
+        self.bytes.writes += bytes.len() + RECORD_OVERHEAD_BYTES;
         self.batch.components.insert(*hash, Some(bytes.clone()));
     }
 
     fn remove_component(&mut self, hash: &ComponentHash) {
-        self.unwritten_bytes += RECORD_OVERHEAD_BYTES;
+        self.bytes.writes += RECORD_OVERHEAD_BYTES;
         self.batch.components.insert(*hash, None);
     }
 
     fn set_alias(&mut self, name: &Name, alias: Arc<Alias>) {
         let history = alias.history.len() * size_of::<AliasTarget>();
-        self.unwritten_bytes += name.as_str().len() + history + RECORD_OVERHEAD_BYTES;
+        self.bytes.writes += name.as_str().len() + history + RECORD_OVERHEAD_BYTES;
         self.names.get_mut().remove(name);
         self.batch.aliases.insert(name.clone(), Some(alias));
     }
 
     fn remove_alias(&mut self, name: &Name) {
-        self.unwritten_bytes += name.as_str().len() + RECORD_OVERHEAD_BYTES;
+        self.bytes.writes += name.as_str().len() + RECORD_OVERHEAD_BYTES;
         self.names.get_mut().remove(name);
         self.batch.aliases.insert(name.clone(), None);
     }

@@ -1,4 +1,4 @@
-//! The worker that flushes memtables and vacuums a shard's state file, concurrently with apply.
+//! The worker that runs a shard's flushes, spills and vacuums, concurrently with apply.
 //!
 //! ```text
 //! apply    batch batch batch batch batch batch batch batch
@@ -16,13 +16,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use aspen_core::ids::Revision;
 use futures::future::BoxFuture;
 use rusqlite::InterruptHandle;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::StoreError;
+use crate::memtable::ChangeBatches;
 use crate::runtime::{Pool, Worker};
-use crate::state::{Flush, RemoveOldFile, SqliteState, StateBytes, StateFile, vacuum};
+use crate::state::{Block, Flush, RemoveOldFile, SqliteState, StateBytes, StateFile, vacuum};
 use crate::throttle::{Boost, IoThrottle};
 
 /// A background task that operates on the state file.
@@ -32,6 +34,8 @@ type FileTask = BoxFuture<'static, ()>;
 pub enum FileResult {
     /// These writes were flushed. The recipient should pass them to [`Flusher::free`].
     Flushed(Box<Flush>),
+    /// These change sets were spilled. The blocks are all those that are not in the index yet.
+    Spilled(Arc<[Block]>, Arc<ChangeBatches>),
     /// Any reclaimable space was freed.
     Vacuumed,
     /// The state is in a new file; the old one is still open.
@@ -56,6 +60,7 @@ pub struct Flusher {
 type Interrupt = (InterruptHandle, Arc<AtomicBool>);
 
 struct RunningTask {
+    is_spill: bool,
     boost: Option<Boost>,
     interrupt: Option<Interrupt>,
     done: oneshot::Receiver<(SqliteState, io::Result<FileResult>)>,
@@ -85,6 +90,10 @@ impl Flusher {
         self.running.is_some()
     }
 
+    pub fn is_spilling(&self) -> bool {
+        self.running.as_ref().is_some_and(|task| task.is_spill)
+    }
+
     /// Returns the time since the latest task started.
     pub fn elapsed(&self) -> Duration {
         self.begun.elapsed()
@@ -97,10 +106,19 @@ impl Flusher {
         });
     }
 
+    /// Starts spilling the change sets after `horizon`. The flusher must be idle.
+    pub fn spill(&mut self, changes: Arc<ChangeBatches>, horizon: Revision) {
+        self.begin(None, move |file, throttle| {
+            file.spill(&changes, horizon, throttle)
+                .map(|blocks| FileResult::Spilled(blocks, changes))
+        });
+        self.running.iter_mut().for_each(|task| task.is_spill = true);
+    }
+
     /// Drops flushed writes on the worker, because that frees hundreds of thousands of allocations.
     /// The caller must release its other references to them first.
-    pub fn free(&self, flush: Box<Flush>) {
-        let _: Result<(), _> = self.tasks.try_send(Box::pin(async move { drop(flush) }));
+    pub fn free(&self, writes: impl Send + 'static) {
+        let _: Result<(), _> = self.tasks.try_send(Box::pin(async move { drop(writes) }));
     }
 
     /// Starts a vacuum. The flusher must be idle.
@@ -124,7 +142,7 @@ impl Flusher {
     {
         let (sender, done) = oneshot::channel();
         self.begun = Instant::now();
-        self.running = Some(RunningTask { boost: None, interrupt, done });
+        self.running = Some(RunningTask { is_spill: false, boost: None, interrupt, done });
         let Some(mut file) = self.file.take() else { return };
         let throttle = self.throttle.clone();
         // If the worker has died, the failure is detected through `done`.
@@ -144,7 +162,7 @@ impl Flusher {
         }
     }
 
-    /// Interrupts any task other than a flush, so that the state file becomes available.
+    /// Interrupts a running vacuum, so that the state file becomes available.
     pub fn interrupt(&self) {
         if let Some(RunningTask { interrupt: Some((interrupt, flag)), .. }) = &self.running {
             flag.store(true, Ordering::Relaxed);

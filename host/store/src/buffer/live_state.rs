@@ -10,8 +10,7 @@
 //! entries up to `flushed`, and the memtables cover everything from there to the applied entry in
 //! `status`. The file may be further ahead just after a flush commits, which is harmless because
 //! the immutable memtables hold the same writes. Memtables do not change while in use, so readers
-//! hold no lock. After a crash, Raft reapplies the unflushed entries. Reapplying tens of thousands
-//! of entries takes about a second.
+//! hold no lock. After a crash, Raft reapplies the unflushed entries.
 
 use std::sync::Arc;
 
@@ -21,19 +20,21 @@ use aspen_core::state::{ChangeLogStatus, Header, Resident};
 
 use super::digests::DigestRing;
 use crate::memtable::{ChangeBatches, ChangeTail, Memtable, Memtables, RecordCache};
-use crate::state::{Progress, SqliteState, StateBytes, StateFile};
+use crate::state::{Block, Progress, SqliteState, StateBytes, StateFile};
 use crate::types::LogId;
 
 /// A state, as of the last applied batch.
 pub struct LiveState {
     pub file: StateFile,
     pub status: Status,
-    /// Disk usage, as of the last flush.
+    /// Disk usage, as of the last flush or spill.
     pub bytes: StateBytes,
     /// The digests after the latest entries.
     pub digests: DigestRing,
-    /// The change sets that have not been flushed yet.
+    /// The change sets that are still in memory.
     pub changes: ChangeTail,
+    /// The blocks between the change log's index and `changes`.
+    pub spilled: Arc<[Block]>,
     pub cache: RecordCache,
     memtables: Memtables,
     /// The number of memtables being flushed. These are always the oldest ones.
@@ -69,8 +70,19 @@ impl LiveState {
         let (changes, memtables, immutable) =
             (ChangeTail::new(header.clock), Memtables::default(), 0);
         let (file, bytes) = (state.file.clone(), state.bytes());
-        let (flushed, cache) = (applied, cache.for_new_state());
-        Self { file, status, bytes, digests, changes, cache, memtables, immutable, flushed }
+        let (flushed, cache, spilled) = (applied, cache.for_new_state(), Arc::default());
+        Self {
+            file,
+            status,
+            bytes,
+            digests,
+            changes,
+            spilled,
+            cache,
+            memtables,
+            immutable,
+            flushed,
+        }
     }
 
     /// Returns the last entry known to be flushed.
@@ -84,6 +96,7 @@ impl LiveState {
     }
 
     /// Adds the writes of a batch of entries, their change sets, and the digest after each entry.
+    /// Returns the size of the buffered records that the writes replaced.
     pub fn commit(
         &mut self,
         batch: Memtable,
@@ -91,14 +104,14 @@ impl LiveState {
         digests: impl Iterator<Item = (u64, Digest)>,
         progress: Progress,
         resident: &Resident,
-    ) {
-        self.memtables.push(batch, self.immutable);
+    ) -> usize {
         self.changes.extend(changes);
         digests.for_each(|(index, digest)| self.digests.push(index, digest));
         self.status.header = progress.header;
         self.status.applied = progress.applied;
         self.status.next_due = resident.next_due();
         self.status.change_log = resident.change_log.status();
+        self.memtables.push(batch, self.immutable)
     }
 
     /// Freezes all memtables and returns them with their change sets for flushing.
@@ -108,10 +121,16 @@ impl LiveState {
         (self.memtables.clone(), self.changes.begin_flush(self.status.header.clock))
     }
 
+    /// Directs readers to the disk for the change sets that were just written.
+    pub fn end_spill(&mut self, spilled: Arc<[Block]>) {
+        self.changes.end_flush();
+        self.spilled = spilled;
+    }
+
     /// Drops the immutable memtables once they are flushed up to `reached`.
     pub fn end_flush(&mut self, reached: Option<LogId>) {
         self.memtables.drop_oldest(self.immutable);
-        self.changes.end_flush();
+        self.end_spill(Arc::default());
         self.immutable = 0;
         self.flushed = reached;
     }

@@ -1,8 +1,8 @@
-//! Batches of unflushed change sets.
+//! Batches of change sets that are still in memory.
 //!
 //! Readers and flushes access the batches under a lock that blocks the apply worker. This module
 //! therefore guarantees that, while holding the lock, a reader copies only a few pointers and a
-//! flush copies only one. Out of scope: flushed change sets (`state/change_index.rs`).
+//! flush copies only one. Out of scope: change sets on disk (`state/change_index.rs`).
 
 use std::sync::Arc;
 
@@ -18,10 +18,10 @@ pub type ChangeBatches = Vec<Arc<ChangeBatch>>;
 /// The latest change sets of a shard. No batch is empty.
 #[derive(Debug, Default)]
 pub struct ChangeTail {
-    /// The batches that a flush is writing to the file.
+    /// The batches that a flush or spill is writing to disk.
     immutable: Arc<ChangeBatches>,
     batches: ChangeBatches,
-    /// An upper bound on the timestamps of flushed change sets.
+    /// An upper bound on the timestamps of the change sets on disk.
     written: Timestamp,
 }
 

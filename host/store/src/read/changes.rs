@@ -1,8 +1,8 @@
 //! Reading the change log of a shard, and waiting for changes.
 //!
 //! ```text
-//! revisions   compacted | in segment files | in memory: change tail
-//!                       horizon            flushed                  applied
+//! revisions   compacted | in segments: indexed | spilled | in memory: change tail
+//!                       horizon                flushed                            applied
 //! ```
 //!
 //! Guarantees that all change sets after a revision are returned in order with no gaps. Every
@@ -20,7 +20,7 @@ use aspen_core::view::HostError;
 use rusqlite::Connection;
 
 use super::reader::StateReader;
-use crate::state::{self, StateFileError};
+use crate::state::{self, Block, StateFileError};
 use crate::sync::lock;
 
 /// The progress of a change log read.
@@ -96,8 +96,10 @@ impl StateReader {
                 let mut sets = batches.iter().flat_map(|batch| batch.sets());
                 sets.all(|set| reading.take(set));
             } else {
-                self.read_flushed(|db, dir| {
-                    state::read_changes(db, dir, reading.through, &mut |set| reading.take(&set))
+                self.read_flushed(|db, dir, spilled| {
+                    state::read_changes(db, dir, spilled, reading.through, &mut |set| {
+                        reading.take(&set)
+                    })
                 })?;
             }
         }
@@ -116,8 +118,9 @@ impl StateReader {
         let mut sets = batch.iter().flat_map(|batch| batch.sets());
         let mut first = sets.find(|set| set.time > time).map(|set| set.revision);
         if may_be_in_file {
-            first =
-                self.read_flushed(|db, dir| state::first_change_after(db, dir, time))?.or(first);
+            first = self
+                .read_flushed(|db, dir, spilled| state::first_change_after(db, dir, spilled, time))?
+                .or(first);
         }
         let found = first.map_or(revision, |first| Revision::new(first.get().saturating_sub(1)));
         // Check the retention horizon last, because it may have advanced past `time` during the
@@ -132,11 +135,12 @@ impl StateReader {
     /// corruption, the replica stops.
     fn read_flushed<T>(
         &self,
-        mut read: impl FnMut(&Connection, &Path) -> Result<T, StateFileError>,
+        mut read: impl FnMut(&Connection, &Path, &[Block]) -> Result<T, StateFileError>,
     ) -> Result<T, HostError> {
         let mut attempt = || {
+            let spilled = lock(&self.shared.live).spilled.clone();
             let transaction = self.shared.begin_read()?;
-            let result = read(transaction.db(), &self.shared.dir);
+            let result = read(transaction.db(), &self.shared.dir, &spilled);
             self.shared.end_read(transaction).map(|()| result)
         };
         if let Ok(found) = attempt()? {

@@ -8,7 +8,7 @@
 //! Each row stores the highest timestamp so far, so row timestamps are monotonic even if change set
 //! timestamps are not. Guarantees that a block is durable before its row is committed, and that a
 //! corrupt row or block is detected on read. Out of scope: retention
-//! (`aspen_core::state::ChangeLog`) and unflushed change sets (`memtable/change_tail.rs`). See
+//! (`aspen_core::state::ChangeLog`) and in-memory change sets (`memtable/change_tail.rs`). See
 //! `docs/design/change-log-files.md`.
 
 use std::ops::Range;
@@ -22,6 +22,7 @@ use rusqlite::{Connection, Params, Row, params_from_iter};
 use snafu::{ResultExt, ensure};
 
 use super::error::{CheckSnafu, RowFormatSnafu, StateFileError};
+use super::meta::{self, PROGRESS, Progress};
 use super::row::{compare, execute, first_row, number, sum};
 use super::segments::{self, Extent, SegmentWriter};
 use crate::error::StoreError;
@@ -36,28 +37,43 @@ const OLDEST: &str = "SELECT * FROM changes ORDER BY last LIMIT 1";
 const NEWEST: &str = "SELECT * FROM changes ORDER BY last DESC LIMIT 1";
 const AFTER: &str = "SELECT * FROM changes WHERE last > ?1 ORDER BY last LIMIT 1";
 
-/// A row of the index.
+/// A row of the index. A *spilled* block is in a segment, but its row has not been stored yet.
 #[derive(Clone, Copy)]
-struct Block {
+pub struct Block {
     last: u64,
     time: u64,
     extent: Extent,
     hash: u64,
 }
 
-/// Removes the rows that contain only revisions up to `horizon`, and appends `batches`, which must
-/// directly follow the change sets on disk.
-pub fn write(
+/// Removes the rows that contain only revisions up to `horizon`.
+pub fn expire(
     db: &Connection,
     writer: &mut SegmentWriter,
-    batches: &[Arc<ChangeBatch>],
     horizon: Revision,
-    throttle: &IoThrottle,
 ) -> Result<(), StateFileError> {
     let expired = horizon.get() + if is_injected(Bug::PruneEarly) { 100 } else { 0 };
     execute(db, "DELETE FROM changes WHERE last <= ?1", [expired.cast_signed()])?;
     writer.close_if_expiring(find(db, OLDEST, [])?.map(|block| block.extent));
-    let mut time = find(db, NEWEST, [])?.map_or(0, |block| block.time);
+    Ok(())
+}
+
+/// Moves spilled blocks into the index.
+pub fn store(db: &Connection, spilled: &mut Vec<Block>) -> Result<(), StateFileError> {
+    spilled.drain(..).try_for_each(|block| block.store(db))
+}
+
+/// Durably writes the batches after `horizon`, and adds their blocks to `spilled`. The batches must
+/// directly follow the change sets on disk.
+pub fn spill(
+    db: &Connection,
+    writer: &mut SegmentWriter,
+    spilled: &mut Vec<Block>,
+    batches: &[Arc<ChangeBatch>],
+    horizon: Revision,
+    throttle: &IoThrottle,
+) -> Result<(), StateFileError> {
+    let mut time = spilled.last().copied().or(find(db, NEWEST, [])?).map_or(0, |block| block.time);
     let mut batches = batches.iter().filter(|batch| batch.last > horizon).peekable();
     let mut content = vec![0; BLOCK_HEADER_BYTES];
     while let Some(batch) = batches.next() {
@@ -67,7 +83,7 @@ pub fn write(
         if bytes >= CHANGE_ROW_BYTES || batches.peek().is_none() {
             content[..BLOCK_HEADER_BYTES].copy_from_slice(&(bytes as u32).to_le_bytes());
             let (extent, hash) = (writer.append(&content, throttle)?, seahash::hash(&content));
-            Block { last: batch.last.get(), time, extent, hash }.store(db)?;
+            spilled.push(Block { last: batch.last.get(), time, extent, hash });
             content.truncate(BLOCK_HEADER_BYTES);
         }
     }
@@ -94,12 +110,15 @@ pub fn import(
 pub fn first_after(
     db: &Connection,
     dir: &Path,
+    spilled: &[Block],
     time: Timestamp,
 ) -> Result<Option<Revision>, StateFileError> {
     let sql = "SELECT * FROM changes WHERE time <= ?1 ORDER BY last DESC LIMIT 1";
-    let through = find(db, sql, [time.get().cast_signed()])?.map_or(0, |block| block.last);
+    let stored = find(db, sql, [time.get().cast_signed()])?;
+    let earlier = spilled.iter().filter(|block| block.time <= time.get()).chain(&stored);
+    let through = earlier.map(|block| block.last).max().unwrap_or(0);
     let mut first = None;
-    read(db, dir, Revision::new(through), &mut |set| {
+    read(db, dir, spilled, Revision::new(through), &mut |set| {
         first = (set.time > time).then_some(set.revision);
         first.is_none()
     })?;
@@ -108,17 +127,26 @@ pub fn first_after(
 
 /// Calls `visit` with the change sets after `revision`, oldest first, until it returns false.
 /// Blocks are read in full, so the first few change sets may be at or before `revision`.
+/// `spilled` must have been obtained before the transaction began.
 pub fn read(
     db: &Connection,
     dir: &Path,
+    spilled: &[Block],
     revision: Revision,
     visit: &mut dyn FnMut(ChangeSet) -> bool,
 ) -> Result<(), StateFileError> {
-    scan(db, revision.get(), |block| {
-        let sets: Vec<ChangeSet> =
-            ChangeBatch::decode(&block.read(dir)?[BLOCK_HEADER_BYTES..]).context(RowFormatSnafu)?;
-        Ok(sets.into_iter().all(&mut *visit))
-    })
+    let mut continues = true;
+    let mut visit_block = |block: Block| -> Result<bool, StateFileError> {
+        if continues {
+            let sets = ChangeBatch::decode(&block.read(dir)?[BLOCK_HEADER_BYTES..]);
+            continues = sets.context(RowFormatSnafu)?.into_iter().all(&mut *visit);
+        }
+        Ok(continues)
+    };
+    scan(db, revision.get(), &mut visit_block)?;
+    // Skip the blocks that a flush has indexed in the meantime. It may also have expired them.
+    let after = meta::get::<Progress>(db, PROGRESS)?.header.revision.max(revision).get();
+    spilled.iter().filter(|it| it.last > after).try_for_each(|it| visit_block(*it).map(drop))
 }
 
 /// Checks that every block is present and matches its hash.
@@ -145,9 +173,10 @@ pub fn extents(db: &Connection, mut visit: impl FnMut(u64)) -> Result<Vec<Extent
 }
 
 /// Returns the numbers of the segments in use.
-pub fn used_segments(db: &Connection) -> Result<Range<u64>, StateFileError> {
-    let extent = |sql| find(db, sql, []).map(|block| block.map(|block| block.extent));
-    Ok(segments::span(extent(OLDEST)?, extent(NEWEST)?))
+pub fn used_segments(db: &Connection, spilled: &[Block]) -> Result<Range<u64>, StateFileError> {
+    let first = find(db, OLDEST, [])?.or(spilled.first().copied());
+    let last = spilled.last().copied().or(find(db, NEWEST, [])?);
+    Ok(segments::span(first.map(|block| block.extent), last.map(|block| block.extent)))
 }
 
 /// Visits the rows after revision `after` until `visit` returns false. Each row is read by a

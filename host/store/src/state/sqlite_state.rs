@@ -14,12 +14,14 @@ use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::encode;
+use aspen_core::ids::Revision;
 use aspen_core::key::KeyRange;
 use aspen_core::state::{Resident, ResidentChanges};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, InterruptHandle};
 use snafu::ResultExt;
 
+use super::change_index::Block;
 use super::check::check;
 use super::error::StateFileError;
 use super::meta::{self, MEMBERSHIP, OWNER, Owner, PROGRESS, Progress};
@@ -57,8 +59,8 @@ pub struct StateBytes {
     pub pages: u64,
     /// Total size of the segments that hold the state's change log.
     pub changes: u64,
-    /// Total size of the remaining segments, which are needed by a snapshot or are awaiting
-    /// deletion.
+    /// Total size of the remaining segments, which hold only spilled blocks, are needed by a
+    /// snapshot or are awaiting deletion.
     pub expired: u64,
 }
 
@@ -82,6 +84,8 @@ pub struct SqliteState {
     pub resident: Resident,
     resident_store: ResidentStore,
     segments: SegmentWriter,
+    /// The blocks that the next flush will add to the index.
+    spilled: Vec<Block>,
     /// The segments that snapshots need. Must be set before the first write.
     pub pins: SegmentPins,
     bytes: StateBytes,
@@ -108,6 +112,7 @@ impl SqliteState {
             resident,
             resident_store,
             segments: SegmentWriter::new(file.dir()),
+            spilled: vec![],
             pins: SegmentPins::default(),
             bytes: StateBytes::default(),
             checkpoint_at: CHECKPOINT_BYTES,
@@ -154,7 +159,7 @@ impl SqliteState {
 
     /// Deletes segments that neither this state nor a snapshot needs.
     pub fn reclaim_segments(&mut self, throttle: &IoThrottle) -> Result<(), StateFileError> {
-        let (dir, used) = (self.file.dir(), change_index::used_segments(&self.db)?);
+        let (dir, used) = (self.file.dir(), change_index::used_segments(&self.db, &self.spilled)?);
         let mut unused = segments::list(dir)?;
         unused.retain(|segment| !used.contains(segment) && !self.pins.contains(*segment));
         if !unused.is_empty() {
@@ -169,7 +174,7 @@ impl SqliteState {
     }
 
     fn measure(&mut self) -> Result<(), StateFileError> {
-        let (dir, used) = (self.file.dir(), change_index::used_segments(&self.db)?);
+        let (dir, used) = (self.file.dir(), change_index::used_segments(&self.db, &[])?);
         let (mut changes, mut expired) = (0, 0);
         for segment in segments::list(dir)? {
             let total = if used.contains(&segment) { &mut changes } else { &mut expired };
@@ -182,6 +187,21 @@ impl SqliteState {
     /// Returns the disk usage. It is only a metric, so errors are ignored.
     pub fn bytes(&self) -> StateBytes {
         StateBytes { pages: self.page_bytes().map_or(0, |(used, _)| used), ..self.bytes }
+    }
+
+    /// Writes the change sets after `horizon` to segments without modifying the database. Returns
+    /// all blocks spilled since the last flush.
+    pub fn spill(
+        &mut self,
+        changes: &ChangeBatches,
+        horizon: Revision,
+        throttle: &IoThrottle,
+    ) -> Result<Arc<[Block]>, StoreError> {
+        let Self { db, segments, spilled, .. } = self;
+        change_index::spill(db, segments, spilled, changes, horizon, throttle)
+            .and_then(|()| self.measure())
+            .map_err(state_error("writing the change log", &self.file.path))?;
+        Ok(self.spilled[..].into())
     }
 
     /// Writes `flush`, and checkpoints if a checkpoint is due.
@@ -223,7 +243,14 @@ impl SqliteState {
         }
         self.resident_store.store(&self.db, resident)?;
         let horizon = self.resident_store.change_horizon;
-        change_index::write(&self.db, &mut self.segments, changes, horizon, throttle)?;
+        let Self { db, segments, spilled, .. } = self;
+        if is_injected(Bug::UnindexedSpill) {
+            spilled.clear();
+        }
+        change_index::store(db, spilled)?;
+        change_index::expire(db, segments, horizon)?;
+        change_index::spill(db, segments, spilled, changes, horizon, throttle)?;
+        change_index::store(db, spilled)?;
         meta::put(&self.db, PROGRESS, progress)?;
         meta::put(&self.db, MEMBERSHIP, membership)?;
         execute(&self.db, "COMMIT", [])?;

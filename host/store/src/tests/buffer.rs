@@ -127,6 +127,19 @@ fn storage_tracks_record_and_change_set_memory_separately() {
 }
 
 #[test]
+fn storage_overwrites_use_no_memory_but_count_toward_a_flush() {
+    let Parts { mut state, _dir, .. } = open();
+    let (key, bytes) = (Key::try_from("key").unwrap(), 3 + RECORD_OVERHEAD_BYTES);
+    for expected in [bytes, 2 * bytes] {
+        for _ in 0..crate::limits::UNFLUSHED_MEMTABLES_MAX {
+            state.remove(&key);
+            state.commit().unwrap();
+        }
+        assert_eq!(state.unwritten_bytes(), expected);
+    }
+}
+
+#[test]
 fn storage_reads_reuse_connections() {
     let Parts { reader, _dir, .. } = open();
     let first = reader.shared.begin_read().unwrap();

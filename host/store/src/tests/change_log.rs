@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use aspen_core::entry::Command;
-use aspen_core::ids::Revision;
+use aspen_core::ids::{Revision, Timestamp};
 use aspen_core::state::{Retention, Verification};
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 
@@ -15,7 +15,8 @@ use super::{
     try_open_state, verified,
 };
 use crate::error::chain;
-use crate::limits::CHANGE_SEGMENT_BYTES;
+use crate::limits::{CHANGE_SEGMENT_BYTES, CHANGE_SPILL_BYTES};
+use crate::replica::ApplyRequest;
 use crate::state::segments;
 use crate::{Replay, Snapshot, Snapshots, StateMachine, StateReader, StoreError, examine};
 
@@ -103,6 +104,63 @@ fn storage_changes_written_before_an_uncommitted_flush_are_ignored() {
         }
         let crashed = crashed_copy(dir.path());
         assert_retains(&open_state(crashed.path()).1, 1..=20);
+    });
+}
+
+/// Applies enough puts to cause a spill. Then runs a vacuum without a flush, which waits for the
+/// spill and deletes unused segments.
+async fn spill(machine: &mut StateMachine, reader: &StateReader, indexes: RangeInclusive<u64>) {
+    let value = "v".repeat(CHANGE_SPILL_BYTES / indexes.clone().count());
+    apply(machine, indexes.map(|index| put(index, None, "k", &value)).collect()).await.unwrap();
+    let (done, answer) = tokio::sync::oneshot::channel();
+    reader.requests.upgrade().unwrap().send(ApplyRequest::Vacuum { done }).await.ok().unwrap();
+    answer.await.unwrap().unwrap();
+    assert!(!reader.shared.live.lock().unwrap().spilled.is_empty());
+}
+
+#[test]
+fn storage_spilled_changes_are_readable_and_are_indexed_by_the_next_flush() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (mut machine, reader) = open_state(dir.path());
+        write(&mut machine, 1..=10).await;
+        for first in [11, 21, 31, 41] {
+            spill(&mut machine, &reader, first..=first + 9).await;
+        }
+        apply(&mut machine, vec![put(51, None, "k", "value")]).await.unwrap();
+        assert_eq!(list(dir.path()), [1, 2], "a segment with only spilled blocks is in use");
+        let crashed = crashed_copy(dir.path());
+        for _ in 0..2 {
+            assert_retains(&reader, 1..=51);
+            for revision in 1..=51 {
+                let found = reader.revision_at(Timestamp::new(10 * revision)).unwrap();
+                assert_eq!(found, Ok(Revision::new(revision)));
+            }
+            snapshot(&mut machine).await.snapshot.verify().unwrap();
+        }
+        let (mut machine, reader) = open_state(crashed.path());
+        assert_retains(&reader, 1..=10);
+        assert_eq!(list(crashed.path()), [1]);
+        write(&mut machine, 11..=20).await;
+        assert_retains(&reader, 1..=20);
+    });
+}
+
+#[test]
+fn storage_read_of_spilled_changes_overtaken_by_retention_reports_the_horizon() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (mut machine, reader) = open_state(dir.path());
+        spill(&mut machine, &reader, 1..=10).await;
+        let read = reader.changes(Revision::new(0), &mut |set| {
+            if set.revision.get() == 1 {
+                futures::executor::block_on(retain(&mut machine, 11, 1));
+                assert!(list(dir.path()).is_empty());
+            }
+            true
+        });
+        assert_eq!(read.unwrap().unwrap_err().horizon.get(), 10);
+        assert_eq!(reader.failed(), None);
     });
 }
 
