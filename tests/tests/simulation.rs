@@ -309,7 +309,6 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::LoseChanges | Bug::RepeatRevision | Bug::PruneEarly => "--workload watches",
         Bug::UncheckedCursor | Bug::NonAtomicCursor => "--workload consumers",
         Bug::OwnTimes
-        | Bug::UnindexedSpill
         | Bug::IgnoreVotes
         | Bug::SlowFinish
         | Bug::TimelessConflict
@@ -323,6 +322,10 @@ fn conditions(bug: Bug) -> &'static str {
         // repaired from an intact replica.
         Bug::UnsyncedChanges => {
             "--workload watches --workload counters --nodes 3 --shards 1 --fault blackout"
+        }
+        // Requires enough writes between flushes to cause a spill.
+        Bug::UnindexedSpill => {
+            "--workload pointintime --workload watches --workload batches --shards 1"
         }
         Bug::OldPermissions => "--scenario removal",
         Bug::UnreservedQuota => "--workload quotas --shards 3",
