@@ -291,7 +291,13 @@ fn on_disk() -> Vec<Phrase> {
         ),
         (
             "another S or {} of free space, and {} of recent writes",
-            vec![bytes(store("STATE_WASTE_BYTES_MAX")), bytes(store("CHECKPOINT_BYTES"))],
+            vec![
+                bytes(store("STATE_WASTE_BYTES_MAX")),
+                bytes(
+                    store("CHECKPOINT_BYTES")
+                        + store("UNFLUSHED_MEMTABLES_MAX") * store("MEMTABLE_BYTES_MAX"),
+                ),
+            ],
         ),
         ("twice the size of the logs plus {}", vec![bytes(2 * store("LOG_SEGMENT_BYTES"))]),
         ("segment files of {}", vec![bytes(store("LOG_SEGMENT_BYTES"))]),

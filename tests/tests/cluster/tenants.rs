@@ -377,7 +377,10 @@ async fn cluster_tenant_that_deletes_large_values_does_not_fail_a_backup() {
     let delete = |_| {
         let commit = eve.transaction().delete(large[0]).delete(large[1]).commit();
         let runtime = tokio::runtime::Handle::current();
-        let _ = tokio::task::block_in_place(|| runtime.block_on(commit)).unwrap();
+        // Use another thread, so that the wait does not interfere with the backup's wake-ups.
+        let _ = std::thread::scope(|scope| {
+            scope.spawn(|| runtime.block_on(commit).unwrap()).join().unwrap()
+        });
     };
     let directory = tempfile::tempdir().unwrap();
     let files = Files::new(&directory.path().join("backup"), Keys::default());
