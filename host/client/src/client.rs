@@ -80,7 +80,7 @@ impl Client {
             |node: &PeerAddr| node.addr.socket().is_some_and(|at| at.ip().is_loopback());
         let local = ticket.nodes().iter().all(is_loopback);
         let bind = if local { SocketAddr::from((Ipv4Addr::LOCALHOST, 0)) } else { bind };
-        let socket = IrohTransport::bind(IrohConfig { secret, bind }).await;
+        let socket = IrohTransport::bind_client(IrohConfig { secret, bind }).await;
         let socket = socket.map_err(|error| Error::new(ErrorKind::Unavailable, text_of(&error)))?;
         let connected =
             Self::new(socket.clone(), Some(socket.clone()), ticket.nodes().to_vec(), options);

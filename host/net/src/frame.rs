@@ -6,7 +6,8 @@
 //!
 //! The dialing peer sends `Hello` (body: one purpose byte) and receives `Welcome`, or the
 //! connection is closed with a reason. Each subsequent `Request` gets a `Response` or `Failure`
-//! with the same id, in any order.
+//! with the same id, in any order. While a request is unanswered, the accepting peer also sends
+//! `KeepAlive` frames.
 //!
 //! Multiple frames share a single write ([`encode_frames`]) or read ([`FrameDecoder`]). A body is a
 //! slice of its read buffer. The decoder accepts chunks of any size and never allocates much more
@@ -25,8 +26,8 @@ const SPARE_BYTES: usize = 512;
 /// One frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// The request ID, which the requester chooses and the responder echoes. It is 0 in hello and
-    /// welcome frames.
+    /// The request ID, which the requester chooses and the responder echoes. It is 0 in all other
+    /// kinds of frame.
     pub id: u64,
     /// Determines how the body is interpreted.
     pub kind: FrameKind,
@@ -47,6 +48,8 @@ pub enum FrameKind {
     Response = 4,
     /// No reply will be sent; the body is a one-byte reason code.
     Failure = 5,
+    /// Shows that the accepting peer is still handling requests; it has no body.
+    KeepAlive = 6,
 }
 
 /// A malformed frame. The stream is unusable afterward.
@@ -170,12 +173,13 @@ impl FrameDecoder {
 
 impl FrameKind {
     fn from_byte(byte: u8) -> Option<Self> {
-        const KINDS: [FrameKind; 5] = [
+        const KINDS: [FrameKind; 6] = [
             FrameKind::Hello,
             FrameKind::Welcome,
             FrameKind::Request,
             FrameKind::Response,
             FrameKind::Failure,
+            FrameKind::KeepAlive,
         ];
         KINDS.into_iter().find(|kind| *kind as u8 == byte)
     }

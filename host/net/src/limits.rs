@@ -108,19 +108,25 @@ pub const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// Initial round-trip estimate, which determines when the first packets are retransmitted.
 pub const INITIAL_RTT: Duration = Duration::from_millis(100);
 
-/// A connection that is silent for this long is considered lost. A peer that restarts after a crash
-/// is reachable again within this time (iroh's stateless reset key does not survive a restart).
+/// A connection is considered lost after this long without a packet, if it is between nodes or has
+/// a request in flight. This is how a peer's crash is detected, even if the peer has restarted
+/// (iroh's stateless reset key does not survive a restart).
 pub const IDLE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// Number of `IDLE_TIMEOUT` periods without a packet after which an outgoing connection is closed,
-/// even if QUIC still considers it open. QUIC extends its idle timeout to three probe timeouts (RFC
-/// 9000, section 10.1). A process that was paused measures the pause as a round trip, and would
-/// otherwise keep using a dead connection for minutes.
-pub const SILENT_PERIODS_MAX: u32 = 3;
+/// Upper bound on how long a request waits on a silent connection. Long round trips extend
+/// `IDLE_TIMEOUT`, but a process that was paused measures the pause as a round trip.
+pub const SILENCE_MAX: Duration = Duration::from_millis(4_500);
 
-/// Interval between keep-alive packets on an idle connection, chosen so that three are sent within
-/// `IDLE_TIMEOUT`.
+/// Interval between keep-alive packets on a connection that is between nodes or has a request in
+/// flight, chosen so that three are sent within `IDLE_TIMEOUT`.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(400);
+
+/// Interval between keep-alive packets from a client with no request in flight. At
+/// `KEEP_ALIVE_INTERVAL`, a thousand idle clients would use a third of a core on each node.
+pub const CLIENT_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
+
+/// How long a node keeps the connection of a client that has stopped sending packets.
+pub const CLIENT_IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A peer that reads nothing for this long is disconnected, because its pending replies consume
 /// memory in this process.

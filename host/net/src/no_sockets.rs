@@ -25,7 +25,7 @@ pub enum IrohTransport {}
 
 impl IrohTransport {
     /// Fails: there are no sockets in the simulation.
-    pub async fn bind(config: IrohConfig) -> Result<Arc<Self>, NetError> {
+    pub async fn bind_client(config: IrohConfig) -> Result<Arc<Self>, NetError> {
         let none: Cause = Arc::new(io::Error::from(io::ErrorKind::Unsupported));
         Err(BindSnafu { addr: config.bind }.into_error(none))
     }

@@ -37,7 +37,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use iroh::Endpoint;
+use iroh::{Endpoint, endpoint::QuicTransportConfig};
 use snafu::ensure;
 use tokio_real::{
     runtime::Handle,
@@ -68,6 +68,7 @@ pub struct IrohTransport {
 /// Client-side state, shared with in-flight requests.
 struct Core {
     links: Arc<Links>,
+    dial_config: QuicTransportConfig,
     running: Mutex<Option<LiveSocket>>,
 }
 
@@ -84,10 +85,19 @@ impl IrohTransport {
     /// Must be called within a tokio runtime; all tasks of the transport run there.
     pub fn bind(config: IrohConfig) -> BoxFuture<Result<Arc<Self>, NetError>> {
         // Box the future so that it is compiled once in this crate, not in every binary.
-        Box::pin(Self::bind_endpoint(config))
+        Box::pin(Self::bind_endpoint(config, endpoint::node_dial_config()))
     }
 
-    async fn bind_endpoint(config: IrohConfig) -> Result<Arc<Self>, NetError> {
+    /// Like [`bind`](Self::bind), but idle connections send fewer keep-alive packets, so that a
+    /// node can serve many such peers.
+    pub fn bind_client(config: IrohConfig) -> BoxFuture<Result<Arc<Self>, NetError>> {
+        Box::pin(Self::bind_endpoint(config, endpoint::client_dial_config()))
+    }
+
+    async fn bind_endpoint(
+        config: IrohConfig,
+        dial_config: QuicTransportConfig,
+    ) -> Result<Arc<Self>, NetError> {
         let endpoint = endpoint::open(&config).await?;
         let mut sockets = endpoint.bound_sockets();
         let is_asked = |addr: &&SocketAddr| addr.is_ipv4() == config.bind.is_ipv4();
@@ -99,7 +109,8 @@ impl IrohTransport {
         let mut tasks = JoinSet::new();
         tasks.spawn(accept::run(endpoint.clone(), server.clone()));
         let running = Mutex::new(Some(LiveSocket { endpoint, tasks, runtime: Handle::current() }));
-        Ok(Arc::new(Self { local, sockets, server, core: Arc::new(Core { links, running }) }))
+        let core = Arc::new(Core { links, dial_config, running });
+        Ok(Arc::new(Self { local, sockets, server, core }))
     }
 
     /// Accepts peers and passes their requests to `handler`. Does nothing if the transport is
@@ -189,7 +200,7 @@ impl Core {
     fn dial(&self, entry: LinkEntry) {
         if let Some(LiveSocket { endpoint, tasks, runtime }) = &mut *lock(&self.running) {
             while tasks.try_join_next().is_some() {}
-            tasks.spawn_on(entry.run(endpoint.clone()), runtime);
+            tasks.spawn_on(entry.run(endpoint.clone(), self.dial_config.clone()), runtime);
         }
     }
 }

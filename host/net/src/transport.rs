@@ -44,7 +44,7 @@ pub trait Transport: Send + Sync + 'static {
     }
 
     /// Returns a counter that increases with every packet received from a peer, including
-    /// acknowledgements. A live peer sends at least one packet every
+    /// acknowledgements. While a request is unanswered, a live peer sends at least one packet every
     /// [`KEEP_ALIVE_INTERVAL`](crate::limits::KEEP_ALIVE_INTERVAL). Always 0 if the transport does
     /// not count packets.
     fn packets_from(&self, _peer: &PeerAddr, _purpose: Purpose) -> u64 {

@@ -11,11 +11,12 @@
 
 mod peers;
 
-use std::{net::UdpSocket, sync::Arc, time::Duration};
+use std::{net::UdpSocket, sync::Arc, sync::atomic::Ordering, time::Duration};
 
 use aspen_net::{
     CloseCode, Frame, FrameKind, IrohTransport, NetError, PeerAddr, PeerId, Purpose, Secret,
-    Transport, encode_frames, limits::REASON_BYTES_MAX,
+    Transport, encode_frames,
+    limits::{CLIENT_IDLE_TIMEOUT, KEEP_ALIVE_INTERVAL, REASON_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX},
 };
 use bytes::Bytes;
 use iroh::{
@@ -329,4 +330,45 @@ fn dead_connection_is_closed_after_a_pause_inflates_the_round_trip_time() {
     run(&local);
     let error = request(Duration::from_secs(20)).unwrap_err();
     assert!(!matches!(error, NetError::Deadline { .. }), "{error:?}");
+}
+
+#[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
+async fn idle_client_stays_connected_with_few_packets() {
+    let script = Script::new(None);
+    let (server, client) = (server(&script).await, client().await);
+    let packets = || client.packets_from(&server.local(), Purpose::Client);
+    echoes(&client, server.local()).await;
+    // Path and MTU discovery send packets at first.
+    tokio_real::time::sleep(CLIENT_IDLE_TIMEOUT).await;
+    let before = packets();
+    tokio_real::time::sleep(20 * KEEP_ALIVE_INTERVAL).await;
+    assert!(packets() - before < 16, "{} packets", packets() - before);
+    echoes(&client, server.local()).await;
+    assert_eq!(script.admitted.load(Ordering::Relaxed), 1);
+}
+
+#[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
+async fn slow_peer_stays_connected_even_if_it_stops_reading() {
+    let script = Script::new(None);
+    let (server, client) = (server(&script).await, client().await);
+    let request = |body, timeout| client.request(&server.local(), Purpose::Client, body, timeout);
+    // Canceled requests keep their slots on the server.
+    let mut hanging = tokio_real::task::JoinSet::new();
+    (0..REQUESTS_IN_FLIGHT_MAX).for_each(|_| drop(hanging.spawn(request(HANG.into(), PLENTY))));
+    script.hanging.acquire_many(REQUESTS_IN_FLIGHT_MAX as u32).await.unwrap().forget();
+    hanging.shutdown().await;
+    let error = request("x".into(), CLIENT_IDLE_TIMEOUT).await.unwrap_err();
+    assert!(matches!(error, NetError::Deadline { sent: true, .. }), "{error:?}");
+}
+
+#[test]
+fn request_detects_a_dead_peer_before_the_idle_timeout() {
+    let (runtime, doomed) = (Runtime::new().unwrap(), Runtime::new().unwrap());
+    let (server, client) =
+        (doomed.block_on(server(&Script::new(None))), runtime.block_on(client()));
+    runtime.block_on(echoes(&client, server.local()));
+    drop(doomed);
+    let error = runtime.block_on(ask(&client, server.local(), Purpose::Client, b"x")).unwrap_err();
+    let NetError::ConnectionLost { source, .. } = &error else { panic!("{error:?}") };
+    assert_eq!(source.to_string(), "peer stopped responding");
 }

@@ -39,7 +39,7 @@ pub(super) enum ConnectionEnd {
     /// A read or write failed, because the stream or the whole connection is closed.
     #[snafu(display("peer closed the stream"))]
     Lost,
-    /// Connecting and being admitted took longer than `DIAL_TIMEOUT`.
+    /// The handshake or admission took too long.
     #[snafu(display("connection attempt timed out"))]
     Timeout,
     #[snafu(display("{source}"), context(false))]

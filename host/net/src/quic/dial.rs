@@ -8,22 +8,25 @@ use std::{io, net::SocketAddr, sync::Arc};
 use bytes::Bytes;
 use iroh::{
     Endpoint, EndpointAddr, EndpointId,
-    endpoint::{Connection, ConnectionError, SendStream, VarInt},
+    endpoint::{
+        ConnectOptions, Connection, ConnectionError, QuicTransportConfig, SendStream, VarInt,
+    },
 };
-use tokio_real::net::lookup_host;
+use tokio_real::{net::lookup_host, time::timeout};
 
 use super::close::{CloseCode, ConnectionEnd};
 use super::reader::FrameReader;
 use crate::address::Address;
 use crate::error::{Cause, NetError};
 use crate::frame::{Frame, FrameKind, encode_frames};
-use crate::limits::{FRAME_HEADER_BYTES, RECEIVE_WINDOW_BYTES, REPLY_BYTES_MAX};
+use crate::limits::{FRAME_HEADER_BYTES, IDLE_TIMEOUT, RECEIVE_WINDOW_BYTES, REPLY_BYTES_MAX};
 use crate::peer::PeerAddr;
 use crate::transport::Purpose;
 
 /// Returns a connection and its stream, once the peer has admitted this process.
 pub(super) async fn open(
     endpoint: &Endpoint,
+    config: QuicTransportConfig,
     to: PeerAddr,
     purpose: Purpose,
 ) -> Result<(Connection, SendStream, FrameReader), NetError> {
@@ -31,7 +34,11 @@ pub(super) async fn open(
     let id = id.map_err(|error| unreachable(to, Arc::new(error)))?;
     let sockets = resolve(to.addr).await.map_err(|error| unreachable(to, Arc::new(error)))?;
     let addr = sockets.into_iter().fold(EndpointAddr::new(id), EndpointAddr::with_ip_addr);
-    let connection = endpoint.connect(addr, purpose.alpn()).await;
+    let options = ConnectOptions::new().with_transport_config(config);
+    let connecting = endpoint.connect_with_opts(addr, purpose.alpn(), options).await;
+    let connecting = connecting.map_err(|error| unreachable(to, Arc::new(error)))?;
+    let connection = timeout(IDLE_TIMEOUT, connecting).await;
+    let connection = connection.map_err(|_| unreachable(to, Arc::new(ConnectionEnd::Timeout)))?;
     let connection = connection.map_err(|error| unreachable(to, Arc::new(error)))?;
     match greet(&connection, purpose).await {
         Ok((send, frames)) => Ok((connection, send, frames)),

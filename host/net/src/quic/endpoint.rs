@@ -10,6 +10,7 @@
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::Arc,
+    time::Duration,
 };
 
 use iroh::{
@@ -19,8 +20,8 @@ use iroh::{
 
 use crate::error::{Cause, NetError};
 use crate::limits::{
-    IDLE_TIMEOUT, INITIAL_RTT, KEEP_ALIVE_INTERVAL, RECEIVE_WINDOW_BYTES, SEND_WINDOW_BYTES,
-    UNADMITTED_WINDOW_BYTES,
+    CLIENT_IDLE_TIMEOUT, CLIENT_KEEP_ALIVE_INTERVAL, IDLE_TIMEOUT, INITIAL_RTT,
+    KEEP_ALIVE_INTERVAL, RECEIVE_WINDOW_BYTES, SEND_WINDOW_BYTES, UNADMITTED_WINDOW_BYTES,
 };
 use crate::secret::Secret;
 use crate::transport::Purpose;
@@ -48,7 +49,8 @@ pub(super) async fn open(config: &IrohConfig) -> Result<Endpoint, NetError> {
         .map_err(|error| failed(Arc::new(error)))?
         .secret_key(SecretKey::from_bytes(&config.secret.to_bytes()))
         .alpns(vec![Purpose::Raft.alpn().to_vec(), Purpose::Client.alpn().to_vec()])
-        .transport_config(transport_config());
+        // The dialing peer sends the keep-alive packets, and may negotiate a shorter timeout.
+        .transport_config(transport_config(CLIENT_IDLE_TIMEOUT, CLIENT_IDLE_TIMEOUT));
     builder.bind().await.map_err(|error| failed(Arc::new(error)))
 }
 
@@ -65,8 +67,18 @@ fn of_other_family(addr: SocketAddr) -> SocketAddr {
     (other, if ip.is_unspecified() { addr.port() } else { 0 }).into()
 }
 
-fn transport_config() -> QuicTransportConfig {
-    let idle = IDLE_TIMEOUT.try_into().expect("the timeout is within QUIC's range");
+/// Returns the settings of the connections that a node opens.
+pub(super) fn node_dial_config() -> QuicTransportConfig {
+    transport_config(IDLE_TIMEOUT, KEEP_ALIVE_INTERVAL)
+}
+
+/// Returns the settings of the connections that a client opens.
+pub(super) fn client_dial_config() -> QuicTransportConfig {
+    transport_config(CLIENT_IDLE_TIMEOUT, CLIENT_KEEP_ALIVE_INTERVAL)
+}
+
+fn transport_config(idle: Duration, keep_alive: Duration) -> QuicTransportConfig {
+    let idle = idle.try_into().expect("the timeout is within QUIC's range");
     QuicTransportConfig::builder()
         .max_concurrent_bidi_streams(VarInt::from_u32(1))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
@@ -77,6 +89,6 @@ fn transport_config() -> QuicTransportConfig {
         .send_window(SEND_WINDOW_BYTES)
         .initial_rtt(INITIAL_RTT)
         .max_idle_timeout(Some(idle))
-        .keep_alive_interval(KEEP_ALIVE_INTERVAL)
+        .keep_alive_interval(keep_alive)
         .build()
 }

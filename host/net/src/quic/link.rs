@@ -17,7 +17,7 @@ use bytes::Bytes;
 use iroh::endpoint::{Connection, SendStream};
 use tokio_real::{
     select,
-    sync::{Semaphore, oneshot},
+    sync::{Notify, Semaphore, oneshot},
     task::JoinSet,
     time::{Instant, sleep, timeout_at},
 };
@@ -30,8 +30,15 @@ use super::{
 };
 use crate::error::{Cause, NetError, NoReplyCause};
 use crate::frame::{Frame, FrameError, FrameKind};
-use crate::limits::{IDLE_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, SILENT_PERIODS_MAX};
+use crate::limits::{IDLE_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, SILENCE_MAX};
 use crate::peer::PeerAddr;
+
+/// How often a link with unanswered requests checks for new packets.
+const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The minimum number of round trips before a silent peer is considered lost. This approximates
+/// QUIC's minimum of three probe timeouts (RFC 9000, section 10.1).
+const SILENT_ROUND_TRIPS: u32 = 9;
 
 /// A stream to one peer for one purpose.
 #[derive(Debug)]
@@ -41,6 +48,8 @@ pub(super) struct Link {
     places: Semaphore,
     outbox: Outbox,
     calls: Mutex<Calls>,
+    /// Notified when a request is sent.
+    sent: Notify,
     /// The error that closed the link.
     end: OnceLock<Cause>,
 }
@@ -48,6 +57,8 @@ pub(super) struct Link {
 #[derive(Debug, Default)]
 struct Calls {
     last_id: u64,
+    /// The number of sent requests with no reply yet, including canceled ones.
+    unanswered: usize,
     waiting: HashMap<u64, WaitingCall>,
 }
 
@@ -70,7 +81,8 @@ struct EndOnDrop<'a>(&'a Link);
 impl Link {
     pub fn new(peer: PeerAddr, connection: Connection) -> Self {
         let (places, outbox) = (Semaphore::new(REQUESTS_IN_FLIGHT_MAX), Outbox::new());
-        Self { peer, connection, places, outbox, calls: Mutex::default(), end: OnceLock::new() }
+        let (calls, sent, end) = Default::default();
+        Self { peer, connection, places, outbox, calls, sent, end }
     }
 
     /// Returns the number of packets received from the peer.
@@ -78,10 +90,11 @@ impl Link {
         self.connection.stats().udp_rx.datagrams
     }
 
-    /// Returns the round-trip time of the fastest path.
+    /// Returns the round-trip time of the most used path. Other paths have outdated estimates.
     pub fn round_trip(&self) -> Duration {
         let paths = self.connection.paths();
-        paths.iter().map(|path| path.rtt()).min().unwrap_or_default()
+        let busiest = paths.iter().map(|path| path.stats()).max_by_key(|it| it.udp_tx.datagrams);
+        busiest.map_or(Duration::ZERO, |stats| stats.rtt)
     }
 
     /// Returns true if the link has closed, so that no further call can succeed.
@@ -129,7 +142,12 @@ impl Link {
 
     /// Marks a call as sent. Returns false if it has been canceled.
     fn mark_sent(&self, id: u64) -> bool {
-        lock(&self.calls).waiting.get_mut(&id).map(|call| call.sent = true).is_some()
+        let mut calls = lock(&self.calls);
+        let Some(call) = calls.waiting.get_mut(&id) else { return false };
+        call.sent = true;
+        calls.unanswered += 1;
+        self.sent.notify_one();
+        true
     }
 
     /// Returns the error for a call that failed because the link closed.
@@ -157,22 +175,35 @@ impl Link {
         writer.shutdown().await;
     }
 
-    /// Completes when no packet has arrived for [`SILENT_PERIODS_MAX`] consecutive periods. If this
-    /// process is suspended, the suspension counts as one period regardless of its length.
+    /// Completes when packets stop arriving while a request is unanswered. If this process is
+    /// suspended, the suspension counts as one interval regardless of its length.
     async fn silence(&self) {
-        let mut silent = 0;
-        while silent < SILENT_PERIODS_MAX {
+        let limit = || (self.round_trip() * SILENT_ROUND_TRIPS).clamp(IDLE_TIMEOUT, SILENCE_MAX);
+        let mut silent = Duration::ZERO;
+        while silent < IDLE_TIMEOUT || silent < limit() {
+            while lock(&self.calls).unanswered == 0 {
+                silent = Duration::ZERO;
+                self.sent.notified().await;
+            }
             let before = self.packets();
-            sleep(IDLE_TIMEOUT).await;
-            silent = if self.packets() == before { silent + 1 } else { 0 };
+            sleep(SILENCE_CHECK_INTERVAL).await;
+            let is_silent = self.packets() == before;
+            silent = if is_silent { silent + SILENCE_CHECK_INTERVAL } else { Duration::ZERO };
         }
     }
 
     /// Delivers replies to their callers until the stream fails.
     async fn read(&self, frames: &mut FrameReader) -> Result<(), ConnectionEnd> {
         loop {
-            let frame = frames.next(&[FrameKind::Response, FrameKind::Failure]).await?;
-            let call = lock(&self.calls).waiting.remove(&frame.id);
+            let kinds = [FrameKind::Response, FrameKind::Failure, FrameKind::KeepAlive];
+            let frame = frames.next(&kinds).await?;
+            if frame.kind == FrameKind::KeepAlive {
+                continue;
+            }
+            let mut calls = lock(&self.calls);
+            calls.unanswered = calls.unanswered.saturating_sub(1);
+            let call = calls.waiting.remove(&frame.id);
+            drop(calls);
             if let Some(reply) = call.and_then(|call| call.reply) {
                 // The caller may have just given up, in which case it needs no reply.
                 let _ = reply.send(frame);

@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use iroh::Endpoint;
+use iroh::{Endpoint, endpoint::QuicTransportConfig};
 use tokio_real::sync::watch;
 use tokio_real::time::{Instant, timeout};
 
@@ -85,9 +85,9 @@ fn is_usable(outcome: &Outcome) -> bool {
 
 impl LinkEntry {
     /// Dials, notifies the waiting requests, and transfers data until the link closes.
-    pub async fn run(self, endpoint: Endpoint) {
+    pub async fn run(self, endpoint: Endpoint, config: QuicTransportConfig) {
         let ((to, purpose), begun) = (self.key, Instant::now());
-        let opened = timeout(DIAL_TIMEOUT, dial::open(&endpoint, to, purpose)).await;
+        let opened = timeout(DIAL_TIMEOUT, dial::open(&endpoint, config, to, purpose)).await;
         // A link must not keep the socket alive, because `close` waits for this task and then
         // releases the socket.
         drop(endpoint);

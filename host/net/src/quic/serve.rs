@@ -2,29 +2,37 @@
 //!
 //! Each request runs in its own task, so a slow request does not delay others. When request slots
 //! or buffer space run out, the reader stops reading and QUIC applies backpressure to the peer. The
-//! tasks stop when the connection closes.
+//! tasks stop when the connection closes. While a request is unanswered, the peer receives a frame
+//! every [`KEEP_ALIVE_INTERVAL`], so that it can distinguish a slow node from a dead one.
 
-use std::{panic::AssertUnwindSafe, sync::Arc};
+use std::{
+    panic::AssertUnwindSafe,
+    sync::{Arc, Mutex},
+};
 
 use bytes::Bytes;
 use futures::FutureExt;
 use iroh::endpoint::{Connection, SendStream};
 use tokio_real::{
     select,
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::{Notify, OwnedSemaphorePermit, Semaphore},
     task::JoinSet,
+    time::{Instant, sleep_until},
 };
 use tracing::debug;
 
 use super::{
     close::{CloseCode, ConnectionEnd},
+    lock::lock,
     outbox::{Outbox, share},
     reader::FrameReader,
     silent_dials::SilentDials,
 };
 use crate::error::NoReplyCause;
 use crate::frame::{Frame, FrameKind};
-use crate::limits::{REPLY_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX, STREAM_BYTES_MAX};
+use crate::limits::{
+    KEEP_ALIVE_INTERVAL, REPLY_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX, STREAM_BYTES_MAX,
+};
 use crate::transport::{Handler, Origin, Purpose};
 
 /// Limits on the number and total size of in-flight requests.
@@ -44,6 +52,10 @@ struct StreamState {
     handler: Arc<dyn Handler>,
     outbox: Outbox,
     in_flight: InFlight,
+    /// When a frame was last queued, or a request arrived on the idle stream.
+    active_at: Mutex<Instant>,
+    /// Notified when a request arrives on the idle stream.
+    activated: Notify,
     /// The limits shared by all of the tenant's streams.
     tenant: Option<Arc<InFlight>>,
 }
@@ -63,10 +75,13 @@ pub(super) async fn run(
 ) {
     let connection = CloseOnDrop(connection);
     let in_flight = InFlight::new(REQUESTS_IN_FLIGHT_MAX, STREAM_BYTES_MAX);
-    let outbox = Outbox::new();
-    let state = Arc::new(StreamState { from, purpose, handler, outbox, in_flight, tenant });
+    let (outbox, active_at, activated) = (Outbox::new(), Instant::now().into(), Notify::new());
+    let state =
+        StreamState { from, purpose, handler, outbox, in_flight, active_at, activated, tenant };
+    let state = Arc::new(state);
     let (mut writer, mut answers, writing) = (JoinSet::new(), JoinSet::new(), state.clone());
     writer.spawn(async move { writing.outbox.write_to(send, |_| true).await });
+    writer.spawn(state.clone().keep_alive());
     let mut dismissed = state.handler.dismissed(from.id, purpose);
     let reconnect = CloseCode::Dismissed.because("reconnect required");
     // A reader waiting for a slot does not notice a closed connection, so also wait for the
@@ -111,8 +126,7 @@ async fn answer(state: Arc<StreamState>, frame: Frame, place: (Permits, Option<P
         Ok(_) => failure(NoReplyCause::ReplyTooLarge),
         Err(_) => failure(NoReplyCause::HandlerFailed),
     };
-    let is_alone = state.in_flight.requests.available_permits() == REQUESTS_IN_FLIGHT_MAX - 1;
-    state.outbox.push(Frame { id, kind, body }, is_alone).await;
+    state.send(Frame { id, kind, body }).await;
     drop(place);
 }
 
@@ -121,9 +135,36 @@ fn failure(cause: NoReplyCause) -> (FrameKind, Bytes) {
 }
 
 impl StreamState {
+    fn unanswered(&self) -> usize {
+        REQUESTS_IN_FLIGHT_MAX - self.in_flight.requests.available_permits()
+    }
+
+    async fn send(&self, frame: Frame) {
+        *lock(&self.active_at) = Instant::now();
+        self.outbox.push(frame, self.unanswered() == 1).await;
+    }
+
+    /// Sends keep-alive frames until the task is aborted.
+    async fn keep_alive(self: Arc<Self>) -> ConnectionEnd {
+        loop {
+            let due = *lock(&self.active_at) + KEEP_ALIVE_INTERVAL;
+            if Instant::now() < due {
+                sleep_until(due).await;
+            } else if self.unanswered() == 0 {
+                self.activated.notified().await;
+            } else {
+                self.send(Frame { id: 0, kind: FrameKind::KeepAlive, body: Bytes::new() }).await;
+            }
+        }
+    }
+
     /// Waits for an in-flight request slot and for buffer space for the body.
     async fn place(&self, bytes: usize) -> Option<(Permits, Option<Permits>)> {
         let own = self.in_flight.acquire(bytes).await?;
+        if self.unanswered() == 1 {
+            *lock(&self.active_at) = Instant::now();
+            self.activated.notify_one();
+        }
         match &self.tenant {
             Some(tenant) => Some((own, Some(tenant.acquire(bytes).await?))),
             None => Some((own, None)),

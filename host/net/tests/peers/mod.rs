@@ -80,11 +80,12 @@ pub async fn bind(secret: Secret, addr: SocketAddr) -> Result<Arc<IrohTransport>
 }
 
 pub async fn client() -> Arc<IrohTransport> {
-    bind(Secret::generate(), LOCALHOST.parse().unwrap()).await.unwrap()
+    let config = IrohConfig { secret: Secret::generate(), bind: LOCALHOST.parse().unwrap() };
+    IrohTransport::bind_client(config).await.unwrap()
 }
 
 pub async fn server(script: &Arc<Script>) -> Arc<IrohTransport> {
-    let server = client().await;
+    let server = bind(Secret::generate(), LOCALHOST.parse().unwrap()).await.unwrap();
     server.serve(script.clone());
     server
 }
