@@ -31,6 +31,9 @@ const LOADS: [(&str, &str, Metric, Target); 8] = [
 /// The workloads that also run in an open loop, at half the base build's throughput.
 const OPEN_LOOPS: [&str; 2] = ["put", "get"];
 
+/// The number of requests in flight above which the open-loop benchmark sheds load.
+const BACKLOG_MAX: f64 = 4096.0;
+
 const WATCH_TARGET: Target = Target::AtMost(1.5);
 const ALLOCATIONS_TARGET: Target = Target::AtMost(15.0);
 const NO_WORSE: Target = Target::AtMost(1.0);
@@ -83,22 +86,41 @@ pub fn transfers(base: Option<&Path>, time: Duration) -> Result<(), Failure> {
         None => println!("Aspen vs. Valkey: NOT RUN, Valkey is not installed"),
     }
     if let Some(base) = base {
-        for (name, arguments) in [
-            ("transfer, three nodes, 256 in flight", "transfer"),
-            // The open-loop benchmark sheds load above this many requests in flight.
-            (
-                "Zipf, 100,000 accounts, 4,096 in flight",
-                "transfer --keys 100000 --zipf 1 --in-flight 4096",
-            ),
-        ] {
-            rows.push((name, Runs::measure(name, arguments, base, time)?.medians(RATE)?, 3.0));
-        }
+        let name = "transfer, three nodes, 256 in flight";
+        let rates = Runs::measure(name, "transfer", base, time)?.medians(RATE)?;
+        rows.push((name, rates, 3.0));
+        let own = std::env::current_exe()?;
+        let rates = alternate(
+            || sustained_rate(base, rates[0], time),
+            || sustained_rate(&own, rates[1], time),
+        )?;
+        rows.push(("open loop, Zipf, 100,000 accounts", rates, 3.0));
     }
     print_heading(&format!("medians of {ROUNDS} alternating runs"));
     for (name, rates, target) in rows {
         print_ratio(name, RATE, rates, Some(Target::AtLeast(target)));
     }
     Ok(())
+}
+
+/// Returns the highest open-loop transfer rate that a build sustains, or 0 if it sustains none of
+/// the rates tried. Bisects the range from 0.5 to 1.5 times `estimate`.
+fn sustained_rate(build: &Path, estimate: f64, time: Duration) -> Result<f64, Failure> {
+    let (mut best, mut offered) = (0.0, estimate);
+    for step in [4.0, 8.0, 16.0, 32.0].map(|parts| estimate / parts) {
+        let arguments = format!(
+            "transfer --keys 100000 --zipf 1 --in-flight {BACKLOG_MAX} --rate {offered:.0}"
+        );
+        let summary = summary(build, &arguments, time)?;
+        println!("  offered {offered:.0}/s: {summary}");
+        // By Little's law, the backlog is the rate multiplied by the latency.
+        if offered * P99.read(&summary)? / 1e3 < BACKLOG_MAX {
+            (best, offered) = (offered, offered + step);
+        } else {
+            offered -= step;
+        }
+    }
+    Ok(best)
 }
 
 /// Compares the put rate of one node on a large state with its rate on a small one.
@@ -117,10 +139,15 @@ pub fn large_state(time: Duration) -> Result<(), Failure> {
 
 /// Runs this build's `aspen-load` and returns its throughput.
 fn rate(arguments: &str, time: Duration) -> Result<f64, Failure> {
+    RATE.read(&summary(&std::env::current_exe()?, arguments, time)?)
+}
+
+/// Runs the `aspen-load` that is next to `binary`, and returns its summary line.
+fn summary(binary: &Path, arguments: &str, time: Duration) -> Result<String, Failure> {
     let arguments = format!("{arguments} --seconds {}", time.as_secs());
     let arguments = Vec::from_iter(arguments.split(' ').map(String::from));
-    let output = output(&std::env::current_exe()?.with_file_name("aspen-load"), &arguments)?;
-    Ok(number_after(&output, RATE.label).ok_or("aspen-load did not report a rate")?)
+    let output = output(&binary.with_file_name("aspen-load"), &arguments)?;
+    Ok(output.lines().next().unwrap_or_default().to_string())
 }
 
 /// Runs two measurements alternately and returns their medians.
@@ -139,6 +166,13 @@ struct Metric {
     label: &'static str,
     unit: &'static str,
     decimals: usize,
+}
+
+impl Metric {
+    fn read(self, summary: &str) -> Result<f64, Failure> {
+        let missing = || format!("aspen-load did not report {}", self.label).into();
+        number_after(summary, self.label).ok_or_else(missing)
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -172,26 +206,22 @@ struct Runs {
 
 impl Runs {
     fn measure(name: &str, arguments: &str, base: &Path, time: Duration) -> Result<Runs, Failure> {
-        let arguments = format!("{arguments} --seconds {}", time.as_secs());
-        println!("aspen-load {arguments}");
-        let arguments = Vec::from_iter(arguments.split(' ').map(String::from));
+        println!("aspen-load {arguments} --seconds {}", time.as_secs());
         let (own, mut summaries) = (std::env::current_exe()?, [vec![], vec![]]);
         for _ in 0..ROUNDS {
             let builds = [("base", base), ("now", &own)];
             for (summaries, (build, binary)) in summaries.iter_mut().zip(builds) {
-                let output = output(&binary.with_file_name("aspen-load"), &arguments)?;
-                let summary = output.lines().next().unwrap_or_default();
+                let summary = summary(binary, arguments, time)?;
                 println!("  {build:<5} {summary}");
-                summaries.push(summary.to_string());
+                summaries.push(summary);
             }
         }
         Ok(Runs { name: name.to_string(), summaries })
     }
 
-    fn medians(&self, Metric { label, .. }: Metric) -> Result<[f64; 2], Failure> {
+    fn medians(&self, metric: Metric) -> Result<[f64; 2], Failure> {
         let [base, now] = self.summaries.each_ref().map(|lines| {
-            let all: Option<_> = lines.iter().map(|line| number_after(line, label)).collect();
-            all.map(median).ok_or_else(|| format!("aspen-load did not report {label}"))
+            lines.iter().map(|line| metric.read(line)).collect::<Result<_, _>>().map(median)
         });
         Ok([base?, now?])
     }
