@@ -270,7 +270,8 @@ mod tests {
         let kind = prop_oneof![
             Just(FrameKind::Request),
             Just(FrameKind::Response),
-            Just(FrameKind::Failure)
+            Just(FrameKind::Failure),
+            Just(FrameKind::KeepAlive)
         ];
         let size = prop_oneof![4 => 0..300_usize, 1 => 0..3 * COALESCE_BYTES_MAX];
         (any::<u64>(), kind, size)

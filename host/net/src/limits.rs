@@ -125,7 +125,8 @@ pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(400);
 /// `KEEP_ALIVE_INTERVAL`, a thousand idle clients would use a third of a core on each node.
 pub const CLIENT_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
 
-/// How long a node keeps the connection of a client that has stopped sending packets.
+/// QUIC's idle timeout for a client's connection. The first unanswered keep-alive packet restarts
+/// the timer, so a node frees the connection of a killed client within about 11 seconds.
 pub const CLIENT_IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A peer that reads nothing for this long is disconnected, because its pending replies consume

@@ -19,7 +19,9 @@ use super::reader::FrameReader;
 use crate::address::Address;
 use crate::error::{Cause, NetError};
 use crate::frame::{Frame, FrameKind, encode_frames};
-use crate::limits::{FRAME_HEADER_BYTES, IDLE_TIMEOUT, RECEIVE_WINDOW_BYTES, REPLY_BYTES_MAX};
+use crate::limits::{
+    DIAL_TIMEOUT, FRAME_HEADER_BYTES, IDLE_TIMEOUT, RECEIVE_WINDOW_BYTES, REPLY_BYTES_MAX,
+};
 use crate::peer::PeerAddr;
 use crate::transport::Purpose;
 
@@ -37,7 +39,9 @@ pub(super) async fn open(
     let options = ConnectOptions::new().with_transport_config(config);
     let connecting = endpoint.connect_with_opts(addr, purpose.alpn(), options).await;
     let connecting = connecting.map_err(|error| unreachable(to, Arc::new(error)))?;
-    let connection = timeout(IDLE_TIMEOUT, connecting).await;
+    // A client's idle timeout is too long for skipping a dead node.
+    let limit = if purpose == Purpose::Client { IDLE_TIMEOUT } else { DIAL_TIMEOUT };
+    let connection = timeout(limit, connecting).await;
     let connection = connection.map_err(|_| unreachable(to, Arc::new(ConnectionEnd::Timeout)))?;
     let connection = connection.map_err(|error| unreachable(to, Arc::new(error)))?;
     match greet(&connection, purpose).await {

@@ -32,6 +32,7 @@ use crate::error::{Cause, NetError, NoReplyCause};
 use crate::frame::{Frame, FrameError, FrameKind};
 use crate::limits::{IDLE_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, SILENCE_MAX};
 use crate::peer::PeerAddr;
+use crate::transport::Purpose;
 
 /// How often a link with unanswered requests checks for new packets.
 const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -90,11 +91,10 @@ impl Link {
         self.connection.stats().udp_rx.datagrams
     }
 
-    /// Returns the round-trip time of the most used path. Other paths have outdated estimates.
+    /// Returns the round-trip time of the selected path. Other paths have outdated estimates.
     pub fn round_trip(&self) -> Duration {
         let paths = self.connection.paths();
-        let busiest = paths.iter().map(|path| path.stats()).max_by_key(|it| it.udp_tx.datagrams);
-        busiest.map_or(Duration::ZERO, |stats| stats.rtt)
+        paths.iter().max_by_key(|path| path.is_selected()).map_or(Duration::ZERO, |it| it.rtt())
     }
 
     /// Returns true if the link has closed, so that no further call can succeed.
@@ -178,9 +178,12 @@ impl Link {
     /// Completes when packets stop arriving while a request is unanswered. If this process is
     /// suspended, the suspension counts as one interval regardless of its length.
     async fn silence(&self) {
-        let limit = || (self.round_trip() * SILENT_ROUND_TRIPS).clamp(IDLE_TIMEOUT, SILENCE_MAX);
+        // On other connections, QUIC's own timeout normally expires first.
+        let is_client = self.connection.alpn() == Purpose::Client.alpn();
+        let min = if is_client { IDLE_TIMEOUT } else { SILENCE_MAX };
+        let limit = || (self.round_trip() * SILENT_ROUND_TRIPS).clamp(min, SILENCE_MAX);
         let mut silent = Duration::ZERO;
-        while silent < IDLE_TIMEOUT || silent < limit() {
+        while silent < min || silent < limit() {
             while lock(&self.calls).unanswered == 0 {
                 silent = Duration::ZERO;
                 self.sent.notified().await;
