@@ -9,18 +9,19 @@ use aspen_tests::fuzz::{allocated, mutated};
 use bytes::{BufMut, Bytes};
 use proptest::prelude::*;
 
-const KINDS: [FrameKind; 5] = [
+const KINDS: [FrameKind; 6] = [
     FrameKind::Hello,
     FrameKind::Welcome,
     FrameKind::Request,
     FrameKind::Response,
     FrameKind::Failure,
+    FrameKind::KeepAlive,
 ];
 
 /// Returns valid streams, like those that a peer sends.
 fn valid() -> Vec<Vec<u8>> {
     let frame = |(at, kind): (usize, FrameKind)| {
-        let body = Bytes::from(vec![at as u8; [1, 0, 40, 300, 1][at]]);
+        let body = Bytes::from(vec![at as u8; [1, 0, 40, 300, 1, 0][at]]);
         Frame { id: at as u64, kind, body }
     };
     let frames: Vec<Frame> = KINDS.into_iter().enumerate().map(frame).collect();
