@@ -61,7 +61,7 @@ impl From<ReplicaError> for ErrorReply {
             ReplicaError::TooOld { max_age_ms } => {
                 let reason = format!(
                     "this replica is stale by more than {max_age_ms} ms and cannot reach a leader; \
-                     raise the staleness bound (`--stale any`) or retry later"
+                     retry later, or use `--stale any` if this is a get or scan"
                 );
                 ErrorReply::Unavailable { reason }
             }
