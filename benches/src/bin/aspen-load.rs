@@ -23,7 +23,7 @@ use tokio_real::time::sleep_until;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str = "\
-usage: aspen-load put|get|transfer [OPTION NUMBER]...
+usage: aspen-load put|get|transfer|query [OPTION NUMBER]...
   --nodes        number of nodes [default: 3]
   --keys         number of keys or accounts [default: 10000]
   --zipf         choose keys from a Zipf distribution with this exponent [default: uniform]
@@ -64,6 +64,8 @@ enum Operation {
     Get,
     /// A call to `transfer` in `examples/bank`.
     Transfer,
+    /// A linearizable query of `balance` in the same example.
+    Query,
 }
 
 /// See [`USAGE`].
@@ -87,6 +89,7 @@ impl Options {
             "put" => Operation::Put,
             "get" => Operation::Get,
             "transfer" => Operation::Transfer,
+            "query" => Operation::Query,
             _ => return None,
         };
         let mut given = BTreeMap::new();
@@ -114,7 +117,7 @@ fn run(options: Options) -> Result<(), Failure> {
     let mut builder = Builder::new_multi_thread();
     let runtime = builder.worker_threads(1).thread_name("client").enable_all().build()?;
     let ticket = fs::read_to_string(cluster.directory.join("ticket"))?;
-    if let Operation::Transfer = options.operation {
+    if let Operation::Transfer | Operation::Query = options.operation {
         cluster.upload_bank()?;
     }
     let clients = runtime.block_on(prepare(&ticket, options))?;
@@ -145,7 +148,7 @@ async fn prepare(ticket: &str, options: Options) -> Result<Vec<Client>, Failure>
         let client = first.clone();
         tasks.spawn(async move {
             for number in (start..options.keys).step_by(PRELOAD_IN_FLIGHT) {
-                if let Operation::Transfer = options.operation {
+                if let Operation::Transfer | Operation::Query = options.operation {
                     client
                         .call("bank", "open", "account", &[account(number), Val::U64(1 << 40)])
                         .await?;
@@ -263,6 +266,10 @@ impl Load {
                     let to = to.unwrap_or((chosen + 1) % keys);
                     let args = [account(chosen), account(to), Val::U64(1)];
                     client.call("bank", "transfer", "account", &args).await?;
+                }
+                Operation::Query => {
+                    let (args, at) = ([account(chosen)], Default::default());
+                    Box::pin(client.query("bank", "balance", "account", &args, at)).await?;
                 }
             }
             now = Instant::now();

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 use aspen_core::change::{Cause, ChangeSet};
 use aspen_core::codec::{CodecError, append, take};
-use aspen_core::ids::{Caller, Revision, Timestamp};
+use aspen_core::ids::{Revision, Timestamp};
 
 use crate::limits::CHANGE_ROW_BYTES;
 
@@ -19,11 +19,12 @@ pub struct ChangeBatch {
     pub last: Revision,
     /// The latest commit time. Commit times are not monotonic in revision order.
     pub latest: Timestamp,
-    /// The commit time and caller of the last change set, if a transaction caused it.
-    origin: Option<(Timestamp, Caller)>,
+    /// The commit time and cause in the last header.
+    origin: Option<(Timestamp, Cause)>,
     /// For each change set, the postcard encoding of an optional header (shard, revision, time and
     /// cause) and of the changes. The header is omitted if it is the same as the previous one, with
-    /// the revision incremented by one.
+    /// the revision incremented by one. A call may also differ in its key and arguments, which then
+    /// follow the changes.
     encoded: Vec<u8>,
     decoded: OnceLock<Vec<ChangeSet>>,
 }
@@ -36,21 +37,22 @@ impl ChangeBatch {
         }
         let is_next = set.revision == self.last.next();
         (self.last, self.latest) = (set.revision, self.latest.max(set.time));
-        let origin = match set.cause {
-            Cause::Transaction { caller } => Some((set.time, caller)),
-            _ => None,
-        };
-        let is_implied = is_next && origin.is_some() && origin == self.origin;
+        let is_same = |(time, cause): &(_, _)| *time == set.time && is_similar(cause, &set.cause);
+        let is_implied = is_next && self.origin.as_ref().is_some_and(is_same);
         let header = (!is_implied).then_some((set.shard, set.revision, set.time, &set.cause));
         append(&mut self.encoded, &(header, &set.changes));
-        self.origin = origin;
+        if !is_implied {
+            self.origin = Some((set.time, set.cause.clone()));
+        } else if let Cause::CallWithArguments { key, args, .. } = &set.cause {
+            append(&mut self.encoded, &(key, args));
+        }
     }
 
     /// Moves the change sets into a batch with no spare capacity. Returns `None` if there are no
     /// change sets.
     pub fn take(&mut self) -> Option<ChangeBatch> {
         (!self.encoded.is_empty()).then(|| {
-            let mut batch = std::mem::take(self);
+            let mut batch = ChangeBatch { origin: None, ..std::mem::take(self) };
             // Keep the buffer, so that the next batch does not have to grow it again.
             let exact = batch.encoded.clone();
             self.encoded = std::mem::replace(&mut batch.encoded, exact);
@@ -73,11 +75,15 @@ impl ChangeBatch {
     pub fn decode(mut bytes: &[u8]) -> Result<Vec<ChangeSet>, CodecError> {
         let mut sets = Vec::<ChangeSet>::new();
         while !bytes.is_empty() {
-            let ((header, changes), rest) = take(bytes)?;
+            let ((header, changes), mut rest) = take(bytes)?;
+            let is_implied = Option::is_none(&header);
             let after = |it: &ChangeSet| (it.shard, it.revision.next(), it.time, it.cause.clone());
-            let header = Option::or_else(header, || sets.last().map(after));
+            let header = header.or_else(|| sets.last().map(after));
             let source = postcard::Error::DeserializeBadOption;
-            let (shard, revision, time, cause) = header.ok_or(CodecError::Malformed { source })?;
+            let (shard, revision, time, mut cause) = header.ok_or(CodecError::Malformed { source })?;
+            if is_implied && let Cause::CallWithArguments { key, args, .. } = &mut cause {
+                ((*key, *args), rest) = take(rest)?;
+            }
             sets.push(ChangeSet { shard, revision, time, cause, changes });
             bytes = rest;
         }
@@ -85,11 +91,44 @@ impl ChangeBatch {
     }
 }
 
+/// Returns true if the causes are equal, apart from the key and arguments of a call.
+fn is_similar(first: &Cause, second: &Cause) -> bool {
+    let [first, second] = [first, second].map(|cause| match cause {
+        Cause::CallWithArguments { caller, component, function, key: _, args: _ } => {
+            Ok((caller, component, function))
+        }
+        other => Err(other),
+    });
+    first == second
+}
+
 #[cfg(test)]
 mod tests {
-    use aspen_core::ids::ShardId;
+    use aspen_core::ids::{Caller, ComponentHash, ShardId};
+    use aspen_core::key::Key;
 
     use super::*;
+
+    #[test]
+    fn calls_share_a_header_only_if_caller_component_and_function_match() {
+        let set = |number: u8| ChangeSet {
+            shard: ShardId::new(1),
+            revision: Revision::new(number.into()),
+            time: Timestamp::new(1),
+            cause: Cause::CallWithArguments {
+                caller: Caller::new([number / 31; 32]),
+                component: ComponentHash::new([number / 37; 32]),
+                function: (number / 41).to_string(),
+                key: Key::new([number]).unwrap(),
+                args: vec![!number].into(),
+            },
+            changes: vec![],
+        };
+        let (sets, mut batch) = (Vec::from_iter((1..=200).map(set)), ChangeBatch::default());
+        sets.iter().for_each(|set| batch.push(set));
+        assert_eq!(batch.sets(), sets);
+        assert!(batch.encoded().len() < 16 * sets.len());
+    }
 
     #[test]
     fn batches_hold_their_change_sets_and_can_be_concatenated() {

@@ -1,4 +1,4 @@
-//! The checksum of a snapshot: SHA-256 of the database, followed by the SeaHash of each block of
+//! The checksum of a snapshot: BLAKE3 of the database, followed by the SeaHash of each block of
 //! the change log.
 //!
 //! The database already holds those hashes, so building a snapshot does not read the blocks.
@@ -8,7 +8,6 @@
 use std::hash::Hasher;
 
 use seahash::SeaHasher;
-use sha2::{Digest, Sha256};
 
 use crate::state::BLOCK_HEADER_BYTES;
 
@@ -18,7 +17,7 @@ pub const DATABASE_HEADER_BYTES: usize = 32;
 /// Computes the checksum of consecutive sections, each of which states its length in a header.
 #[derive(Default)]
 pub struct Checksum {
-    hash: Sha256,
+    hash: Box<blake3::Hasher>,
     /// The hash of the current block, or `None` while the database section is being hashed.
     block: Option<SeaHasher>,
     /// The part of the current section's header that has been seen.
@@ -37,7 +36,7 @@ impl Checksum {
             (part, chunk) = chunk.split_at((missing + self.left).min(chunk.len() as u64) as usize);
             match &mut self.block {
                 Some(block) => block.write(part),
-                None => self.hash.update(part),
+                None => _ = self.hash.update(part),
             }
             if missing == 0 {
                 self.left -= part.len() as u64;
@@ -56,7 +55,7 @@ impl Checksum {
 
     /// Adds a block whose hash is known.
     pub fn add_block(&mut self, hash: u64) {
-        self.hash.update(hash.to_le_bytes());
+        self.hash.update(&hash.to_le_bytes());
     }
 
     pub fn finish(mut self) -> [u8; 32] {
