@@ -245,7 +245,7 @@ pub const BATCH_OPERATIONS_MAX: usize = 128;
 
 /// Maximum number of function calls and transactions with reads in a request batch. Each can return
 /// about 1 MiB, so this limits the size of the reply.
-pub const BATCH_READERS_MAX: usize = 32;
+pub const BATCH_READERS_MAX: usize = 64;
 
 /// Maximum encoded size of the operations in a batch. A larger operation is sent and proposed on
 /// its own, because batching would save little relative to its size.

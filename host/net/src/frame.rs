@@ -26,8 +26,8 @@ const SPARE_BYTES: usize = 512;
 /// One frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// The request ID, which the requester chooses and the responder echoes. It is 0 in all other
-    /// kinds of frame.
+    /// The request ID, which the requester chooses and the responder echoes. It is 0 in handshake
+    /// and keep-alive frames.
     pub id: u64,
     /// Determines how the body is interpreted.
     pub kind: FrameKind,

@@ -44,8 +44,8 @@ pub const TICKET_BYTES_MAX: usize = 8 << 10;
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 4_096;
 
 /// Maximum number of body bytes buffered per stream in each direction: unsent requests, requests
-/// being handled, and unsent replies. Enough for five maximum-size requests or one maximum-size
-/// reply.
+/// being handled, and unsent replies. Enough for five maximum-size requests. A reply that exceeds
+/// this limit is buffered on its own.
 pub const STREAM_BYTES_MAX: usize = 5 * FRAME_BYTES_MAX;
 
 /// Number of bytes requested per stream read. A body is a slice of its read buffer and keeps that
@@ -140,7 +140,7 @@ pub const CLOSE_GRACE: Duration = Duration::from_secs(1);
 pub const SOCKET_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 const _: () = assert!(FRAME_BYTES_MAX <= u32::MAX as usize);
-const _: () = assert!(BODY_BYTES_MAX <= REPLY_BYTES_MAX && REPLY_BYTES_MAX <= STREAM_BYTES_MAX);
+const _: () = assert!(BODY_BYTES_MAX <= REPLY_BYTES_MAX && BODY_BYTES_MAX <= STREAM_BYTES_MAX);
 const _: () = assert!(STREAM_BYTES_MAX <= u32::MAX as usize, "semaphore permits must fit in a u32");
 const _: () = assert!(HELLO_BYTES_MAX <= UNADMITTED_WINDOW_BYTES as usize);
 const _: () = assert!(KEEP_ALIVE_INTERVAL.as_millis() * 3 < IDLE_TIMEOUT.as_millis());

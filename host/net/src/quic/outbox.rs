@@ -3,8 +3,8 @@
 //! Tasks push frames, and a single writer writes all queued frames together. Batches therefore grow
 //! automatically under load, while a lone frame is sent immediately.
 //!
-//! Invariant: the queue holds at most `STREAM_BYTES_MAX` body bytes, because each frame holds its
-//! share of that budget until it is written or dropped.
+//! Invariant: the queue holds at most `STREAM_BYTES_MAX` body bytes or a single frame, because each
+//! frame holds its share of that budget until it is written or dropped.
 
 use std::{
     mem,
@@ -112,5 +112,5 @@ impl Outbox {
 
 /// Returns the number of byte-budget permits needed for a body of `bytes`.
 pub(super) fn share(bytes: usize) -> u32 {
-    u32::try_from(bytes).expect("bodies are checked against REPLY_BYTES_MAX")
+    bytes.min(STREAM_BYTES_MAX) as u32
 }
