@@ -34,6 +34,9 @@ const OPEN_LOOPS: [&str; 2] = ["put", "get"];
 /// The number of requests in flight above which the open-loop benchmark sheds load.
 const BACKLOG_MAX: f64 = 4096.0;
 
+/// The minimum duration of a run on a large state, which must span several flushes and a snapshot.
+const LARGE_STATE_TIME: Duration = Duration::from_secs(30);
+
 const WATCH_TARGET: Target = Target::AtMost(1.5);
 const ALLOCATIONS_TARGET: Target = Target::AtMost(15.0);
 const NO_WORSE: Target = Target::AtMost(1.0);
@@ -125,8 +128,8 @@ fn sustained_rate(build: &Path, estimate: f64, time: Duration) -> Result<f64, Fa
 
 /// Compares the put rate of one node on a large state with its rate on a small one.
 pub fn large_state(time: Duration) -> Result<(), Failure> {
-    let rates =
-        alternate(|| rate("put --nodes 1", time), || rate("put --nodes 1 --keys 3000000", time))?;
+    let large = || rate("put --nodes 1 --keys 3000000", time.max(LARGE_STATE_TIME));
+    let rates = alternate(|| rate("put --nodes 1", time), large)?;
     print_heading(&format!("medians of {ROUNDS} alternating runs"));
     print_ratio(
         "put, 3 million keys; base is 10,000 keys",

@@ -155,13 +155,23 @@ const _: () = assert!(APPLY_BATCH_ENTRIES_MAX <= APPLY_REQUEST_ENTRIES_MAX);
 /// Memory limit for a shard's unflushed writes, enough for tens of thousands of small entries. At
 /// this size, each page write is amortized over many entries. Including a flush in progress, a
 /// shard uses at most twice this amount plus one batch. Encoded change sets have a separate limit
-/// of the same size. Change sets that a watch has read are also kept in decoded form.
+/// of the same size. Change sets that a watch has read are also kept in decoded form. See
+/// [`MEMTABLE_SCALE_BYTES`] for large states.
 pub const MEMTABLE_BYTES_MAX: usize = 32 << 20;
 
 /// Limit on the data written between flushes, as a multiple of [`MEMTABLE_BYTES_MAX`]. It includes
 /// overwritten records and spilled change sets, which use no memory. Reapplying this much after a
 /// crash takes a second or two for puts, and longer for function calls.
-pub const UNFLUSHED_MEMTABLES_MAX: usize = 3;
+pub const UNFLUSHED_MEMTABLES_MAX: usize = 4;
+
+/// A shard's unflushed writes may use [`MEMTABLE_BYTES_MAX`] for each multiple of this size in its
+/// state, up to [`UNFLUSHED_MEMTABLES_MAX`] times. Otherwise, random writes to a large state would
+/// each rewrite a page.
+pub const MEMTABLE_SCALE_BYTES: u64 = 96 << 20;
+
+/// Limit on the total size of a node's enlarged memtables, as a multiple of [`MEMTABLE_BYTES_MAX`].
+/// A cluster with few shards therefore needs no more memory than one with the default of 8.
+pub const NODE_MEMTABLES_MAX: usize = 8;
 
 /// Size at which a shard's change sets are spilled from memory to a segment file. Each spill costs
 /// at least one fsync.

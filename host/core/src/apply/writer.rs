@@ -113,7 +113,7 @@ impl<'a, S: State> Writer<'a, S> {
     /// a delete, or 0 if the key was absent.
     pub fn write(&mut self, write: &WriteOp) -> Result<Version, HostError> {
         let key = write.key();
-        Ok(match (write, self.state.get(key)?) {
+        Ok(match (write, self.state.get_for_write(key)?) {
             (WriteOp::Set { value, expiry, .. }, before) => {
                 self.set(key, value.clone(), before, *expiry, true)
             }

@@ -70,7 +70,7 @@ impl ShardRouter {
 
     /// Returns the shard of a key.
     pub fn shard(&self, key: &[u8]) -> ShardId {
-        ShardId::new(jump(tag_hash(key), self.shards))
+        self.only().unwrap_or_else(|| ShardId::new(jump(tag_hash(key), self.shards)))
     }
 
     /// Returns the shard that holds all of `range`. That shard is known in three cases: the cluster

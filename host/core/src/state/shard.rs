@@ -14,7 +14,7 @@ use crate::ids::{ComponentHash, LeaseId, Name, ProfileId, Revision, SessionId, T
 use crate::key::Key;
 use crate::state::catalog_log::{CatalogChange, CatalogItem};
 use crate::state::resident::Resident;
-use crate::view::{Alias, Components, Record, View};
+use crate::view::{Alias, Components, HostError, Record, View};
 
 /// A shard's counters and metadata, stored with every batch of entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +45,11 @@ pub struct Header {
 /// A shard's state, as modified by `apply`. A batch's changes become visible and durable atomically
 /// when the storage layer commits it.
 pub trait State: View + Components {
+    /// Like [`View::get`], for a record that is about to be replaced and is not worth caching.
+    fn get_for_write(&self, key: &Key) -> Result<Option<Record>, HostError> {
+        self.get(key)
+    }
+
     /// Creates or replaces a record.
     fn set(&mut self, key: &Key, record: Record);
 

@@ -280,7 +280,9 @@ impl ApplyWorker {
             return;
         }
         self.copying = None;
-        lock(&self.shared.live).bytes = self.flusher.bytes();
+        let bytes = self.flusher.bytes();
+        lock(&self.shared.live).bytes = bytes;
+        self.state.scale_to(bytes.pages, self.router.shards());
         if let Err(error) = &result {
             self.shared.fail(error);
         }

@@ -25,7 +25,8 @@ use super::live_state::LiveState;
 use super::overlay::{OverlayView, find};
 use crate::error::StoreError;
 use crate::limits::{
-    ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, RECORD_OVERHEAD_BYTES, UNFLUSHED_MEMTABLES_MAX,
+    ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, MEMTABLE_SCALE_BYTES, NODE_MEMTABLES_MAX,
+    RECORD_OVERHEAD_BYTES, UNFLUSHED_MEMTABLES_MAX,
 };
 use crate::memtable::{ChangeBatch, ChangeBatches, Memtable, Memtables, RecordCache, write_bytes};
 use crate::state::{self, Flush, Progress, SqliteState, SqliteView};
@@ -57,6 +58,8 @@ pub struct BufferedState {
     membership: StoredMembership,
     resident: Resident,
     bytes: UnflushedBytes,
+    /// The factor by which the memory used by writes may exceed the memtable limit.
+    scale: usize,
 }
 
 /// The amount of data written since the last flush began.
@@ -90,6 +93,7 @@ impl BufferedState {
             membership: file.membership.clone(),
             resident: std::mem::take(&mut file.resident),
             bytes: UnflushedBytes::default(),
+            scale: 1,
         })
     }
 
@@ -110,13 +114,19 @@ impl BufferedState {
         &self.membership
     }
 
-    /// Returns the size that counts toward the memtable limit. This is the memory used by writes or
-    /// by change sets, or a fraction of everything written since the last flush, whichever is
-    /// largest.
+    /// Adapts the memtable limit to a state file of `state_bytes`, in a cluster of `shards` shards.
+    pub fn scale_to(&mut self, state_bytes: u64, shards: u16) {
+        let share = NODE_MEMTABLES_MAX / usize::from(shards);
+        self.scale = ((state_bytes / MEMTABLE_SCALE_BYTES) as usize).min(share).max(1);
+    }
+
+    /// Returns the size that counts toward the memtable limit. This is the scaled memory used by
+    /// writes, the memory used by change sets, or a fraction of everything written since the last
+    /// flush, whichever is largest.
     pub fn unwritten_bytes(&self) -> usize {
         let UnflushedBytes { writes, replaced, changes, .. } = self.bytes;
         let total = writes.max(changes) / UNFLUSHED_MEMTABLES_MAX;
-        (writes - replaced).max(self.unspilled_bytes()).max(total)
+        ((writes - replaced) / self.scale).max(self.unspilled_bytes()).max(total)
     }
 
     /// Returns the size of the change sets that have not been handed to a spill or flush.
@@ -132,7 +142,7 @@ impl BufferedState {
 
     /// Prepares for writes to `keys`. Affects only performance.
     pub fn prefetch_records(&self, keys: &[&[u8]]) {
-        self.below.newest_first().take(1).for_each(|memtable| memtable.prefetch(keys));
+        self.below.newest_first().take(2).for_each(|memtable| memtable.prefetch(keys));
     }
 
     /// Starts a batch.
@@ -179,11 +189,12 @@ impl BufferedState {
     /// Returns all unflushed data. Must be called between batches.
     pub fn flush(&mut self) -> Flush {
         assert!(self.batch.is_empty(), "cannot flush in the middle of a batch");
-        self.bytes = UnflushedBytes::default();
+        let UnflushedBytes { writes, replaced, .. } = std::mem::take(&mut self.bytes);
         let (memtables, changes) = lock(&self.live).begin_flush();
         Flush {
             memtables,
             cache: self.cache.clone(),
+            fills_cache: self.cache.admits(writes - replaced),
             changes,
             resident: self.resident.take_changes(),
             progress: self.progress,
@@ -199,6 +210,18 @@ impl BufferedState {
             begin.map_err(|error| HostError::new("starting a read transaction", error))?;
         }
         Ok(&self.db)
+    }
+
+    /// Returns a record, and passes it to `on_miss` if it had to be read from the file.
+    fn read(&self, key: &Key, on_miss: impl FnOnce(&Record)) -> Result<Option<Record>, HostError> {
+        let memtables = std::iter::once(&self.batch).chain(self.below.newest_first());
+        if let Some(record) = find(memtables, key) {
+            return Ok(record.clone());
+        }
+        if let Some(record) = self.cache.get(key) {
+            return Ok(Some(record));
+        }
+        Ok(SqliteView(self.file()?).get(key)?.inspect(on_miss))
     }
 
     fn write(&mut self, key: &Key, record: Option<Record>) {
@@ -221,15 +244,7 @@ impl BufferedState {
 
 impl View for BufferedState {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
-        let memtables = std::iter::once(&self.batch).chain(self.below.newest_first());
-        if let Some(record) = find(memtables, key) {
-            return Ok(record.clone());
-        }
-        if let Some(record) = self.cache.get(key) {
-            return Ok(Some(record));
-        }
-        let record = SqliteView(self.file()?).get(key)?;
-        Ok(record.inspect(|record| self.cache.insert(key, record)))
+        self.read(key, |record| self.cache.insert(key, record))
     }
 
     fn scan(
@@ -276,6 +291,10 @@ impl Components for BufferedState {
 }
 
 impl State for BufferedState {
+    fn get_for_write(&self, key: &Key) -> Result<Option<Record>, HostError> {
+        self.read(key, |_| {})
+    }
+
     fn set(&mut self, key: &Key, record: Record) {
         self.write(key, Some(record));
     }

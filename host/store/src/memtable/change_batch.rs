@@ -80,7 +80,8 @@ impl ChangeBatch {
             let after = |it: &ChangeSet| (it.shard, it.revision.next(), it.time, it.cause.clone());
             let header = header.or_else(|| sets.last().map(after));
             let source = postcard::Error::DeserializeBadOption;
-            let (shard, revision, time, mut cause) = header.ok_or(CodecError::Malformed { source })?;
+            let (shard, revision, time, mut cause) =
+                header.ok_or(CodecError::Malformed { source })?;
             if is_implied && let Cause::CallWithArguments { key, args, .. } = &mut cause {
                 ((*key, *args), rest) = take(rest)?;
             }

@@ -54,9 +54,16 @@ impl RecordCache {
         self.shared.records.insert((self.state, key.clone()), record.clone());
     }
 
-    /// Records a flushed write, which is a deletion if `record` is `None`.
-    pub(crate) fn update(&self, key: &Key, record: &Option<Record>) {
+    /// Returns false if a flush of this size would evict most of its own records from the cache.
+    pub(crate) fn admits(&self, bytes: usize) -> bool {
+        bytes as u64 / 2 <= self.shared.records.capacity()
+    }
+
+    /// Records a flushed write, which is a deletion if `record` is `None`. A key that is not cached
+    /// is added only if `may_add` is true.
+    pub(crate) fn update(&self, key: &Key, record: &Option<Record>, may_add: bool) {
         match record {
+            _ if !may_add && !self.shared.records.contains_key(&(self.state, key.clone())) => {}
             Some(record) => self.insert(key, record),
             None if is_injected(Bug::StaleCache) => {}
             None => drop(self.shared.records.remove(&(self.state, key.clone()))),
@@ -93,6 +100,16 @@ mod tests {
 
     fn record(bytes: usize) -> Record {
         Record::written(None, Value::new(vec![0; bytes]).unwrap(), Revision::new(1), LeaseId::NONE)
+    }
+
+    #[test]
+    fn flush_that_adds_no_keys_still_updates_cached_ones() {
+        let (cache, key) = (RecordCache::default(), Key::first());
+        cache.insert(&key, &record(1));
+        for (written, cached) in [(Some(2), Some(2)), (None, None), (Some(3), None)] {
+            cache.update(&key, &written.map(record), false);
+            assert_eq!(cache.get(&key), cached.map(record));
+        }
     }
 
     #[test]

@@ -46,6 +46,8 @@ use crate::types::StoredMembership;
 pub struct Flush {
     pub memtables: Memtables,
     pub cache: RecordCache,
+    /// If false, only the records that are already cached are updated.
+    pub fills_cache: bool,
     pub changes: Arc<ChangeBatches>,
     pub resident: ResidentChanges,
     pub progress: Progress,
@@ -220,7 +222,8 @@ impl SqliteState {
     }
 
     fn write_all(&mut self, flush: &Flush, throttle: &IoThrottle) -> Result<(), StateFileError> {
-        let Flush { memtables, cache, changes, resident, progress, membership } = flush;
+        let Flush { memtables, cache, fills_cache, changes, resident, progress, membership } =
+            flush;
         let handler_throttle = throttle.clone();
         let handler = move || {
             handler_throttle.acquire(FLUSH_CHARGE_BYTES);
@@ -231,7 +234,8 @@ impl SqliteState {
         execute(&self.db, "BEGIN IMMEDIATE", [])?;
         let all = KeyRange::all();
         let writes = merge(memtables.newest_first(), &all, false);
-        records::write(&self.db, writes.inspect(|(key, it)| cache.update(key, it)), throttle)?;
+        let writes = writes.inspect(|(key, it)| cache.update(key, it, *fills_cache));
+        records::write(&self.db, writes, throttle)?;
         for memtable in memtables.oldest_first() {
             for (hash, bytes) in &memtable.components {
                 records::write_component(&self.db, hash, bytes.as_ref())?;
@@ -378,8 +382,8 @@ mod tests {
         let mut memtables = Memtables::default();
         memtables.push(memtable, 0);
         let (progress, membership) = (Progress::default(), StoredMembership::default());
-        let (cache, changes, resident) = Default::default();
-        Flush { memtables, cache, changes, resident, progress, membership }
+        let (cache, fills_cache, changes, resident) = Default::default();
+        Flush { memtables, cache, fills_cache, changes, resident, progress, membership }
     }
 
     fn get(state: &SqliteState, key: &str) -> Option<Record> {

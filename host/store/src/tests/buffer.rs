@@ -140,6 +140,17 @@ fn storage_overwrites_use_no_memory_but_count_toward_a_flush() {
 }
 
 #[test]
+fn storage_memtable_grows_with_the_state_within_the_node_limit() {
+    let Parts { mut state, _dir, .. } = open();
+    state.remove(&Key::first());
+    let bytes = state.unwritten_bytes();
+    for (mib, shards, scale) in [(0, 1, 1), (300, 1, 3), (9_000, 1, 4), (900, 4, 2), (900, 64, 1)] {
+        state.scale_to(mib << 20, shards);
+        assert_eq!(state.unwritten_bytes(), bytes / scale, "{mib} MiB, {shards} shards");
+    }
+}
+
+#[test]
 fn storage_reads_reuse_connections() {
     let Parts { reader, _dir, .. } = open();
     let first = reader.shared.begin_read().unwrap();
