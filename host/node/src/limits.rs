@@ -165,7 +165,7 @@ pub const CLIENTS_MEASURED_MAX: usize = 50;
 pub const FUNCTIONS_KNOWN_MAX: usize = 1024;
 
 /// Maximum number of open views per shard for consistent scans. Each view pins the shard's buffered
-/// writes (at most 64 MiB, usually far less) and uses about 300 KiB for a database connection.
+/// writes (at most 256 MiB, usually far less) and uses about 300 KiB for a database connection.
 pub const VIEWS_MAX: usize = 16;
 
 /// A view that is idle for this long is considered abandoned and is closed.
