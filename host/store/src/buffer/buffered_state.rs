@@ -58,7 +58,7 @@ pub struct BufferedState {
     membership: StoredMembership,
     resident: Resident,
     bytes: UnflushedBytes,
-    /// The factor by which the memory used by writes may exceed the memtable limit.
+    /// The factor by which unflushed data may exceed the memtable limit.
     scale: usize,
 }
 
@@ -121,12 +121,12 @@ impl BufferedState {
     }
 
     /// Returns the size that counts toward the memtable limit. This is the scaled memory used by
-    /// writes, the memory used by change sets, or a fraction of everything written since the last
-    /// flush, whichever is largest.
+    /// writes or by change sets, or a fraction of everything written since the last flush,
+    /// whichever is largest. Change sets are scaled too, because none is spilled during a flush.
     pub fn unwritten_bytes(&self) -> usize {
         let UnflushedBytes { writes, replaced, changes, .. } = self.bytes;
         let total = writes.max(changes) / UNFLUSHED_MEMTABLES_MAX;
-        ((writes - replaced) / self.scale).max(self.unspilled_bytes()).max(total)
+        ((writes - replaced).max(self.unspilled_bytes()) / self.scale).max(total)
     }
 
     /// Returns the size of the change sets that have not been handed to a spill or flush.

@@ -56,6 +56,10 @@ impl RecordCache {
 
     /// Returns false if a flush of this size would evict most of its own records from the cache.
     pub(crate) fn admits(&self, bytes: usize) -> bool {
+        // The simulator writes too little to reach the threshold.
+        if cfg!(madsim) {
+            return !bytes.is_multiple_of(3);
+        }
         bytes as u64 / 2 <= self.shared.records.capacity()
     }
 
