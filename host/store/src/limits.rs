@@ -164,13 +164,13 @@ pub const MEMTABLE_BYTES_MAX: usize = 32 << 20;
 /// crash takes a second or two for puts, and longer for function calls.
 pub const UNFLUSHED_MEMTABLES_MAX: usize = 4;
 
-/// A shard's unflushed writes may use [`MEMTABLE_BYTES_MAX`] for each multiple of this size in its
-/// state, up to [`UNFLUSHED_MEMTABLES_MAX`] times. Otherwise, random writes to a large state would
-/// each rewrite a page.
+/// A shard's unflushed writes and change sets may each use [`MEMTABLE_BYTES_MAX`] for each multiple
+/// of this size in its state, up to [`UNFLUSHED_MEMTABLES_MAX`] times. Otherwise, random writes to
+/// a large state would each rewrite a page.
 pub const MEMTABLE_SCALE_BYTES: u64 = 96 << 20;
 
 /// Limit on the total size of a node's enlarged memtables, as a multiple of [`MEMTABLE_BYTES_MAX`].
-/// A cluster with few shards therefore needs no more memory than one with the default of 8.
+/// A cluster with few shards therefore has the same total limit as one with the default of 8.
 pub const NODE_MEMTABLES_MAX: usize = 8;
 
 /// Size at which a shard's change sets are spilled from memory to a segment file. Each spill costs
@@ -237,8 +237,8 @@ pub const IDLE_WAL_BYTES_MAX: u64 = 1 << 20;
 /// twice the live data plus this amount.
 pub const STATE_WASTE_BYTES_MAX: u64 = 4 << 20;
 
-/// Minimum free disk space that must remain after a state file is copied. This leaves enough
-/// space for recent changes that have not yet been checkpointed into a state file.
+/// Minimum free disk space that must remain after a state file is copied. This leaves space for
+/// the log and small flushes. It does not cover a full flush of a large state.
 pub const COPY_FREE_BYTES_MIN: u64 = 64 << 20;
 
 /// Maximum time that a checkpoint waits for readers. This is much longer than the apply worker

@@ -80,8 +80,11 @@ fn golden_names_keep_their_order() {
     assert_eq!(golden.lines().count(), lines.lines().count(), "a type came or went");
 }
 
+/// Increment this after changing a checksum or an encoding that is not derived from a type.
+const ENCODING_REVISION: u32 = 1;
+
 #[test]
 fn schema_of_data_directories_follows_the_stored_types() {
-    let hash = seahash::hash(lines().as_bytes()) as u32;
+    let hash = seahash::hash(lines().as_bytes()) as u32 ^ ENCODING_REVISION;
     assert_eq!(aspen_node::SCHEMA, hash, "set SCHEMA to {hash:#x}, then update the golden files");
 }

@@ -38,9 +38,9 @@ use crate::error::{
 const FORMAT: u32 = 1;
 
 /// A fingerprint of the stored types. While format 1 may still change, it is used to reject
-/// directories written by other development builds. A test checks that it equals the hash of
-/// `tests/golden/names-1.txt`.
-pub const SCHEMA: u32 = 0x8391_a6bc;
+/// directories written by other development builds. A test derives it from
+/// `tests/golden/names-1.txt` and a revision number for hand-written encodings.
+pub const SCHEMA: u32 = 0x8391_a6bd;
 
 /// The identity of a node. Only its address ever changes. Cluster membership is replicated data and
 /// is not stored here.

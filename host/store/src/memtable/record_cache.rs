@@ -1,7 +1,7 @@
 //! A cache of the records in state files, shared by all shards of a node.
 //!
 //! Guarantees that a cached record is current unless its key is in a memtable, because a flush
-//! updates the cache before its memtables are dropped. The apply worker also caches records that it
+//! updates the cache before its memtables are dropped. The apply worker may also cache records it
 //! reads from the file; no flush is writing their keys. A reader that does not find a key in its
 //! memtables can therefore use any cached record that is not newer than the revision being read.
 //! Caching never affects a result. Out of scope: absent keys and scans.
