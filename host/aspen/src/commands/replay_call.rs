@@ -14,7 +14,7 @@ use crate::commands::dry_run::{effects_json, print_effects};
 use crate::commands::names;
 use crate::commands::values::past;
 use crate::failure::Failure;
-use crate::print::{print_json, print_line, vals};
+use crate::print::{print_json, print_line, progress_bar, vals};
 
 const DRY_RUN_HELP: &str = "\
 Calls are read from the change log, which records calls that wrote data and have at most 256
@@ -85,9 +85,12 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
         let (was, now) = client.functions().replay(set.shard, set.revision, component).await?;
         Ok::<_, Failure>((set, was, now))
     };
-    let ran = iter(calls).map(replay_call).buffered(CONCURRENCY);
+    let bar = progress_bar("replayed {pos} of {len} calls, {eta} left");
+    bar.set_length(calls.len() as u64);
+    let ran = iter(calls).map(replay_call).buffered(CONCURRENCY).inspect(|_| bar.inc(1));
     let add = async |differences: Differences, ran| Ok(differences.add(ran));
     let found = ran.try_fold(Differences::default(), add).await?;
+    bar.finish_and_clear();
     let Differences { calls, results, writes, fuel, fuel_was, fuel_now, first } = found;
     if options.json {
         let first = first.map(|(set, was, now)| {
