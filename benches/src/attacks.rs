@@ -130,7 +130,7 @@ fn one(
         component: hash,
         function: "run",
         args: &args,
-        shard: ShardId::new(0),
+        shard: Some(ShardId::new(0)),
         router: ShardRouter::new(1)?,
         revision: Some(Revision::new(2)),
         time: Timestamp::new(0),

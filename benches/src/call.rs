@@ -191,7 +191,7 @@ fn try_call(
         component,
         function,
         args,
-        shard: ShardId::new(0),
+        shard: Some(ShardId::new(0)),
         router: ShardRouter::new(1)?,
         revision: Some(Revision::new(2)),
         time: Timestamp::new(0),

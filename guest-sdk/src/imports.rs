@@ -9,6 +9,9 @@ pub(crate) use crate::testing::host::{
     time_ms,
 };
 
+#[cfg(not(target_arch = "wasm32"))]
+pub(crate) use {crate::testing::tables::execute, aspen_tables::guest::Operation};
+
 #[cfg(target_arch = "wasm32")]
 pub(crate) use self::wasm::*;
 
@@ -16,7 +19,9 @@ pub(crate) use self::wasm::*;
 mod wasm {
     use core::sync::atomic::{AtomicU64, Ordering};
 
-    use self::aspen::function::store;
+    use aspen_tables::{TableError, TableErrorKind};
+
+    use self::aspen::function::{store, tables};
     use crate::record::{Item, Page, Versioned};
 
     wit_bindgen::generate!({ world: "imports", path: "../wit" });
@@ -25,6 +30,7 @@ mod wasm {
         caller, log, principal, revision, roles, seed, time_ms,
     };
     pub(crate) use self::aspen::function::store::{delete, exists, put};
+    pub(crate) use self::aspen::function::tables::Operation;
 
     /// Returns the number of draws before this one. An instance lives for one call.
     pub(crate) fn draw() -> u64 {
@@ -44,6 +50,19 @@ mod wasm {
         let store::Page { entries, more } = store::scan(start, end, reverse, limit);
         let item = |from: store::Entry| Item { key: from.key, record: versioned(from.item) };
         Page { items: entries.into_iter().map(item).collect(), more }
+    }
+
+    pub(crate) fn execute(
+        name: &str,
+        _schema: impl Fn() -> Vec<u8>,
+        operation: Operation,
+        input: &[u8],
+    ) -> Result<Vec<u8>, TableError> {
+        tables::execute(name, operation, input).map_err(|error| match error {
+            tables::TableError::Invalid(message) => TableErrorKind::Invalid.error(message),
+            tables::TableError::Duplicate(message) => TableErrorKind::Duplicate.error(message),
+            tables::TableError::NotFound(message) => TableErrorKind::NotFound.error(message),
+        })
     }
 
     fn versioned(from: store::Versioned) -> Versioned {

@@ -30,15 +30,8 @@
 
 use core::fmt;
 
-const BYTES: u8 = 0x01;
-const TEXT: u8 = 0x02;
-/// The type code for zero. `ZERO + n` marks a positive `n`-byte integer and `ZERO - n` a negative
-/// one.
-const ZERO: u8 = 0x14;
-const FALSE: u8 = 0x26;
-const TRUE: u8 = 0x27;
-/// Follows a zero byte inside a string; a zero byte without it ends the string.
-const ESCAPE: u8 = 0xff;
+use aspen_tables::tuple::{BYTES, ESCAPE, FALSE, TEXT, TRUE, ZERO, append_integer, append_string};
+
 /// Maximum length of an encoded integer, in bytes.
 const INTEGER_BYTES_MAX: u8 = 8;
 
@@ -172,26 +165,6 @@ impl fmt::Display for KeyError {
 }
 
 impl core::error::Error for KeyError {}
-
-fn append_string(key: &mut Vec<u8>, code: u8, bytes: &[u8]) {
-    key.push(code);
-    for byte in bytes {
-        key.push(*byte);
-        if *byte == 0 {
-            key.push(ESCAPE);
-        }
-    }
-    key.push(0);
-}
-
-/// Appends an integer. Negative values store the complement of their magnitude so that they sort
-/// correctly.
-fn append_integer(key: &mut Vec<u8>, is_negative: bool, amount: u64) {
-    let bytes = (u64::BITS - amount.leading_zeros()).div_ceil(8) as usize;
-    let shown = if is_negative { !amount } else { amount };
-    key.push(if is_negative { ZERO - bytes as u8 } else { ZERO + bytes as u8 });
-    key.extend_from_slice(&shown.to_be_bytes()[8 - bytes..]);
-}
 
 /// Returns the code of the next part, and the bytes after the code.
 fn split_code(rest: &[u8]) -> Result<(u8, &[u8]), KeyError> {

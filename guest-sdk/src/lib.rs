@@ -33,14 +33,11 @@
 //! discards them; its message and location are reported to the caller and in `aspen function logs`.
 //!
 //! Modules in dependency order; each may import only earlier ones:
-//! - `cbor`: the record format
 //! - `value`, `record`, `keys`, `prefix`: typed values, records and composite keys
 //! - `testing`: an in-memory shard for tests
 //! - `imports`: host functions, provided by the node or by `testing`
-//! - `range`, `store`, `context`, `random`: the API available to functions
+//! - `range`, `store`, `table`, `context`, `random`: the API available to functions
 //! - `alloc`, `panic`: the allocator and the panic hook in WebAssembly
-
-mod cbor;
 
 mod value;
 
@@ -59,6 +56,8 @@ pub mod range;
 
 pub mod store;
 
+pub mod table;
+
 pub mod context;
 
 pub mod random;
@@ -69,6 +68,7 @@ mod alloc;
 #[cfg(target_arch = "wasm32")]
 mod panic;
 
+pub use table::{Column, Row, Table};
 #[doc(hidden)]
 pub use wit_bindgen;
 
@@ -81,15 +81,18 @@ pub use wit_bindgen;
 /// Takes the options of `wit_bindgen::generate!`; `world` and `path` are usually enough. The world
 /// needs only its own exports: the imports of `aspen:function` come with this crate.
 ///
-/// With `derive_serde` after the options, the world's types implement `Serialize`, `Deserialize`
-/// and `PartialEq`: tests can pass them to `Harness::invoke`, and [`store::put_as`] can store them.
-/// The crate must depend on `serde`. Flags are stored as their bits, so add new flags at the end.
+/// With `derive_serde` after the options, the world's types implement `Serialize`, `Deserialize`,
+/// `Column` and `PartialEq`: tests can pass them to `Harness::invoke`, and tables and
+/// [`store::put_as`] can store them. The crate must depend on `serde`. Flags are stored as their
+/// bits, so add new flags at the end.
 #[macro_export]
 macro_rules! function {
     ({ $($option:ident : $value:expr),* $(,)? }, derive_serde) => {
         $crate::function!({
             $($option: $value,)*
-            additional_derives: [serde::Serialize, serde::Deserialize, PartialEq],
+            additional_derives: [
+                serde::Serialize, serde::Deserialize, aspen_guest::Column, PartialEq
+            ],
             bitflags_path: "aspen_guest",
         });
     };
@@ -118,6 +121,10 @@ macro_rules! bitflags {
     ($(#[$($attribute:tt)*])* pub struct $name:ident : $bits:ty { $($flags:tt)* }) => {
         $crate::wit_bindgen::rt::bitflags::bitflags! {
             $(#[$($attribute)*])* pub struct $name: $bits { $($flags)* }
+        }
+
+        impl $crate::Column for $name {
+            const TYPE: $crate::table::Json = <u32 as $crate::Column>::TYPE;
         }
 
         impl serde::Serialize for $name {

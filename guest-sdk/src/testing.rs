@@ -33,5 +33,6 @@ pub mod faults;
 mod harness;
 pub(crate) mod host;
 mod limits;
+pub(crate) mod tables;
 mod wire;
 mod world;

@@ -6,10 +6,9 @@
 use std::any::type_name;
 use std::fmt::Display;
 
+use aspen_tables::cbor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-use crate::cbor;
 
 /// Decodes the value of `key` as an 8-byte little-endian integer.
 #[track_caller]

@@ -111,7 +111,7 @@ fn manifest() -> Manifest {
     let own = Type::Variant(vec![("self".into(), None), ("string".into(), Some(Type::String))]);
     let taken = FunctionSignature { name: "result".into(), params: vec![], result: Some(own) };
     let component = ComponentHash::of(b"a component");
-    Manifest { component, bytes: 11, functions: vec![order, first, taken] }
+    Manifest { component, bytes: 11, functions: vec![order, first, taken], tables: vec![] }
 }
 
 #[test]

@@ -182,7 +182,7 @@ fn functions_call_cost_is_deterministic() {
         component: hash,
         function: "balance",
         args: &args,
-        shard: ShardId::new(0),
+        shard: Some(ShardId::new(0)),
         router: shard.router,
         revision: Some(Revision::new(2)),
         time: Timestamp::new(0),

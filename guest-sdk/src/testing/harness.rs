@@ -138,9 +138,11 @@ impl Harness {
         self.world.first_key = None;
         self.world.draws = 0;
         self.world.fuel = None;
+        // A global index makes only the call that uses it a cross-shard call.
+        let is_cross_shard = self.world.is_cross_shard;
         host::enter(mem::take(&mut self.world));
         let result = catch_unwind(AssertUnwindSafe(function));
-        self.world = host::leave();
+        self.world = World { is_cross_shard, ..host::leave() };
         (result, mem::take(&mut self.world.writes))
     }
 

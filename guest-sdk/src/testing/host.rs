@@ -5,6 +5,8 @@
 use std::cell::RefCell;
 use std::panic::resume_unwind;
 
+use aspen_tables::layout::TABLE_PREFIX;
+
 use super::limits::{
     GET_MANY_KEYS_MAX, KEY_BYTES_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, VALUE_BYTES_MAX,
 };
@@ -32,7 +34,7 @@ pub(super) fn leave() -> World {
 }
 
 /// Passes the running call's world to `use_world`. Counts as one host call.
-fn with<T>(use_world: impl FnOnce(&mut World) -> T) -> T {
+pub(super) fn with<T>(use_world: impl FnOnce(&mut World) -> T) -> T {
     RUNNING.with_borrow_mut(|running| {
         let running = running.as_mut();
         let world = running.expect("store and context work only inside Harness::call and run");
@@ -73,7 +75,17 @@ pub(crate) fn scan(start: &[u8], end: Option<&[u8]>, reverse: bool, limit: u32) 
     })
 }
 
+fn writable(key: &[u8]) -> &[u8] {
+    let is_reserved = key.starts_with(TABLE_PREFIX.as_bytes());
+    assert!(!is_reserved, "wrote a key under {TABLE_PREFIX}: use the table API");
+    key
+}
+
 pub(crate) fn put(key: &[u8], value: &[u8]) {
+    force_put(writable(key), value);
+}
+
+pub(super) fn force_put(key: &[u8], value: &[u8]) {
     check_key(key);
     let bytes = value.len();
     assert!(bytes <= VALUE_BYTES_MAX, "value is {bytes} bytes; the limit is {VALUE_BYTES_MAX}");
@@ -84,6 +96,10 @@ pub(crate) fn put(key: &[u8], value: &[u8]) {
 }
 
 pub(crate) fn delete(key: &[u8]) -> bool {
+    force_delete(writable(key))
+}
+
+pub(super) fn force_delete(key: &[u8]) -> bool {
     let existed = exists(key);
     with(|world| {
         if world.records.contains_key(key) {

@@ -10,8 +10,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value as Json, json};
 
-use crate::cbor;
-use crate::cbor::token::{PREFIX, Token};
+use aspen_tables::cbor;
+use aspen_tables::cbor::token::{PREFIX, Token};
 
 /// An error that prevented a call. It is shown in the test failure.
 pub(super) type Error = Box<dyn std::error::Error>;

@@ -103,6 +103,7 @@ pub async fn restore(
     node: &ShardedRaftNode,
 ) -> Result<(), BackupError> {
     let client = node.client().await?;
+    client.tables().distribute_schemas().await.context(WriteSnafu { what: "the table schemas" })?;
     let admin = client.admin();
     if let Some(retention) = functions.retention {
         admin
@@ -162,7 +163,12 @@ async fn restore_names(
             Some((canary, _)) if stored.insert(canary) => {
                 upload_history(client, files, name).await?;
                 let bytes = read_component(files, canary)?;
-                client.functions().upload(&spare, bytes).await.context(writing(name))?;
+                client
+                    .functions()
+                    .without_schema_changes()
+                    .upload(&spare, bytes)
+                    .await
+                    .context(writing(name))?;
                 set_canary(client, files, name).await?;
                 client.functions().remove_alias(&spare).await.context(writing(name))?;
             }
@@ -185,7 +191,12 @@ async fn upload_history(
 ) -> Result<(), BackupError> {
     for component in &name.history {
         let bytes = read_component(files, component)?;
-        client.functions().upload(&name.name, bytes).await.context(writing(name))?;
+        client
+            .functions()
+            .without_schema_changes()
+            .upload(&name.name, bytes)
+            .await
+            .context(writing(name))?;
     }
     Ok(())
 }
@@ -199,7 +210,12 @@ async fn set_canary(
     let reason = format!("invalid canary hash for alias {}", name.name);
     let canary =
         component.parse().ok().context(CorruptSnafu { path: files.directory(), reason })?;
-    client.functions().canary(&name.name, Some((canary, *percent))).await.context(writing(name))
+    client
+        .functions()
+        .without_schema_changes()
+        .canary(&name.name, Some((canary, *percent)))
+        .await
+        .context(writing(name))
 }
 
 fn writing(name: &AliasContent) -> WriteSnafu<String> {

@@ -14,8 +14,8 @@ use std::time::Duration;
 use aspen_core::access::is_audit_range;
 use aspen_core::error_text::text_of;
 use aspen_core::ids::ShardId;
-use aspen_core::key::KeyRange;
-use aspen_core::placement::ShardRouter;
+use aspen_core::key::{Key, KeyRange};
+use aspen_core::placement::{ShardRouter, is_table_key};
 use aspen_net::{IrohConfig, IrohTransport, PeerAddr, Ticket, Transport};
 use tokio::sync::RwLock;
 use tokio::time::timeout;
@@ -42,6 +42,8 @@ async fn close_socket(socket: Arc<IrohTransport>) {
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
+    /// True if this client may write the keys of tables.
+    is_forced: bool,
 }
 
 struct Inner {
@@ -131,6 +133,7 @@ impl Client {
         let shards = router.all().chain([ShardId::SYSTEM]);
         let sessions = shards.map(|shard| (shard, RwLock::new(None))).collect();
         Ok(Client {
+            is_forced: false,
             inner: Arc::new(Inner {
                 link: link.into(),
                 router,
@@ -148,6 +151,23 @@ impl Client {
         if let Some(socket) = &self.inner.socket {
             socket.close().await;
         }
+    }
+
+    /// Returns a client on the same connection that may write the keys of tables directly. Such
+    /// writes bypass schemas and indexes, so check the table afterwards.
+    #[must_use]
+    pub fn forced(&self) -> Client {
+        Client { inner: self.inner.clone(), is_forced: true }
+    }
+
+    /// Rejects a direct write to a table's key, unless the client is forced.
+    pub(crate) fn check_writable(&self, key: &Key) -> Result<(), Error> {
+        if self.is_forced || !is_table_key(key.as_bytes()) {
+            return Ok(());
+        }
+        Err(Error::invalid(format!(
+            "key {key} is reserved for tables: use a function or `aspen table`, or force the write"
+        )))
     }
 
     pub(crate) fn cluster_id(&self) -> u128 {

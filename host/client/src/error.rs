@@ -17,6 +17,7 @@ use aspen_core::transaction::{BuildError, ConflictError};
 use aspen_core::val::{Val, ValError};
 use aspen_net::TicketError;
 use aspen_protocol::{ErrorReply, TokenError};
+use aspen_tables::{TableError, TableErrorKind};
 
 pub use kind::ErrorKind;
 
@@ -285,6 +286,15 @@ impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Self {
         let kind = ErrorKind::of_refusal(&refusal);
         Self::detailed(kind, refusal.to_string(), Detail::Refusal(refusal))
+    }
+}
+
+impl From<TableError> for Error {
+    fn from(error: TableError) -> Self {
+        match error.kind() {
+            TableErrorKind::Invalid => Self::invalid(error),
+            _ => Self::precondition(error),
+        }
     }
 }
 

@@ -2,6 +2,10 @@
 //!
 //! Each feature module adds its own methods to these handles.
 
+use std::fmt;
+
+use aspen_tables::evolve::Change;
+
 use crate::client::Client;
 
 /// The handle for lease operations.
@@ -18,6 +22,67 @@ pub struct Leases<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct Functions<'a> {
     pub(crate) client: &'a Client,
+    /// Makes the schema changes that a deployment needs, unless they are disabled.
+    pub(crate) tables: Option<Tables<'a>>,
+}
+
+/// The handle for tables.
+///
+/// Created by [`Client::tables`]. See [`crate::Error`] for the errors common to all requests.
+#[derive(Clone, Copy)]
+pub struct Tables<'a> {
+    pub(crate) client: &'a Client,
+    observer: &'a SchemaObserver<'a>,
+}
+
+/// A callback for the progress of schema changes and checks.
+pub type SchemaObserver<'a> = dyn Fn(SchemaEvent<'_>) + Sync + 'a;
+
+/// The progress of a schema change or a check. Counts are cumulative within one step.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum SchemaEvent<'a> {
+    /// A line of the plan. All lines are reported before anything changes.
+    Planned { table: &'a str, change: &'a Change },
+    /// An index build or a migration has processed this many rows.
+    Rewritten { table: &'a str, rows: u64 },
+    /// A drop has deleted this many keys.
+    Deleted { table: &'a str, keys: u64 },
+    /// A check has read this many keys.
+    Checked { table: &'a str, keys: u64 },
+}
+
+impl<'a> Tables<'a> {
+    /// Reports progress to `observer`.
+    #[must_use]
+    pub fn observed(self, observer: &'a SchemaObserver<'a>) -> Self {
+        Self { observer, ..self }
+    }
+
+    pub(crate) fn notify(self, event: SchemaEvent<'_>) {
+        (self.observer)(event);
+    }
+}
+
+impl fmt::Debug for Tables<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tables").field("client", self.client).finish_non_exhaustive()
+    }
+}
+
+impl<'a> Functions<'a> {
+    /// Reports the schema changes of deployments to `observer`.
+    #[must_use]
+    pub fn observed(self, observer: &'a SchemaObserver<'a>) -> Self {
+        Self { tables: self.tables.map(|tables| tables.observed(observer)), ..self }
+    }
+
+    /// Deploys components without checking or registering their tables, as a restore does. Calls
+    /// fail if they use a table whose declaration is not registered.
+    #[must_use]
+    pub fn without_schema_changes(self) -> Self {
+        Self { tables: None, ..self }
+    }
 }
 
 /// The handle for cluster administration: membership, access control, quotas and health.
@@ -36,7 +101,12 @@ impl Client {
 
     /// Returns the handle for function management.
     pub fn functions(&self) -> Functions<'_> {
-        Functions { client: self }
+        Functions { client: self, tables: Some(self.tables()) }
+    }
+
+    /// Returns the handle for tables.
+    pub fn tables(&self) -> Tables<'_> {
+        Tables { client: self, observer: &|_| {} }
     }
 
     /// Returns the handle for cluster administration.

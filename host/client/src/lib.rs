@@ -23,7 +23,7 @@
 //! - `options`: timeouts, read modes and scan options
 //! - `link`, `session`: request routing and request ids
 //! - `client`: connecting, and requests to one shard or to every shard
-//! - `handles`: the entry points for leases, functions and administration
+//! - `handles`: the entry points for leases, tables, functions and administration
 //! - `writes`, `reads`: commits and snapshot reads
 //! - `scan`: ranges over all shards, in order
 //! - `get`: point reads
@@ -31,6 +31,7 @@
 //! - `transaction`: atomic groups of reads and writes
 //! - `leases`: keys that are removed together
 //! - `consumer`: exactly-once change processing
+//! - `tables`: typed rows and schema changes
 //! - `functions`: components, calls, schedules and call logs
 //! - `admin`: nodes, placement, access, quotas, profiles, verification
 //! - `store`: the operations common to all Aspen stores
@@ -65,6 +66,8 @@ mod transaction;
 mod leases;
 
 mod consumer;
+
+pub mod tables;
 
 mod functions;
 

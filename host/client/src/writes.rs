@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{RequestId, Revision, ShardId, Timestamp, Version};
-use aspen_core::transaction::{Expiry, OperationResult, Transact, WriteOp};
+use aspen_core::transaction::{Expiry, Operation, OperationResult, Transact, WriteOp};
 use aspen_protocol::Request;
 
 use crate::arguments::{to_key, to_value};
@@ -104,7 +104,7 @@ impl Client {
         if is_only {
             return self.commit_on(shard, transact).await;
         }
-        transact.check()?;
+        self.check(&transact)?;
         let mut request = Request::CrossShard { shard, request: RequestId::default(), transact };
         to_commit(self.submit(shard, Duration::ZERO, &mut request).await?.0)
     }
@@ -115,10 +115,18 @@ impl Client {
         shard: ShardId,
         transact: Transact,
     ) -> Result<Commit, Error> {
-        transact.check()?;
+        self.check(&transact)?;
         let mut write =
             Request::Write { shard, request: None, command: Command::Transact(transact) };
         to_commit(self.submit(shard, Duration::ZERO, &mut write).await?.0)
+    }
+
+    fn check(&self, transact: &Transact) -> Result<(), Error> {
+        transact.check()?;
+        transact.operations().try_for_each(|operation| match operation {
+            Operation::Write(write) => self.check_writable(write.key()),
+            _ => Ok(()),
+        })
     }
 
     /// Returns the shard that decides a transaction, and true if no other shard is involved. A

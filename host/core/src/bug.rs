@@ -137,10 +137,16 @@ pub enum Bug {
     RawErrors,
     /// A client reports a write as not applied although the reply to an attempt was lost.
     ForgetLostReply,
+    /// An index is built before every shard maintains it.
+    EarlyBackfill,
+    /// A backfill rewrites rows without validating that they are unchanged.
+    BlindBackfill,
+    /// A function maintains only the indexes that its own component declares.
+    DeclaredIndexes,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 59] = [
+    pub const ALL: [Bug; 62] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -200,6 +206,9 @@ impl Bug {
         Bug::UnsharedViews,
         Bug::RawErrors,
         Bug::ForgetLostReply,
+        Bug::EarlyBackfill,
+        Bug::BlindBackfill,
+        Bug::DeclaredIndexes,
     ];
 
     /// Returns the name that the simulation's options use.
@@ -264,6 +273,9 @@ impl Bug {
             Bug::UnsharedViews => "unshared-views",
             Bug::RawErrors => "raw-errors",
             Bug::ForgetLostReply => "forget-lost-reply",
+            Bug::EarlyBackfill => "early-backfill",
+            Bug::BlindBackfill => "blind-backfill",
+            Bug::DeclaredIndexes => "declared-indexes",
         }
     }
 }

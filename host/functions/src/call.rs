@@ -45,6 +45,7 @@ pub(crate) fn run(
     let (component, limits) = (slot.component, slot.component.class.limits());
     // SAFETY: guest code runs only within this function, and always with new data.
     let mut data = unsafe { CallData::new(view, input, limits) };
+    data.tables.clone_from(&component.tables);
     let (store, kept) = match slot.idle.take() {
         Some(IdleInstance { mut store, kept }) => {
             let before = &store.data().growth;
@@ -232,6 +233,11 @@ impl Call<'_> {
         let data = self.store.data_mut();
         let is_returned = matches!(end, CallEnd::Returned(_));
         let fuel = match &end {
+            // Only a host call raises these, so the counter is exact. They are routine, and the full
+            // limit would make admission control throttle the function.
+            CallEnd::Faulted(GuestFault::GlobalIndex | GuestFault::SchemaChanging) => {
+                self.fuel - left
+            }
             // The fuel counter is stale after a trap, so charge the full fuel limit.
             CallEnd::Faulted(_) => self.fuel,
             _ => self.fuel - left,

@@ -11,8 +11,9 @@
 
 use std::collections::BTreeSet;
 
-use aspen_core::function::Manifest;
+use aspen_core::function::{FunctionSignature, Manifest};
 use aspen_core::ids::ComponentHash;
+use aspen_tables::schema::{MIGRATION_EXPORT, Schema};
 use snafu::ensure;
 use wasmparser::{
     BinaryReaderError, KnownCustom, Name, Parser, Payload, TypeRef, Validator, WasmFeatures,
@@ -38,6 +39,9 @@ mod world;
 /// Information gathered about an accepted component.
 pub(crate) struct Findings {
     pub manifest: Manifest,
+    pub tables: Vec<Schema>,
+    /// The exports that run migration functions, which the manifest omits.
+    pub migrations: Vec<FunctionSignature>,
     /// The names of all exports, including types.
     pub exports: Vec<String>,
     /// The fuel cost of instantiation, excluding executed instructions.
@@ -76,10 +80,19 @@ pub(crate) fn examine(bytes: &[u8]) -> Result<Findings, ComponentError> {
         return UnsupportedSnafu { function, why: "it is a re-exported import" }.fail();
     }
     let functions = exports(types.as_ref(), &counts.exports)?;
+    let (migrations, functions): (Vec<_>, Vec<_>) =
+        functions.into_iter().partition(|function| function.name.starts_with(MIGRATION_EXPORT));
     ensure!(!functions.is_empty(), NoFunctionSnafu);
+    let tables = aspen_tables::component::schemas(bytes)?;
+    for function in tables.iter().filter_map(|table| Some(&table.previous.as_ref()?.export)) {
+        let is_exported = migrations.iter().any(|migration| migration.name == *function);
+        ensure!(is_exported, UnsupportedSnafu { function, why: "it is not exported" });
+    }
     let (component, bytes) = (ComponentHash::of(bytes), bytes.len() as u64);
-    let manifest = Manifest { component, bytes, functions };
-    Ok(Findings { manifest, instance_fuel: counts.instance_fuel(class), exports: counts.exports })
+    let schemas = tables.iter().map(Schema::to_json).collect();
+    let manifest = Manifest { component, bytes, functions, tables: schemas };
+    let instance_fuel = counts.instance_fuel(class);
+    Ok(Findings { manifest, tables, migrations, instance_fuel, exports: counts.exports })
 }
 
 /// Builds the error for a component that is invalid under the profile. If the component would be

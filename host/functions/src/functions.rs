@@ -102,9 +102,7 @@ impl WasmFunctions {
     pub fn describe(&self, bytes: &Bytes) -> Result<Manifest, ComponentError> {
         let component = ComponentHash::of(bytes);
         let Some(ready) = self.cache.peek(&component).flatten() else { return check(bytes) };
-        let functions = ready.functions.values().map(|function| function.signature.clone());
-        let (bytes, functions) = (bytes.len() as u64, functions.collect());
-        Ok(Manifest { component, bytes, functions })
+        Ok(ready.manifest.clone())
     }
 
     /// Compiles a component in a subprocess before an entry needs it. This process then loads the

@@ -6,7 +6,9 @@
 
 pub(crate) mod call_data;
 pub(crate) mod call_stop;
+pub(crate) mod declared_table;
 mod growth;
 pub(crate) mod imports;
 mod overlay;
 mod scan;
+mod tables;

@@ -4,6 +4,7 @@
 //! implements the functions. Keep in sync with the definitions in `wit/aspen.wit`.
 
 pub(crate) const STORE: &str = "aspen:function/store@0.1.0";
+pub(crate) const TABLES: &str = "aspen:function/tables@0.1.0";
 pub(crate) const CONTEXT: &str = "aspen:function/context@0.1.0";
 pub(crate) const TYPES: &str = "aspen:function/types@0.1.0";
 
@@ -30,6 +31,12 @@ pub(crate) fn offered(interface: &str) -> Option<&'static [&'static str]> {
             "put: func(key: list<u8>, value: list<u8>)",
             "delete: func(key: list<u8>) -> bool",
         ],
+        TABLES => &[concat!(
+            "execute: func(table: string, operation: ",
+            "enum { get, insert, update, upsert, delete, scan, total, next-id }, input: list<u8>)",
+            " -> result<list<u8>, ",
+            "variant { invalid(string), duplicate(string), not-found(string) }>"
+        )],
         CONTEXT => &[
             "revision: func() -> u64",
             "time-ms: func() -> u64",

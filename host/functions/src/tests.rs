@@ -48,7 +48,7 @@ impl Guest {
             component: self.component,
             function,
             args: &encode_vals(&[Val::U64(number), text]).unwrap(),
-            shard: ShardId::new(0),
+            shard: Some(ShardId::new(0)),
             router: ShardRouter::new(1).unwrap(),
             revision: Some(Revision::new(number + 1)),
             time: Timestamp::new(number),

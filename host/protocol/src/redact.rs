@@ -150,7 +150,7 @@ impl<'a> Redactor<'a> {
             }
             OutOfFuel | Unreachable | OutOfMemory | OutOfBounds | Arithmetic | Trap => {}
             BadIndirectCall | BadInterface | TooManyWrites | KeyOrValueLength => {}
-            ResultTooLarge | RevisionUnknown => {}
+            ResultTooLarge | RevisionUnknown | TableKey | Table | SchemaChanging | GlobalIndex => {}
         }
     }
 

@@ -49,7 +49,14 @@ pub struct BuiltComponent {
 /// Builds the function in `dir`. Output from cargo or the SDK's script goes to standard error.
 pub fn build(dir: &Path, options: &BuildOptions) -> Result<BuiltComponent, BuildError> {
     if let Some(path) = script::run(dir, &options.functions)? {
-        let component = fs::read(&path).context(FileSnafu { path: &path })?;
+        let mut component = fs::read(&path).context(FileSnafu { path: &path })?;
+        // The script lists the declared tables beside the component.
+        let tables = path.with_file_name("tables.jsonl");
+        if tables.exists() {
+            let lines = fs::read_to_string(&tables).context(FileSnafu { path: tables })?;
+            aspen_tables::component::append_schemas(&mut component, &lines);
+            fs::write(&path, &component).context(FileSnafu { path: &path })?;
+        }
         return Ok(BuiltComponent { component, path });
     }
     let manifest = fs::read_to_string(dir.join("Cargo.toml")).unwrap_or_default();

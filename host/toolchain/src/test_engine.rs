@@ -13,20 +13,22 @@ use std::sync::{Mutex, PoisonError};
 
 use aspen_client::wave;
 use aspen_core::function::{
-    CallEnd, CallInput, CallResult, FunctionSignature, Functions, Manifest, Type,
+    CallEnd, CallInput, CallResult, FunctionSignature, Functions, GuestFault, Manifest, Type,
 };
 use aspen_core::ids::{
     Caller, CallerPrincipal, LeaseId, Name, ProfileId, Revision, ShardId, Timestamp, Version,
 };
 use aspen_core::key::{Key, KeyRange, Value, escape};
 use aspen_core::limits::{READ_BYTES_MAX, TXN_OPS_MAX};
-use aspen_core::placement::{ShardRouter, range_tag, tag};
+use aspen_core::placement::{ShardRouter, descriptor_key, is_descriptor_key, range_tag, tag};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Model, State};
 use aspen_core::transaction::WriteOp;
 use aspen_core::val::{decode_vals, encode_vals};
 use aspen_core::view::{Components, HostError, Record, View};
 use aspen_functions::{Level, Options, PROFILE_VERSION, WasmFunctions};
+use aspen_tables::descriptor::Descriptor;
+use aspen_tables::schema::Schema;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
@@ -123,16 +125,16 @@ impl TestEngine {
     fn answer(&self, line: &str) -> Result<Json, Error> {
         match serde_json::from_str(line)? {
             Request::Describe => Ok(json!({ "functions": self.manifest.functions })),
-            Request::Call(request) => self.call(&request),
+            Request::Call(request) => self.call(*request),
         }
     }
 
-    fn call(&self, request: &CallRequest) -> Result<Json, Error> {
+    fn call(&self, request: CallRequest) -> Result<Json, Error> {
         let name = &request.function;
         let signature = self.manifest.functions.iter().find(|function| function.name == *name);
         let signature = signature.ok_or_else(|| format!("the component has no function {name}"))?;
         let args = arguments(signature, &request.args)?;
-        let model = load(&request.records)?;
+        let model = load(&self.manifest, &request.records)?;
         let before = Revision::new(request.revision.parse()?);
         let caller = unhex(&request.caller)?.try_into().map_err(|_| "caller must be 32 bytes")?;
         let mut roles = request.roles.clone();
@@ -143,7 +145,7 @@ impl TestEngine {
             component: self.manifest.component,
             function: name,
             args: &args,
-            shard: ShardId::new(0),
+            shard: (!request.cross_shard).then_some(ShardId::new(0)),
             router: ShardRouter::new(1)?,
             revision: (!request.cross_shard).then(|| before.next()),
             time: Timestamp::new(request.time_ms.parse()?),
@@ -154,6 +156,10 @@ impl TestEngine {
         };
         let view = RuleCheck::new(&model);
         let mut called = self.functions.call(&view, &input)?;
+        if called.end == CallEnd::Faulted(GuestFault::GlobalIndex) {
+            // A client also repeats such a call.
+            return self.call(CallRequest { cross_shard: true, ..request });
+        }
         called.writes.iter().for_each(|write| view.record_key(write.key().as_bytes()));
         let log = called.take_lines();
         let broken_rule = if request.cross_shard {
@@ -228,7 +234,10 @@ impl<'a> RuleCheck<'a> {
 
     fn record_key(&self, key: &[u8]) {
         let mut keys = self.keys.borrow_mut();
-        if keys.len() < 2 && keys.iter().all(|first| tag(first) != tag(key)) {
+        if keys.len() < 2
+            && !is_descriptor_key(key)
+            && keys.iter().all(|first| tag(first) != tag(key))
+        {
             keys.push(key.to_vec());
         }
     }
@@ -301,8 +310,15 @@ fn result(signature: &FunctionSignature, outer: &str, bytes: &Bytes) -> Result<J
     })
 }
 
-fn load(records: &[WireRecord]) -> Result<Model, Error> {
+/// Builds a shard with the harness's records, on which the component's tables are registered.
+fn load(manifest: &Manifest, records: &[WireRecord]) -> Result<Model, Error> {
     let mut model = Model::new();
+    for schema in &manifest.tables {
+        let table = Descriptor::new(&Schema::parse(schema.as_bytes())?, 1);
+        let value = Value::new(table.encode())?;
+        let record = Record::written(None, value, Revision::default(), LeaseId::NONE);
+        model.set(&descriptor_key(&table.name, ShardId::new(0))?, record);
+    }
     for wire in records {
         let record = Record {
             value: Value::new(unhex(&wire.value)?)?,

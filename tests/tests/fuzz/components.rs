@@ -77,7 +77,7 @@ fn compare_calls(reusing: &WasmFunctions, fresh: &WasmFunctions, bytes: &Bytes) 
             component: manifest.component,
             function: &function.name,
             args: &encode_vals(&Vec::from_iter(function.params.iter().map(argument))).unwrap(),
-            shard: ShardId::new(0),
+            shard: Some(ShardId::new(0)),
             router: ShardRouter::new(1).unwrap(),
             revision: None,
             time: Timestamp::new(seed),

@@ -5,12 +5,14 @@
 
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::Manifest;
-use aspen_core::ids::{ComponentHash, ShardId};
+use aspen_core::ids::{ComponentHash, ComponentRef, ShardId};
 use aspen_core::view::Alias;
 use aspen_protocol::{ComponentInfo, request};
+use aspen_tables::schema::Schema;
+use futures::FutureExt;
 
 use crate::arguments::to_name;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::functions::calls::to_component;
 use crate::handles::Functions;
 
@@ -83,7 +85,37 @@ impl Functions<'_> {
                 _ => Err(Error::bad_outcome()),
             }
         });
-        pointed.await.map(|_| ())
+        let (name, component, is_canary) = match command {
+            Command::Point { name, component, .. } => (name, component, false),
+            Command::Canary { name, canary: Some((component, _)), .. } => (name, component, true),
+            _ => return pointed.await.map(drop),
+        };
+        let describe = request::Describe { component: ComponentRef::Hash(*component) };
+        let schemas = match self.client.send(ShardId::new(0), describe).await {
+            // The command fails for the same reason, with a more precise error.
+            Err(it) if matches!(it.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
+                vec![]
+            }
+            manifest => manifest?.tables,
+        };
+        let schemas: Result<_, _> = schemas.iter().map(|it| Schema::parse(it.as_bytes())).collect();
+        self.deploy(name.as_str(), schemas?, is_canary, pointed).await.map(drop)
+    }
+
+    /// Runs `activate` between the schema changes that must precede it and those that follow it.
+    pub(super) async fn deploy<T>(
+        self,
+        alias: &str,
+        schemas: Vec<Schema>,
+        is_canary: bool,
+        activate: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let Some(tables) = self.tables else { return activate.await };
+        let migrating = tables.prepare(alias, schemas, is_canary).boxed().await?;
+        let activated = activate.await?;
+        let migrated = tables.register(alias, &migrating).boxed().await;
+        migrated.map_err(|error| error.context("the component is active").partial_if(true))?;
+        Ok(activated)
     }
 
     /// Returns an alias's current and previous components.

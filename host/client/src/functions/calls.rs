@@ -6,12 +6,14 @@
 use std::time::Duration;
 
 use aspen_core::entry::{Command, DryRun, Outcome, QueryReply as CoreQueryReply};
-use aspen_core::function::Call;
+use aspen_core::function::{Call, GuestFault};
 use aspen_core::ids::{ComponentHash, ComponentRef, Fuel, RequestId, Revision, ShardId};
 use aspen_core::transaction::Read;
 use aspen_core::val::{Val, decode_vals, encode_vals};
+use aspen_net::Backoff;
 use aspen_protocol::{Query, Request, request};
 use bytes::Bytes;
+use tokio::time::{Instant, sleep};
 
 use crate::arguments::to_key;
 use crate::client::Client;
@@ -55,7 +57,8 @@ pub struct DryRunReply {
 
 impl Client {
     /// Calls a function on the shard that owns `key`. The component is given by alias, or pinned by
-    /// a hash such as `sha256:9f86d0...`.
+    /// a hash such as `sha256:9f86d0...`. A call that uses a table's global index is repeated as a
+    /// cross-shard call.
     ///
     /// # Errors
     /// `FunctionError` or `FunctionFault` if the function fails, `NotFound` if it does not exist,
@@ -114,12 +117,38 @@ impl Client {
 
     /// Proposes a call. If the function faults, fetches its log lines to report the cause.
     async fn propose_call(&self, shard: ShardId, mut write: Request) -> Result<CallReply, Error> {
-        let (outcome, request) = self.submit(shard, Duration::ZERO, &mut write).await?;
+        let mut wait = None;
+        let (outcome, request) = loop {
+            let (outcome, request) = self.submit(shard, Duration::ZERO, &mut write).await?;
+            // A fault is final and writes nothing, so repeating the call cannot apply it twice.
+            if let Outcome::Faulted { fault: GuestFault::GlobalIndex, .. } = outcome
+                && let Request::Write { command: Command::Call(call), .. } = write
+            {
+                write = Request::CrossShardCall { shard, request: RequestId::default(), call };
+            } else if !self.wait_for_schema(&outcome, &mut wait).await {
+                break (outcome, request);
+            }
+        };
         let log = match outcome {
             Outcome::Faulted { .. } => Box::pin(self.functions().fault_log(shard, request)).await,
             _ => vec![],
         };
         reply(outcome, log).map_err(Error::in_write)
+    }
+
+    /// Pauses and returns true if a schema change caused `outcome` and the timeout has not elapsed.
+    async fn wait_for_schema(
+        &self,
+        outcome: &Outcome,
+        wait: &mut Option<(Instant, Backoff)>,
+    ) -> bool {
+        let Outcome::Faulted { fault: GuestFault::SchemaChanging, .. } = outcome else {
+            return false;
+        };
+        let backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+        let (since, backoff) = wait.get_or_insert((Instant::now(), backoff));
+        Box::pin(sleep(backoff.pause())).await;
+        since.elapsed() < self.link().timeout()
     }
 
     /// Runs a read-only function on the shard that owns `key`, bypassing the log.
@@ -171,9 +200,14 @@ impl Client {
     ) -> Result<CoreQueryReply, Error> {
         let shard = self.router().shard(call.key.as_bytes());
         let consistency = at.consistency();
-        let query = Query { shard, call, consistency, dry_run };
+        let (query, mut wait) = (Query { shard, call, consistency, dry_run }, None);
         let reply = match at.historical() {
-            None => self.send_read(shard, query, consistency).await,
+            None => loop {
+                match self.send_read(shard, query.clone(), consistency).await {
+                    Ok(reply) if self.wait_for_schema(&reply.outcome, &mut wait).await => {}
+                    reply => break reply,
+                }
+            },
             Some(at) => {
                 self.send_read(shard, request::QueryHistorical { query, at }, consistency).await
             }

@@ -28,9 +28,11 @@ pub struct UploadProgress {
 }
 
 impl Functions<'_> {
-    /// Stores a component on every shard and points `name` to it.
+    /// Stores a component on every shard and points `name` to it. Registers the component's
+    /// tables, and waits for their index builds and migrations.
     ///
     /// # Errors
+    /// `FailedPrecondition` if a table is incompatible or an index cannot be built.
     /// `InvalidArgument` if the component is invalid or too large. `OutcomeUnknown` if some shards
     /// may have been updated; repeat the request to update the remaining shards.
     pub async fn upload(
@@ -44,6 +46,7 @@ impl Functions<'_> {
     /// Like [`Self::upload`], but calls `progress` after each part or whole component is delivered.
     ///
     /// # Errors
+    /// `FailedPrecondition` if a table is incompatible or an index cannot be built.
     /// `InvalidArgument` if the component is invalid or too large. `OutcomeUnknown` if some shards
     /// may have been updated; repeat the request to update the remaining shards.
     pub async fn upload_with(
@@ -76,7 +79,8 @@ impl Functions<'_> {
             sent(size);
             Ok::<_, Error>(())
         });
-        uploaded.await.map(|_| hash)
+        let schemas = aspen_tables::component::schemas(bytes)?;
+        self.deploy(name.as_str(), schemas, false, uploaded).await.map(|_| hash)
     }
 
     async fn upload_whole(

@@ -12,6 +12,7 @@ use std::time::Duration;
 use aspen_core::entry::Command;
 use aspen_core::ids::ShardId;
 use aspen_core::key::KeyRange;
+use aspen_core::placement::TABLE_PREFIX;
 use aspen_core::transaction::{Transact, WriteOp};
 use aspen_core::view::Item;
 use aspen_protocol::{Consistency, ScanRequest};
@@ -43,6 +44,7 @@ impl Client {
     /// each step.
     ///
     /// # Errors
+    /// `InvalidArgument` if the range contains keys of tables and the client is not forced.
     /// `OutcomeUnknown` if some keys may have been deleted; repeat the call to finish.
     pub async fn delete_range(
         &self,
@@ -50,6 +52,7 @@ impl Client {
         removed: impl Fn(u64) + Sync,
     ) -> Result<u64, Error> {
         let (range, next_step) = (range.into(), Mutex::new(Instant::now()));
+        self.check_no_tables(&range).await?;
         let (has_deleted, has_failed) = (AtomicBool::new(false), AtomicBool::new(false));
         let removed = |keys| {
             has_deleted.store(true, Ordering::Relaxed);
@@ -68,6 +71,22 @@ impl Client {
         }
         let total: Result<u64, Error> = results.into_iter().sum();
         total.map_err(|error| error.partial_if(has_deleted.load(Ordering::Relaxed)))
+    }
+
+    /// Fails before anything is deleted if the range contains a key that may not be written.
+    async fn check_no_tables(&self, range: &KeyRange) -> Result<(), Error> {
+        let KeyRange { start, end } = KeyRange::prefix(TABLE_PREFIX);
+        let end = end.into_iter().chain(range.end.clone()).min();
+        let reserved = KeyRange { start: start.max(range.start.clone()), end };
+        if reserved.is_empty() {
+            return Ok(());
+        }
+        for shard in self.shards_of(&reserved) {
+            let first = ScanRequest { limit: 1, ..first_keys(shard, reserved.clone()) };
+            let page = self.send(shard, first).await?.map_err(|_| Error::protocol())?;
+            page.items.iter().try_for_each(|item| self.check_writable(&item.key))?;
+        }
+        Ok(())
     }
 
     /// Deletes the range on one shard. Stops early if another shard has failed.
@@ -90,6 +109,7 @@ impl Client {
                 if has_failed.load(Ordering::Relaxed) {
                     return Ok(all);
                 }
+                items.iter().try_for_each(|item| self.check_writable(&item.key))?;
                 let keys = items.iter().map(|item| WriteOp::Delete { key: item.key.clone() });
                 let started = Instant::now();
                 self.must_propose(shard, &Command::Transact(Transact::writes(keys))).await?;

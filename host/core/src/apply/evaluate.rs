@@ -36,7 +36,7 @@ pub(crate) fn evaluate(
         component,
         function,
         args,
-        shard,
+        shard: Some(shard),
         router,
         revision: Some(revision),
         time,

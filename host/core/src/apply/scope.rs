@@ -10,7 +10,7 @@ use std::cell::RefCell;
 use crate::access::Tenant;
 use crate::function::{Call, CallEnd, CallInput, CallResult, Functions, GuestFault};
 use crate::key::{Key, KeyRange, Pattern};
-use crate::placement::{range_tag, tag};
+use crate::placement::{is_descriptor_key, range_tag, tag};
 use crate::view::{Components, HostError, Record, View};
 
 /// Runs the function of `call` within the call's scope. If the call has no key scope, it is limited
@@ -62,7 +62,12 @@ impl ScopedView<'_> {
     }
 
     fn key_fault(&self, key: &Key) -> Option<GuestFault> {
-        self.fault(Pattern::of_key(key), Some(tag(key.as_bytes())))
+        // A shard's table descriptors are shared by all of its tags.
+        let is_shared = is_descriptor_key(key.as_bytes());
+        self.fault(
+            Pattern::of_key(key),
+            if is_shared { self.tag } else { Some(tag(key.as_bytes())) },
+        )
     }
 
     /// Records the fault caused by a read, if any. Returns true if the read may proceed.

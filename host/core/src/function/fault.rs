@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::ShardId;
 use crate::key::{Key, Pattern};
 use crate::limits::{TXN_BYTES_MAX, TXN_OPS_MAX, VALS_BYTES_MAX};
+use crate::placement::TABLE_PREFIX;
 
 /// The prefix of a call's final log line when it gives the cause of a fault. The host adds such a
 /// line for faults that it can explain. A guest can also log such a line before trapping, as the
@@ -64,6 +65,14 @@ pub enum GuestFault {
     OtherTag { keys: Pattern },
     /// The guest asked for the revision of its writes in a cross-shard call.
     RevisionUnknown,
+    /// The guest wrote a table's key directly.
+    TableKey,
+    /// A table or index does not exist, differs from the guest's declaration, or is corrupt.
+    Table,
+    /// A table or index is unavailable until a schema change finishes. The client retries the call.
+    SchemaChanging,
+    /// A single-shard call used a global index. The client repeats it as a cross-shard call.
+    GlobalIndex,
 }
 
 impl GuestFault {
@@ -89,6 +98,8 @@ impl GuestFault {
             | Self::OutOfScope { .. }
             | Self::RangeSpansShards { .. }
             | Self::OtherTag { .. }
+            | Self::TableKey
+            | Self::GlobalIndex
             | Self::RevisionUnknown => false,
             _ => true,
         })
@@ -126,6 +137,19 @@ impl fmt::Display for GuestFault {
                  commit: use a counter key instead"
             ),
             Self::ResultTooLarge => write!(f, "result exceeds {VALS_BYTES_MAX} bytes"),
+            Self::TableKey => write!(f, "wrote a key under {TABLE_PREFIX}: use the table API"),
+            Self::Table => write!(f, "cannot use a table"),
+            Self::SchemaChanging => {
+                write!(
+                    f,
+                    "a schema change is in progress (repeat the upload if it was interrupted)"
+                )
+            }
+            Self::GlobalIndex => write!(
+                f,
+                "used a global index, which needs a cross-shard call; queries, dry runs and \
+                 schedules run on one shard"
+            ),
             Self::Trap => write!(f, "trapped"),
             Self::OutOfScope { keys } => {
                 write!(f, "accessed {keys}, outside its key scope: see `aspen auth scope --help`")

@@ -28,8 +28,8 @@ pub struct CallInput<'a> {
     pub function: &'a str,
     pub args: &'a Bytes,
     /// The shard that runs the call. Together with `router`, it determines which keys the call may
-    /// touch.
-    pub shard: ShardId,
+    /// touch. `None` in a cross-shard call, which may touch any key.
+    pub shard: Option<ShardId>,
     pub router: ShardRouter,
     /// The revision of the call's writes; `None` in a cross-shard call, where each shard assigns
     /// its own revision at commit.

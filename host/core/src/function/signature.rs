@@ -18,6 +18,8 @@ pub struct Manifest {
     pub bytes: u64,
     /// The functions, sorted by name.
     pub functions: Vec<FunctionSignature>,
+    /// The schemas of the declared tables as JSON, sorted by name.
+    pub tables: Vec<String>,
 }
 
 impl Manifest {
@@ -192,7 +194,7 @@ mod tests {
         };
         let manifest = |functions| {
             let component = ComponentHash::of(b"");
-            Manifest { component, bytes: 0, functions }
+            Manifest { component, bytes: 0, functions, tables: vec![] }
         };
         let before = manifest(vec![
             function("gone", "a", Type::U64, None),

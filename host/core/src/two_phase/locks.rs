@@ -21,6 +21,7 @@ use crate::access::Ledger;
 use crate::ids::{Owner, Timestamp, TxnId};
 use crate::key::{Key, KeyRange};
 use crate::limits::{DECISIONS_MAX, PREPARED_BYTES_MAX, PREPARED_MAX, TXN_AGE_MS_MAX};
+use crate::placement::is_descriptor_key;
 use crate::transaction::{Operation, Read, Transact};
 use crate::two_phase::decision::Decision;
 
@@ -250,7 +251,9 @@ impl Locks {
                 self.keys.entry(write.key().clone()).or_default().writer = Some(txn);
             }
         }
-        for key in part.keys() {
+        // Every call on a table reads its descriptor, so overlapping read locks would block schema
+        // changes indefinitely. Those wait for the locks on rows instead (docs/design/tables.md).
+        for key in part.keys().filter(|key| !is_descriptor_key(key.as_bytes())) {
             let held = self.keys.entry(key.clone()).or_default();
             if held.writer != Some(txn) {
                 held.readers.insert(txn);

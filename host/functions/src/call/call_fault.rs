@@ -8,6 +8,7 @@ use std::fmt::{self, Display, Write};
 
 use aspen_core::function::{FUEL_CAUSE, GuestFault};
 use aspen_core::view::HostError;
+use aspen_tables::TableErrorKind;
 use wasmtime::{Trap, WasmBacktrace};
 
 use crate::host::call_stop::CallStop;
@@ -42,6 +43,10 @@ pub(super) fn call_fault(
     let error = match error.downcast::<CallStop>() {
         Ok(CallStop::Guest(fault)) => return Ok(fault),
         Ok(CallStop::Length(_)) => return Ok(GuestFault::KeyOrValueLength),
+        Ok(CallStop::Table(error)) if error.kind() == TableErrorKind::Pending => {
+            return Ok(GuestFault::SchemaChanging);
+        }
+        Ok(CallStop::Table(_)) => return Ok(GuestFault::Table),
         Ok(CallStop::Machine(fault)) => return Err(fault),
         Err(error) => error,
     };
@@ -64,6 +69,10 @@ pub(super) fn cause(error: &wasmtime::Error, state: &CallState) -> Option<String
     match error.downcast_ref::<CallStop>() {
         Some(CallStop::Guest(GuestFault::OutOfFuel)) => return running_functions(error),
         Some(CallStop::Length(cause)) => return Some(cause.clone()),
+        Some(CallStop::Table(error)) if error.kind() == TableErrorKind::Corrupt => {
+            return Some(format!("{error}; run `aspen table check`"));
+        }
+        Some(CallStop::Table(error)) => return Some(error.to_string()),
         Some(_) => return None,
         None => {}
     }

@@ -90,6 +90,9 @@ pub enum ComponentError {
         /// The signature that the component expects, or the function's name.
         function: String,
     },
+    /// A table's declaration is invalid.
+    #[snafu(display("{source}"), context(false))]
+    Table { source: aspen_tables::TableError },
     /// The component exports no function.
     #[snafu(display("component exports no functions"))]
     NoFunction,

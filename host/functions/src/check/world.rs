@@ -39,8 +39,8 @@ pub(super) fn check_import(
                 toolchain().without_wasi()
             )
         } else {
-            "the available interfaces are aspen:function/store@0.1.0 and \
-            aspen:function/context@0.1.0"
+            "the available interfaces are aspen:function/store@0.1.0, \
+            aspen:function/tables@0.1.0 and aspen:function/context@0.1.0"
                 .into()
         }
     };

@@ -8,7 +8,7 @@ use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use aspen_core::function::{FunctionSignature, Type};
+use aspen_core::function::{FunctionSignature, Manifest, Type};
 use aspen_core::ids::ComponentHash;
 use aspen_core::view::HostError;
 use wasmtime::Engine;
@@ -18,6 +18,7 @@ use super::code_file;
 use super::engine::{Level, engine};
 use crate::check::{Findings, examine};
 use crate::host::call_data::CallData;
+use crate::host::declared_table::DeclaredTable;
 use crate::host::imports::linker;
 use crate::instrument;
 use crate::profile::class::Class;
@@ -34,6 +35,9 @@ pub(crate) struct ReadyComponent {
     pub reusable: Option<Arc<Reusable>>,
     /// The exported functions, by name.
     pub functions: BTreeMap<String, Function>,
+    pub manifest: Manifest,
+    /// The declared tables, if there are any.
+    pub tables: Option<Arc<[DeclaredTable]>>,
 }
 
 /// An exported function.
@@ -101,7 +105,8 @@ impl Compiler {
         bytes: &[u8],
     ) -> Result<Option<ReadyComponent>, HostError> {
         // These errors depend only on the bytes, so all replicas reject the component.
-        let Findings { manifest, exports, instance_fuel } = match examine(bytes) {
+        let Findings { manifest, tables, migrations, exports, instance_fuel } = match examine(bytes)
+        {
             Ok(findings) => findings,
             Err(error) => return Ok(unfit(hash, &error)),
         };
@@ -123,8 +128,19 @@ impl Compiler {
             Some((name, Function { index, is_raw: is_raw(&signature), signature }))
         };
         let reusable = Reusable::new(self.class, &component, &exports).map(Arc::new);
-        let functions = manifest.functions.into_iter().filter_map(function).collect();
-        Ok(Some(ReadyComponent { class: self.class, instance, instance_fuel, reusable, functions }))
+        let functions = manifest.functions.iter().cloned().chain(migrations);
+        let (class, functions) = (self.class, functions.filter_map(function).collect());
+        let tables =
+            (!tables.is_empty()).then(|| tables.into_iter().map(DeclaredTable::new).collect());
+        Ok(Some(ReadyComponent {
+            class,
+            instance,
+            instance_fuel,
+            reusable,
+            functions,
+            manifest,
+            tables,
+        }))
     }
 
     fn compile(&self, hash: &ComponentHash, bytes: &[u8]) -> Result<Option<Component>, HostError> {

@@ -5,14 +5,17 @@
 //! (`imports.rs`).
 
 use std::ptr::NonNull;
+use std::sync::Arc;
 
 use aspen_core::function::{CAUSE, CallInput, GuestFault};
 use aspen_core::ids::{Caller, CallerPrincipal, Revision, ShardId};
 use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::placement::ShardRouter;
 use aspen_core::view::View;
+use aspen_tables::descriptor::Descriptor;
 
 use super::call_stop::CallStop;
+use super::declared_table::DeclaredTable;
 use super::growth::Growth;
 use super::overlay::Overlay;
 use crate::profile::class::Limits;
@@ -39,8 +42,9 @@ impl ErasedView {
 /// The per-call data in wasmtime's store.
 pub(crate) struct CallData {
     view: ErasedView,
-    shard: ShardId,
-    router: ShardRouter,
+    /// `None` in a cross-shard call.
+    pub shard: Option<ShardId>,
+    pub router: ShardRouter,
     /// The call's writes.
     pub overlay: Overlay,
     /// The revision that the writes will have; `None` in a cross-shard call.
@@ -53,6 +57,9 @@ pub(crate) struct CallData {
     pub log: Vec<String>,
     /// Enforces the memory and table limits.
     pub growth: Growth,
+    pub tables: Option<Arc<[DeclaredTable]>>,
+    /// The descriptors that the call has read, each with its position in `tables` and its shard.
+    pub descriptors: Vec<((usize, ShardId), Arc<Descriptor>)>,
 }
 
 impl CallData {
@@ -76,6 +83,8 @@ impl CallData {
             principal: input.principal.cloned(),
             log: vec![],
             growth: Growth::new(limits),
+            tables: None,
+            descriptors: vec![],
         }
     }
 
@@ -100,7 +109,7 @@ impl CallData {
             CallStop::Length(format!("{error}; it starts with \"{start}\""))
         })?;
         let shard = self.router.shard(bytes);
-        if shard != self.shard {
+        if self.shard.is_some_and(|own| own != shard) {
             return Err(GuestFault::WrongShard { key, shard }.into());
         }
         Ok(key)
@@ -109,7 +118,7 @@ impl CallData {
     /// Faults unless this shard owns all of `range`, since a partial result would look complete.
     pub(crate) fn check_range(&self, range: &KeyRange) -> Result<(), CallStop> {
         let shard = self.router.range_shard(range);
-        if shard == Some(self.shard) || range.is_empty() {
+        if self.shard.is_none() || shard == self.shard || range.is_empty() {
             return Ok(());
         }
         let fault = match (shard, Key::new(range.start.clone())) {

@@ -7,6 +7,7 @@ use std::fmt;
 
 use aspen_core::function::GuestFault;
 use aspen_core::view::HostError;
+use aspen_tables::TableError;
 
 /// Why a host function terminated the call.
 #[derive(Debug)]
@@ -15,6 +16,8 @@ pub(crate) enum CallStop {
     Guest(GuestFault),
     /// The guest caused [`GuestFault::KeyOrValueLength`]. The text names the key and the limit.
     Length(String),
+    /// A table operation failed.
+    Table(TableError),
     /// A failure local to this machine.
     Machine(HostError),
 }
@@ -22,6 +25,12 @@ pub(crate) enum CallStop {
 impl From<GuestFault> for CallStop {
     fn from(fault: GuestFault) -> CallStop {
         CallStop::Guest(fault)
+    }
+}
+
+impl From<TableError> for CallStop {
+    fn from(error: TableError) -> CallStop {
+        CallStop::Table(error)
     }
 }
 
@@ -36,6 +45,7 @@ impl fmt::Display for CallStop {
         match self {
             CallStop::Guest(fault) => fault.fmt(f),
             CallStop::Length(cause) => cause.fmt(f),
+            CallStop::Table(error) => error.fmt(f),
             CallStop::Machine(fault) => fault.fmt(f),
         }
     }

@@ -6,6 +6,7 @@
 use aspen_core::function::GuestFault;
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::limits::SCAN_ENTRIES_MAX;
+use aspen_core::placement::is_table_key;
 use aspen_core::view::Record;
 use bytes::Bytes;
 use wasmtime::component::{ComponentType, Linker, Lower, WasmList, WasmStr};
@@ -13,8 +14,8 @@ use wasmtime::{Engine, StoreContextMut};
 
 use super::call_data::CallData;
 use super::call_stop::CallStop;
-use super::scan;
-use crate::interface::{CONTEXT, STORE, TYPES};
+use super::{scan, tables};
+use crate::interface::{CONTEXT, STORE, TABLES, TYPES};
 use crate::profile::limits::GET_MANY_KEYS_MAX;
 use crate::profile::prices::{BYTE_FUEL, HOST_CALL_FUEL, SCAN_ENTRY_FUEL, SCAN_FUEL, VALUE_FUEL};
 
@@ -28,6 +29,7 @@ pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<CallData>> {
     store.func_wrap("scan", scan)?;
     store.func_wrap("put", put)?;
     store.func_wrap("delete", delete)?;
+    linker.instance(TABLES)?.func_wrap("execute", tables::execute)?;
     let mut context = linker.instance(CONTEXT)?;
     context.func_wrap("revision", |mut ctx: Ctx<'_>, (): ()| {
         charge(&mut ctx, HOST_CALL_FUEL, 8)?;
@@ -107,6 +109,14 @@ fn key(ctx: &mut Ctx<'_>, key: &WasmList<u8>) -> wasmtime::Result<Key> {
     Ok(ctx.data().key(key.as_le_slice(&*ctx))?)
 }
 
+/// Like [`key`], for a write. Only `tables.rs` may write the keys of tables.
+fn writable_key(ctx: &mut Ctx<'_>, name: &WasmList<u8>) -> wasmtime::Result<Key> {
+    if is_table_key(name.as_le_slice(&*ctx)) {
+        return Err(CallStop::from(GuestFault::TableKey).into());
+    }
+    key(ctx, name)
+}
+
 fn read(ctx: &mut Ctx<'_>, key: &Key) -> wasmtime::Result<Option<Versioned>> {
     let host = ctx.data();
     let found = host.overlay.get(host.view(), key).map_err(CallStop::from)?;
@@ -170,14 +180,14 @@ fn scan(mut ctx: Ctx<'_>, args: ScanArgs) -> wasmtime::Result<(Page,)> {
 
 fn put(mut ctx: Ctx<'_>, (name, value): (WasmList<u8>, WasmList<u8>)) -> wasmtime::Result<()> {
     charge(&mut ctx, 0, value.len())?;
-    let key = key(&mut ctx, &name)?;
+    let key = writable_key(&mut ctx, &name)?;
     let value = Value::new(value.as_le_slice(&ctx));
     let value = value.map_err(|error| CallStop::Length(format!("{key}: {error}")))?;
     Ok(ctx.data_mut().overlay.put(key, value)?)
 }
 
 fn delete(mut ctx: Ctx<'_>, (name,): (WasmList<u8>,)) -> wasmtime::Result<(bool,)> {
-    let key = key(&mut ctx, &name)?;
+    let key = writable_key(&mut ctx, &name)?;
     let (view, overlay) = ctx.data_mut().parts();
     Ok((overlay.delete(view, key)?,))
 }

@@ -28,6 +28,13 @@ pub const SCAN_FUEL: u64 = 3_000;
 /// Fuel charged per key visited by a scan.
 pub const SCAN_ENTRY_FUEL: u64 = 1_500;
 
+/// Fuel charged per value that a table operation decodes or encodes.
+pub const TABLE_VALUE_FUEL: u64 = 200;
+
+/// Fuel charged per byte of a table's registered schema, once per call and shard. The charge covers
+/// parsing, and does not depend on whether this replica has the result cached.
+pub const SCHEMA_BYTE_FUEL: u64 = 32;
+
 /// The amount of memory that a call may use without being charged fuel. This is twice the initial
 /// memory of a Rust function.
 pub const FREE_MEMORY_BYTES: usize = 2 << 20;

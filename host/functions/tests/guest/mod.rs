@@ -115,7 +115,7 @@ impl Shard {
             component,
             function,
             args: &args,
-            shard: self.shard,
+            shard: Some(self.shard),
             router: self.router,
             revision: Some(Revision::new(7)),
             time: Timestamp::new(1_000),

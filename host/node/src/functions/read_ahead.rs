@@ -14,7 +14,6 @@ use aspen_core::function::{Call, CallInput, CallResult};
 use aspen_core::ids::{Caller, ComponentHash, Revision, ShardId, Timestamp};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::limits::TXN_SHARDS_MAX;
-use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
 use aspen_core::state::Header;
 use aspen_core::transaction::Read;
@@ -77,15 +76,14 @@ pub async fn run(
     // This loop terminates: each round adds a read, and `ReadAhead` limits the read count.
     loop {
         let (functions, own, time) = (node.functions().clone(), call.clone(), clock.time);
-        let resolved = resolved.clone();
+        let (resolved, router) = (resolved.clone(), node.router());
         let work = move || {
             let input = CallInput {
                 component,
                 function: &own.function,
                 args: &own.args,
-                // Treat every key as local.
-                shard: ShardId::new(0),
-                router: ShardRouter::new(1).expect("1 is a valid shard count"),
+                shard: None,
+                router,
                 revision: is_injected(Bug::GuessedRevision).then(|| header.revision.next()),
                 time,
                 seed,

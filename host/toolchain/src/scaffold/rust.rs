@@ -1,4 +1,4 @@
-//! The Rust project template: a crate, with the SDK as a second crate in `aspen/`.
+//! The Rust project template: a crate, with the SDK vendored in `aspen/`.
 //!
 //! `lock.rs` pins its dependency versions.
 
@@ -10,6 +10,8 @@ macro_rules! files {
     ($($path:literal,)*) => {
         &[
             ("guest-sdk/Cargo.toml", SDK_MANIFEST),
+            ("guest-sdk/macros/Cargo.toml", MACROS_MANIFEST),
+            ("guest-sdk/tables/Cargo.toml", TABLES_MANIFEST),
             $(($path, include_str!(concat!("../../../../", $path)))),*
         ]
     };
@@ -18,11 +20,10 @@ macro_rules! files {
 /// The files of the SDK, by their path inside `aspen/`.
 const SDK: &[(&str, &str)] = files![
     "wit/aspen.wit",
+    "guest-sdk/macros/src/column.rs",
+    "guest-sdk/macros/src/lib.rs",
+    "guest-sdk/macros/src/table.rs",
     "guest-sdk/src/alloc.rs",
-    "guest-sdk/src/cbor.rs",
-    "guest-sdk/src/cbor/de.rs",
-    "guest-sdk/src/cbor/ser.rs",
-    "guest-sdk/src/cbor/token.rs",
     "guest-sdk/src/context.rs",
     "guest-sdk/src/imports.rs",
     "guest-sdk/src/keys.rs",
@@ -33,6 +34,10 @@ const SDK: &[(&str, &str)] = files![
     "guest-sdk/src/range.rs",
     "guest-sdk/src/record.rs",
     "guest-sdk/src/store.rs",
+    "guest-sdk/src/table.rs",
+    "guest-sdk/src/table/column.rs",
+    "guest-sdk/src/table/row.rs",
+    "guest-sdk/src/table/select.rs",
     "guest-sdk/src/testing.rs",
     "guest-sdk/src/testing/engine.rs",
     "guest-sdk/src/testing/faults.rs",
@@ -43,9 +48,29 @@ const SDK: &[(&str, &str)] = files![
     "guest-sdk/src/testing/harness.rs",
     "guest-sdk/src/testing/host.rs",
     "guest-sdk/src/testing/limits.rs",
+    "guest-sdk/src/testing/tables.rs",
     "guest-sdk/src/testing/wire.rs",
     "guest-sdk/src/testing/world.rs",
     "guest-sdk/src/value.rs",
+    "guest-sdk/tables/src/cbor.rs",
+    "guest-sdk/tables/src/cbor/de.rs",
+    "guest-sdk/tables/src/cbor/ser.rs",
+    "guest-sdk/tables/src/cbor/token.rs",
+    "guest-sdk/tables/src/component.rs",
+    "guest-sdk/tables/src/descriptor.rs",
+    "guest-sdk/tables/src/error.rs",
+    "guest-sdk/tables/src/evolve.rs",
+    "guest-sdk/tables/src/guest.rs",
+    "guest-sdk/tables/src/layout.rs",
+    "guest-sdk/tables/src/lib.rs",
+    "guest-sdk/tables/src/limits.rs",
+    "guest-sdk/tables/src/row.rs",
+    "guest-sdk/tables/src/schema.rs",
+    "guest-sdk/tables/src/store.rs",
+    "guest-sdk/tables/src/tuple.rs",
+    "guest-sdk/tables/src/types.rs",
+    "guest-sdk/tables/src/value.rs",
+    "guest-sdk/tables/src/write.rs",
 ];
 
 const SDK_MANIFEST: &str = r#"[package]
@@ -56,7 +81,38 @@ license = "MIT OR Apache-2.0"
 publish = false
 
 [dependencies]
+aspen-guest-macros = { path = "macros" }
+aspen-tables = { path = "tables" }
 wit-bindgen = "0.61"
+serde = { version = "1", features = ["derive"] }
+serde_json = { version = "1", features = ["float_roundtrip"] }
+"#;
+
+const MACROS_MANIFEST: &str = r#"[package]
+name = "aspen-guest-macros"
+version = "0.1.0"
+edition = "2024"
+license = "MIT OR Apache-2.0"
+publish = false
+
+[lib]
+proc-macro = true
+
+[dependencies]
+heck = "0.5"
+proc-macro2 = "1"
+quote = "1"
+syn = { version = "2", features = ["full"] }
+"#;
+
+const TABLES_MANIFEST: &str = r#"[package]
+name = "aspen-tables"
+version = "0.1.0"
+edition = "2024"
+license = "MIT OR Apache-2.0"
+publish = false
+
+[dependencies]
 serde = { version = "1", features = ["derive"] }
 serde_json = { version = "1", features = ["float_roundtrip"] }
 "#;

@@ -4,9 +4,9 @@
 //! in `docs/design/record-format.md`, and the test vectors shared by all SDKs are in
 //! `vectors.json`.
 
-pub(crate) use self::de::from_bytes;
-pub(crate) use self::ser::{check_json, to_bytes};
+pub use self::de::{from_bytes, take};
+pub use self::ser::{append, check_json, to_bytes};
 
 mod de;
 mod ser;
-pub(crate) mod token;
+pub mod token;

@@ -11,12 +11,20 @@ use serde::de::{self, Deserialize, DeserializeSeed, Error as _, Unexpected, Visi
 use super::token::{DEPTH_MAX, Error, NULL, PREFIX, Token, check_unique};
 
 /// Reads a whole record.
-pub(crate) fn from_bytes<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Error> {
+pub fn from_bytes<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Error> {
     let input =
         bytes.strip_prefix(&PREFIX).ok_or_else(|| Error::new("it was not written by put_as"))?;
     let mut reader = Reader { input, depth: 0 };
     let value = T::deserialize(&mut reader)?;
     if reader.input.is_empty() { Ok(value) } else { Err(Error::new("unexpected trailing bytes")) }
+}
+
+/// Takes one item, without the record prefix, off `input`.
+pub fn take<'de, T: Deserialize<'de>>(input: &mut &'de [u8]) -> Result<T, Error> {
+    let mut reader = Reader { input, depth: 0 };
+    let value = T::deserialize(&mut reader);
+    *input = reader.input;
+    value
 }
 
 struct Reader<'de> {

@@ -7,7 +7,7 @@ use std::fmt::{self, Display};
 
 /// The "self-described CBOR" tag (RFC 8949, 3.4.6). These bytes are invalid UTF-8, so a record
 /// cannot be mistaken for text or JSON.
-pub(crate) const PREFIX: [u8; 3] = [0xd9, 0xd9, 0xf7];
+pub const PREFIX: [u8; 3] = [0xd9, 0xd9, 0xf7];
 
 /// Maximum nesting depth of arrays and maps. It bounds recursion and is the same in all SDKs.
 pub(super) const DEPTH_MAX: usize = 128;
@@ -31,7 +31,7 @@ const FLOAT_64: u8 = 0xfb;
 const NAN_BITS: u64 = 0x7ff8 << 48;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Token<'a> {
+pub enum Token<'a> {
     Null,
     Bool(bool),
     Unsigned(u128),
@@ -48,16 +48,16 @@ pub(crate) enum Token<'a> {
 
 /// The reason why a value cannot be written or read.
 #[derive(Debug)]
-pub(crate) struct Error(Box<str>);
+pub struct Error(Box<str>);
 
 impl<'a> Token<'a> {
-    pub(crate) fn integer(number: i128) -> Self {
+    pub fn integer(number: i128) -> Self {
         if number < 0 { Self::Negative(!number as u128) } else { Self::Unsigned(number as u128) }
     }
 
     /// Appends the token in its shortest encoding; a float always takes 64 bits.
     #[inline]
-    pub(crate) fn write(self, out: &mut Vec<u8>) {
+    pub fn write(self, out: &mut Vec<u8>) {
         match self {
             Self::Null => out.push(NULL),
             Self::Bool(value) => out.push(if value { TRUE } else { FALSE }),
@@ -76,7 +76,7 @@ impl<'a> Token<'a> {
     }
 
     /// Takes the first token off `input`.
-    pub(crate) fn read(input: &mut &'a [u8]) -> Result<Self, Error> {
+    pub fn read(input: &mut &'a [u8]) -> Result<Self, Error> {
         let [first] = take(input)?;
         Ok(match first {
             NULL => Self::Null,
@@ -100,7 +100,7 @@ impl<'a> Token<'a> {
 }
 
 impl Error {
-    pub(crate) fn new(message: impl Display) -> Self {
+    pub fn new(message: impl Display) -> Self {
         Self(message.to_string().into())
     }
 

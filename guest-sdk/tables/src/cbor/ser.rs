@@ -15,13 +15,21 @@ use super::token::{DEPTH_MAX, Error, NULL, PREFIX, Token, check_unique};
 const CAPACITY: usize = 128;
 
 /// Encodes a value as a record.
-pub(crate) fn to_bytes<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
+pub fn to_bytes<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
     write(value, false)
+}
+
+/// Appends a value as one item, without the record prefix.
+pub fn append<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> Result<(), Error> {
+    let mut writer = Writer { out: std::mem::take(out), depth: 0, is_json: false };
+    let written = value.serialize(&mut writer);
+    *out = writer.out;
+    written
 }
 
 /// Rejects values that serde_json would encode lossily: NaN, infinities and `Some(None)` become
 /// `null`, and a flattened map can repeat a field name.
-pub(crate) fn check_json<T: Serialize + ?Sized>(value: &T) -> Result<(), Error> {
+pub fn check_json<T: Serialize + ?Sized>(value: &T) -> Result<(), Error> {
     write(value, true).map(drop)
 }
 

@@ -1,0 +1,37 @@
+//! The derive macros of `aspen_guest::table`, where they are documented.
+//!
+//! Each macro generates a piece of a schema's JSON as a constant, so that the compiler can place
+//! the schema in a custom section. Out of scope: validating the schema, which `aspen build` does.
+
+use proc_macro::TokenStream;
+use syn::{DeriveInput, parse_macro_input};
+
+mod column;
+mod table;
+
+#[proc_macro_derive(Table, attributes(table, index, unique, count, sum, column))]
+pub fn derive_table(input: TokenStream) -> TokenStream {
+    expand(input, table::table)
+}
+
+#[proc_macro_derive(Row, attributes(column))]
+pub fn derive_row(input: TokenStream) -> TokenStream {
+    expand(input, column::row)
+}
+
+#[proc_macro_derive(Column)]
+pub fn derive_column(input: TokenStream) -> TokenStream {
+    expand(input, column::column)
+}
+
+fn expand(
+    input: TokenStream,
+    derive: fn(&DeriveInput) -> syn::Result<proc_macro2::TokenStream>,
+) -> TokenStream {
+    let input = parse_macro_input!(input as DeriveInput);
+    let output = match input.generics.params.first() {
+        Some(param) => Err(syn::Error::new_spanned(param, "a stored type cannot be generic")),
+        None => derive(&input),
+    };
+    output.unwrap_or_else(syn::Error::into_compile_error).into()
+}

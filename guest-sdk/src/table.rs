@@ -1,0 +1,51 @@
+//! Typed tables with indexes, which the host maintains.
+//!
+//! ```
+//! use aspen_guest::{Table, testing::Harness};
+//!
+//! #[derive(Table)]
+//! #[table(tag = flight, key = id)]
+//! #[unique(by_seat = seat)]
+//! #[sum(revenue, of = cents)]
+//! struct Booking { flight: String, id: u64, seat: Option<String>, cents: u32 }
+//!
+//! Harness::new().run(|| {
+//!     let booking = |id| Booking { flight: "UA1".into(), id, seat: Some("7A".into()), cents: 90 };
+//!     assert!(booking(1).insert().is_ok());
+//!     assert!(booking(2).insert().is_err());
+//!     assert_eq!(Booking::by_seat("UA1").eq("7A").first().map(|it| it.id), Some(1));
+//!     assert_eq!(Booking::revenue("UA1").sum(), 90);
+//! });
+//! ```
+//!
+//! | attribute | meaning |
+//! |---|---|
+//! | `#[table(tag = a, key = (b, c))]` | the primary key; `key` may be one field, or omitted |
+//! | `#[table(name = "x")]` | the table's name, by default the struct's name in snake case |
+//! | `#[table(version = 2, from = Old)]` | a migration through `From<Old>`; `Old` derives `Row` |
+//! | `#[index(name = (a, desc(b)))]` | an index; `desc` reverses the order of a number |
+//! | `#[unique(name = a)]` | a unique index |
+//! | `#[count(name = a)]`, `#[sum(name = a, of = b)]` | totals per group; `= a` may be omitted |
+//! | `#[index(name = a, global)]` | partitions any of these by `a` instead of by the tag |
+//! | `#[column(default = 0)]` | on a field: its value in rows that were written without it |
+//!
+//! Besides the methods of [`Table`], the struct gets these functions:
+//!
+//! | function | result |
+//! |---|---|
+//! | `get(tag, key...)` | `Option<Self>` |
+//! | `delete(tag, key...)` | true if the row existed |
+//! | `next_id(tag)` | `Result<u64, TableError>`: the next number of the tag's sequence |
+//! | `scan(tag)` | a [`Select`] in the order of the primary key |
+//! | `NAME(tag)` for each index | a [`Select`]; a global index takes its first field instead |
+
+mod column;
+mod row;
+mod select;
+
+pub use aspen_guest_macros::{Column, Row, Table};
+pub use aspen_tables::{TableError, TableErrorKind};
+
+pub use self::column::{Argument, Bytes, Column, Json};
+pub use self::row::{Decoder, Encoder, Row, Table, delete, get, migrate, next_id};
+pub use self::select::{Groups, Select};

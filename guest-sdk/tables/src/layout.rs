@@ -1,0 +1,324 @@
+//! The keys of a table. Parentheses mark the tuple encoding (`tuple.rs`).
+//!
+//! ```text
+//! @table/NAME/row/{TAG}(key)                               the row
+//! @table/NAME/index/INDEX/SINCE/{TAG}(fields, key)         {TAG}(key), in a local index
+//! @table/NAME/index/INDEX/SINCE/{(first)}(rest, tag, key)  {TAG}(key), in a global index
+//! @table/NAME/index/INDEX/SINCE/{...}(fields, cell)        [count, sum]
+//! @table/NAME/sequence/{TAG}                               the last id
+//! @table/NAME/schema/{N}                                   the descriptor, once per shard
+//! ```
+//!
+//! An entry of a unique index omits the primary key unless a field is null, so that duplicates
+//! collide. Guarantees that entries sort by their fields and then by primary key, and that all keys
+//! of a table share one prefix, to which permissions and quotas can refer.
+
+use std::ops::{Bound, Range};
+
+use crate::descriptor::{Descriptor, IndexDescriptor};
+use crate::error::TableError;
+use crate::error::TableErrorKind::Invalid;
+use crate::limits::ROW_KEY_BYTES_MAX;
+use crate::row::Row;
+use crate::schema::{Field, Index, IndexKind, field};
+use crate::tuple::{self, ESCAPE};
+use crate::types::list;
+use crate::value::Value;
+
+/// The prefix of the keys of all tables.
+pub const TABLE_PREFIX: &str = "@table/";
+
+/// The parts of a table's key range.
+pub const ROWS: &str = "row/";
+pub const INDEXES: &str = "index/";
+pub const SEQUENCES: &str = "sequence/";
+
+/// A selection of rows or groups: values for the leading fields, and bounds on the next field.
+/// Nulls are outside any bounds.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Selection {
+    /// The values, starting with the tag, or with the first field of a global index.
+    pub equal: Vec<Value>,
+    pub lower: Bound<Value>,
+    pub upper: Bound<Value>,
+}
+
+/// Returns the prefix of one part of a table, or of the whole table if `part` is empty.
+pub fn prefix(table: &str, part: &str) -> Vec<u8> {
+    let mut key = Vec::with_capacity(128);
+    for text in [TABLE_PREFIX, table, "/", part] {
+        key.extend_from_slice(text.as_bytes());
+    }
+    key
+}
+
+/// Splits a key into the name of its table and the rest.
+pub fn split(key: &[u8]) -> Option<(&str, &[u8])> {
+    let rest = key.strip_prefix(TABLE_PREFIX.as_bytes())?;
+    let end = rest.iter().position(|byte| *byte == b'/')?;
+    Some((str::from_utf8(&rest[..end]).ok()?, &rest[end + 1..]))
+}
+
+/// Returns the prefix of the entries of an index.
+pub fn index_prefix(table: &str, index: &IndexDescriptor) -> Vec<u8> {
+    let mut key = prefix(table, INDEXES);
+    key.extend_from_slice(index.index.name.as_bytes());
+    key.push(b'/');
+    // Hexadecimal digits cannot be mistaken for the start of the tag.
+    let digits = (u64::BITS - index.since.leading_zeros()).div_ceil(4);
+    let digit = |at: u32| b"0123456789abcdef"[(index.since >> (4 * at)) as usize & 15];
+    key.extend((0..digits).rev().map(digit));
+    key.push(b'/');
+    key
+}
+
+/// Returns the key of a row from the values of its primary key. With [`SEQUENCES`] and only a tag,
+/// returns the key of that tag's sequence.
+///
+/// # Errors
+/// `Invalid` if the tag is empty or contains `}`, or if the key is too long.
+pub fn primary_key<'a>(
+    table: &str,
+    part: &str,
+    values: impl IntoIterator<Item = &'a Value>,
+) -> Result<Vec<u8>, TableError> {
+    let (mut key, mut values) = (prefix(table, part), values.into_iter());
+    append_tag(&mut key, values.next().unwrap_or(&Value::Null))?;
+    values.for_each(|value| append(&mut key, value, false));
+    checked(key)
+}
+
+/// Returns the key of a row.
+///
+/// # Errors
+/// As for [`primary_key`].
+pub fn row_key(row: &Row<'_>) -> Result<Vec<u8>, TableError> {
+    primary_key(&row.table.name, ROWS, row.table.key.iter().map(|name| row.get(name)))
+}
+
+/// Returns the key of the row with this primary key, or `None` if no row can have it.
+///
+/// # Errors
+/// `Invalid` if the values do not match the fields of the primary key.
+pub fn lookup_key(
+    table: &str,
+    (fields, key): (&[Field], &[String]),
+    mut values: Vec<Value>,
+) -> Result<Option<Vec<u8>>, TableError> {
+    if values.len() != key.len() {
+        return Err(Invalid.error(format!("the primary key of {table} is ({})", list(key))));
+    }
+    key.iter().zip(&mut values).try_for_each(|(name, value)| conform(fields, name, value))?;
+    Ok(primary_key(table, ROWS, &values).ok())
+}
+
+/// Returns the value of a row's index entries: its key without the table's prefix.
+pub fn pointer<'a>(table: &str, row_key: &'a [u8]) -> &'a [u8] {
+    &row_key[TABLE_PREFIX.len() + table.len() + 1 + ROWS.len()..]
+}
+
+/// Returns the key of the row that an index entry points to.
+pub fn pointed_key(table: &str, pointer: &[u8]) -> Vec<u8> {
+    let mut key = prefix(table, ROWS);
+    key.extend_from_slice(pointer);
+    key
+}
+
+/// Returns the key of a row's entry or group in an index, or `None` if the index does not contain
+/// the row. A global index omits rows whose first field is null, which would all share a shard.
+///
+/// # Errors
+/// `Invalid` if the key is too long.
+pub fn entry_key(row: &Row<'_>, entry: &IndexDescriptor) -> Result<Option<Vec<u8>>, TableError> {
+    let (table, index) = (row.table, &entry.index);
+    let is_null = |name: &String| *row.get(name) == Value::Null;
+    if row.epoch < entry.since || (index.global && is_null(&index.fields[0])) {
+        return Ok(None);
+    }
+    let mut key = index_prefix(&table.name, entry);
+    let names = ordering(&table.key, Some(index));
+    append_all(&mut key, Some(index), names.map(|name| (name, row.get(name))))?;
+    if index.is_aggregate() {
+        key.push(Cell::Calls as u8);
+    } else if index.kind == IndexKind::Index || index.fields.iter().any(is_null) {
+        let names = &table.key[usize::from(!index.global)..];
+        names.iter().for_each(|name| append(&mut key, row.get(name), false));
+    }
+    checked(key).map(Some).map_err(|error| error.within(format_args!("index {}", index.name)))
+}
+
+/// One of the two keys whose values add up to a group's count and sum. Clients commit
+/// optimistically, so they would starve if they shared a frequently written key with functions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Cell {
+    Calls = tuple::FALSE,
+    Clients = tuple::TRUE,
+}
+
+impl Cell {
+    /// Turns the key of either cell of a group into the key of this one.
+    pub fn key(self, mut key: Vec<u8>) -> Vec<u8> {
+        key.pop();
+        key.push(self as u8);
+        key
+    }
+}
+
+/// Returns the fields that a [`Selection`] refers to, for an index or for the primary key.
+pub fn ordering<'a>(
+    key: &'a [String],
+    index: Option<&'a Index>,
+) -> impl Iterator<Item = &'a String> + Clone {
+    match index {
+        Some(index) => key[..usize::from(!index.global)].iter().chain(&index.fields[..]),
+        None => key.iter().chain(&key[..0]),
+    }
+}
+
+impl Selection {
+    /// Selects by the values of the leading fields.
+    pub fn new(equal: impl IntoIterator<Item = Value>) -> Self {
+        let equal = equal.into_iter().collect();
+        Self { equal, lower: Bound::Unbounded, upper: Bound::Unbounded }
+    }
+
+    /// Returns the selected keys without the prefix of the rows or the index, or `None` if no row
+    /// can match. The range is within one tag.
+    ///
+    /// # Errors
+    /// `Invalid` if there are too few or too many values, or if one has the wrong type.
+    pub fn range(
+        mut self,
+        (fields, key): (&[Field], &[String]),
+        index: Option<&Index>,
+    ) -> Result<Option<Range<Vec<u8>>>, TableError> {
+        let mut names = ordering(key, index);
+        let is_bounded = self.lower != Bound::Unbounded || self.upper != Bound::Unbounded;
+        let used = self.equal.len() + usize::from(is_bounded);
+        if used > names.clone().count() || self.equal.first().is_none_or(|it| *it == Value::Null) {
+            return Err(Invalid.error(format!(
+                "select by a prefix of ({}); the first field needs one value that is not null",
+                list(names)
+            )));
+        }
+        let mut values = names.clone().zip(&mut self.equal);
+        values.try_for_each(|(name, value)| conform(fields, name, value))?;
+        let mut base = vec![];
+        let is_valid = append_all(&mut base, index, names.clone().zip(&self.equal)).is_ok();
+        if !is_valid || base.len() > ROW_KEY_BYTES_MAX {
+            return Ok(None);
+        }
+        let Some(name) = names.nth(self.equal.len()).filter(|_| is_bounded) else {
+            return Ok(Some(base.clone()..[&base[..], &[ESCAPE]].concat()));
+        };
+        let is_descending = index.is_some_and(|index| index.descending.contains(name));
+        let edge = |bound: Bound<Value>, is_end: bool| {
+            let mut key = base.clone();
+            let is_after = matches!(bound, Bound::Included(_)) == is_end;
+            let (Bound::Included(mut value) | Bound::Excluded(mut value)) = bound else {
+                key.push(if is_end { ESCAPE } else { tuple::NULL + 1 });
+                return Ok(key);
+            };
+            field(fields, name)?.ty.required().conform(&mut value).map_err(|it| it.within(name))?;
+            append(&mut key, &value, is_descending);
+            key.extend(is_after.then_some(ESCAPE));
+            // No stored key is long enough for further bytes to affect a comparison.
+            key.truncate(ROW_KEY_BYTES_MAX);
+            Ok::<_, TableError>(key)
+        };
+        let (start, end) =
+            if is_descending { (self.upper, self.lower) } else { (self.lower, self.upper) };
+        Ok(Some(edge(start, false)?..edge(end, true)?).filter(|range| !range.is_empty()))
+    }
+}
+
+impl Descriptor {
+    /// Returns the fields and the primary key, which lookups and selections refer to.
+    pub fn shape(&self) -> (&[Field], &[String]) {
+        (&self.fields, &self.key)
+    }
+}
+
+/// Narrows a range to the keys that a scan visits after `cursor`.
+pub fn resume(range: &mut Range<Vec<u8>>, cursor: &[u8], reverse: bool) {
+    let mut cursor = cursor[..cursor.len().min(ROW_KEY_BYTES_MAX)].to_vec();
+    if reverse {
+        range.end = cursor.min(std::mem::take(&mut range.end));
+    } else {
+        cursor.push(0);
+        range.start = cursor.max(std::mem::take(&mut range.start));
+    }
+}
+
+pub(crate) fn conform(fields: &[Field], name: &str, value: &mut Value) -> Result<(), TableError> {
+    field(fields, name)?.ty.conform(value).map_err(|error| error.within(name))
+}
+
+/// Appends values in the order of [`ordering`]. The first becomes the tag.
+fn append_all<'a>(
+    key: &mut Vec<u8>,
+    index: Option<&Index>,
+    mut values: impl Iterator<Item = (&'a String, &'a Value)>,
+) -> Result<(), TableError> {
+    match values.next() {
+        Some((_, value)) if index.is_some_and(|it| it.global) => append_global_tag(key, value),
+        Some((_, value)) => append_tag(key, value)?,
+        None => {}
+    }
+    for (name, value) in values {
+        append(key, value, index.is_some_and(|index| index.descending.contains(name)));
+    }
+    Ok(())
+}
+
+/// Appends a row's tag as text, so that the key `{TAG}` routes a call to the row.
+fn append_tag(key: &mut Vec<u8>, tag: &Value) -> Result<(), TableError> {
+    key.push(b'{');
+    match tag {
+        Value::Text(text) if !text.is_empty() && !text.contains('}') => key.extend(text.as_bytes()),
+        Value::Integer(number) => key.extend(number.to_string().as_bytes()),
+        other => return Err(other.mismatch("a non-empty tag without }")),
+    }
+    key.push(b'}');
+    Ok(())
+}
+
+/// Appends any value as a tag. Percent-encoding keeps it from closing the braces.
+fn append_global_tag(key: &mut Vec<u8>, value: &Value) {
+    let mut element = vec![];
+    append(&mut element, value, false);
+    key.push(b'{');
+    for byte in element {
+        match byte {
+            b'}' => key.extend(b"%7D"),
+            b'%' => key.extend(b"%25"),
+            _ => key.push(byte),
+        }
+    }
+    key.push(b'}');
+}
+
+fn append(key: &mut Vec<u8>, value: &Value, is_descending: bool) {
+    match value {
+        Value::Bool(value) => key.push(if *value { tuple::TRUE } else { tuple::FALSE }),
+        Value::Integer(it) => {
+            tuple::append_integer(key, (*it < 0) != is_descending, it.unsigned_abs() as u64);
+        }
+        Value::Float(number) => tuple::append_float(key, *number, is_descending),
+        Value::Text(text) => tuple::append_string(key, tuple::TEXT, text.as_bytes()),
+        Value::Bytes(bytes) => tuple::append_string(key, tuple::BYTES, bytes),
+        // A valid schema has no lists or maps in its keys.
+        Value::Null | Value::List(_) | Value::Map(_) => key.push(tuple::NULL),
+    }
+}
+
+fn checked(key: Vec<u8>) -> Result<Vec<u8>, TableError> {
+    let bytes = key.len();
+    if bytes > ROW_KEY_BYTES_MAX {
+        return Err(
+            Invalid.error(format!("key is {bytes} bytes; the limit is {ROW_KEY_BYTES_MAX}"))
+        );
+    }
+    Ok(key)
+}

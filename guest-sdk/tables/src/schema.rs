@@ -1,0 +1,277 @@
+//! [`Schema`]: a table as a component declares it.
+//!
+//! Guarantees that a parsed schema is within the limits, and that its keys and indexes refer to
+//! existing fields of suitable types. Out of scope: comparing schemas (`evolve.rs`).
+
+use std::fmt::{self, Display};
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+use crate::error::TableError;
+use crate::error::TableErrorKind::Invalid;
+use crate::limits::{
+    DEFAULT_BYTES_MAX, FIELDS_MAX, IDENTIFIER_BYTES_MAX, INDEXES_MAX, KEY_FIELDS_MAX,
+    SCHEMA_BYTES_MAX, TYPE_DEPTH_MAX,
+};
+use crate::types::{Type, list};
+use crate::value::Value;
+
+/// The prefix of the exports that run migration functions. They are not part of a component's
+/// public interface.
+pub const MIGRATION_EXPORT: &str = "aspen-migrate";
+
+/// The declaration of a table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Schema {
+    pub name: String,
+    /// The version of the row type, starting at 1. Only a migration increments it.
+    pub version: u32,
+    pub fields: Vec<Field>,
+    /// The fields of the primary key. The first is the tag, which selects the row's shard.
+    pub key: Vec<String>,
+    #[serde(default)]
+    pub indexes: Vec<Index>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<Previous>,
+}
+
+/// The preceding version of a row type, and the function that converts it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Previous {
+    /// The fields that the migration function reads.
+    pub fields: Vec<Field>,
+    /// The export that runs the function. Its name starts with [`MIGRATION_EXPORT`].
+    pub export: String,
+}
+
+/// A field of a table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Field {
+    pub name: String,
+    #[serde(rename = "type")]
+    pub ty: Type,
+    /// The value in rows that were written without this field: a scalar, `[]` or `{}`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default: Option<Json>,
+}
+
+/// A secondary index, or a count or sum per group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Index {
+    pub name: String,
+    pub kind: IndexKind,
+    pub fields: Vec<String>,
+    /// The subset of `fields` that sorts in descending order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub descending: Vec<String>,
+    /// True if entries are partitioned by the first field instead of by the row's tag.
+    #[serde(default)]
+    pub global: bool,
+}
+
+/// The contents of an index.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum IndexKind {
+    /// One entry per row.
+    Index,
+    /// One entry per row. Rows without nulls in the indexed fields must differ in them.
+    Unique,
+    /// The number of rows per group.
+    Count,
+    /// The number of rows and the sum of this integer field per group.
+    Sum(String),
+}
+
+/// Returns `Invalid` with a formatted message unless the condition holds.
+macro_rules! require {
+    ($condition:expr, $($message:tt)+) => {
+        let holds: bool = $condition;
+        if !holds {
+            return Err(Invalid.error(format!($($message)+)));
+        }
+    };
+}
+
+impl Schema {
+    /// Parses and validates the JSON of one table.
+    ///
+    /// # Errors
+    /// `Invalid`, with the rule that the schema breaks.
+    pub fn parse(json: &[u8]) -> Result<Schema, TableError> {
+        check_size(json.len())?;
+        let malformed = |error| Invalid.error(format!("malformed table schema: {error}"));
+        let schema: Schema = serde_json::from_slice(json).map_err(malformed)?;
+        check_name(&schema.name)?;
+        schema.validate().map_err(|error| error.within(format_args!("table {}", schema.name)))?;
+        Ok(schema)
+    }
+
+    /// Returns the JSON that [`Self::parse`] reads.
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("all map keys are strings")
+    }
+
+    fn validate(&self) -> Result<(), TableError> {
+        require!(self.version > 0, "versions start at 1");
+        check_fields(&self.fields)?;
+        check_key(&self.fields, &self.key)?;
+        check_names("indexes", self.indexes.iter().map(|index| &index.name), INDEXES_MAX)?;
+        self.indexes.iter().try_for_each(|index| index.validate(&self.fields))?;
+        if let Some(Previous { fields, export }) = &self.previous {
+            require!(self.version > 1, "a table with a migration function needs a version above 1");
+            require!(export.starts_with(MIGRATION_EXPORT), "{export} is not a migration export");
+            check_fields(fields)?;
+        }
+        Ok(())
+    }
+}
+
+impl Field {
+    /// Returns the value in a row that was written without this field, or `None` if the field is
+    /// required.
+    pub fn default_value(&self) -> Option<Value> {
+        self.ty.parse_json(self.default.as_ref().unwrap_or(&Json::Null)).ok()
+    }
+
+    fn validate(&self) -> Result<(), TableError> {
+        self.ty.validate(TYPE_DEPTH_MAX)?;
+        let Some(default) = &self.default else { return Ok(()) };
+        let text = default.to_string();
+        require!(
+            text.len()
+                <= if default.is_array() || default.is_object() { 2 } else { DEFAULT_BYTES_MAX },
+            "a default must be a scalar of at most {DEFAULT_BYTES_MAX} bytes, or empty"
+        );
+        self.ty.parse_json(default).map(drop).map_err(|error| error.within("default"))
+    }
+}
+
+impl Index {
+    /// Returns true for a count or a sum.
+    pub fn is_aggregate(&self) -> bool {
+        matches!(self.kind, IndexKind::Count | IndexKind::Sum(_))
+    }
+
+    pub(crate) fn summed(&self) -> Option<&String> {
+        if let IndexKind::Sum(field) = &self.kind { Some(field) } else { None }
+    }
+
+    pub(crate) fn validate(&self, fields: &[Field]) -> Result<(), TableError> {
+        check_name(&self.name)?;
+        self.check(fields).map_err(|error| error.within(format_args!("index {}", self.name)))
+    }
+
+    fn check(&self, fields: &[Field]) -> Result<(), TableError> {
+        check_names("fields", self.fields.iter(), KEY_FIELDS_MAX)?;
+        check_names("descending fields", self.descending.iter(), KEY_FIELDS_MAX)?;
+        let may_be_empty = self.is_aggregate() && !self.global;
+        require!(may_be_empty || !self.fields.is_empty(), "at least one field is required");
+        for name in &self.fields {
+            let ty = &field(fields, name)?.ty;
+            require!(ty.required().is_scalar(), "{name} has type {ty}, which cannot be indexed");
+        }
+        for name in &self.descending {
+            let is_number = field(fields, name)?.ty.required().is_number();
+            require!(is_number && self.fields.contains(name), "only numbers can be descending");
+        }
+        if let Some(name) = self.summed() {
+            let is_integer = field(fields, name)?.ty.required().integers().is_some();
+            require!(is_integer, "{name} is not an integer, so its sum would not be exact");
+        }
+        Ok(())
+    }
+}
+
+/// Returns the field with this name.
+///
+/// # Errors
+/// `Invalid` if there is none.
+pub fn field<'a>(fields: &'a [Field], name: &str) -> Result<&'a Field, TableError> {
+    position(fields, name).map(|at| &fields[at])
+}
+
+pub(crate) fn position(fields: &[Field], name: &str) -> Result<usize, TableError> {
+    let unknown = || Invalid.error(format!("unknown field {}", Value::from(name).abbreviated()));
+    fields.iter().position(|field| field.name == name).ok_or_else(unknown)
+}
+
+/// Checks the name of a table, field or index.
+///
+/// # Errors
+/// `Invalid` unless the name is an ASCII identifier that starts with a letter.
+pub fn check_name(name: &str) -> Result<(), TableError> {
+    require!(
+        name.len() <= IDENTIFIER_BYTES_MAX
+            && name.starts_with(|first: char| first.is_ascii_alphabetic())
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_'),
+        "invalid name {}: use up to {IDENTIFIER_BYTES_MAX} letters, digits and underscores, \
+         starting with a letter",
+        Value::from(name).abbreviated()
+    );
+    Ok(())
+}
+
+pub(crate) fn check_names<'a>(
+    what: &str,
+    names: impl Iterator<Item = &'a String>,
+    limit: usize,
+) -> Result<(), TableError> {
+    let names: Vec<_> = names.collect();
+    require!(names.len() <= limit, "there are {} {what}; the limit is {limit}", names.len());
+    for (at, name) in names.iter().enumerate() {
+        check_name(name)?;
+        require!(!names[..at].contains(name), "two {what} are named {name}");
+    }
+    Ok(())
+}
+
+pub(crate) fn check_size(bytes: usize) -> Result<(), TableError> {
+    require!(bytes <= SCHEMA_BYTES_MAX, "schema is {bytes} bytes; the limit is {SCHEMA_BYTES_MAX}");
+    Ok(())
+}
+
+pub(crate) fn check_fields(fields: &[Field]) -> Result<(), TableError> {
+    check_names("fields", fields.iter().map(|field| &field.name), FIELDS_MAX)?;
+    fields.iter().try_for_each(|field| field.validate().map_err(|error| error.within(&field.name)))
+}
+
+pub(crate) fn check_key(fields: &[Field], key: &[String]) -> Result<(), TableError> {
+    check_names("key fields", key.iter(), KEY_FIELDS_MAX)?;
+    require!(!key.is_empty(), "a tag field is required");
+    let tag = &field(fields, &key[0])?.ty;
+    let is_tag = *tag == Type::String || tag.integers().is_some();
+    require!(is_tag, "the tag {} must be a string or an integer", key[0]);
+    for name in key {
+        let ty = &field(fields, name)?.ty;
+        require!(ty.is_scalar(), "{name} has type {ty}, which cannot be in a primary key");
+    }
+    Ok(())
+}
+
+impl Display for Field {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.name, self.ty)?;
+        self.default.as_ref().map_or(Ok(()), |default| write!(f, " = {default}"))
+    }
+}
+
+impl Display for Index {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = match self.kind {
+            IndexKind::Index => "index",
+            IndexKind::Unique => "unique index",
+            IndexKind::Count => "count",
+            IndexKind::Sum(_) => "sum",
+        };
+        let order = |name| if self.descending.contains(name) { " desc" } else { "" };
+        let fields = list(self.fields.iter().map(|name| format!("{name}{}", order(name))));
+        write!(f, "{}{kind} {} ({fields})", if self.global { "global " } else { "" }, self.name)?;
+        self.summed().map_or(Ok(()), |field| write!(f, " of {field}"))
+    }
+}

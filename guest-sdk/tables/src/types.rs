@@ -1,0 +1,270 @@
+//! [`Type`]: the type of a field, and the conversion of values to it.
+//!
+//! Guarantees that the type, never the value, selects the encoding: `2` in a float field is stored
+//! as a float, and `2.0` in an integer field as an integer. Map entries are sorted, so equal values
+//! have equal bytes in every language.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{self, Display};
+use std::ops::RangeInclusive;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+use crate::error::TableError;
+use crate::error::TableErrorKind::Invalid;
+use crate::value::Value;
+
+/// The type of a field. The names are those of WIT. In a schema, a type is written as `"u64"` or
+/// `{"option": "string"}`. Cases and record fields are identified by name, so their order does not
+/// matter.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Type {
+    Bool,
+    U8,
+    U16,
+    U32,
+    U64,
+    S8,
+    S16,
+    S32,
+    S64,
+    F32,
+    F64,
+    String,
+    Bytes,
+    Option(Box<Type>),
+    List(Box<Type>),
+    /// A map with string keys.
+    Map(Box<Type>),
+    Tuple(Vec<Type>),
+    Record(BTreeMap<String, Type>),
+    Enum(BTreeSet<String>),
+    /// Cases, each with an optional payload.
+    Variant(BTreeMap<String, Option<Type>>),
+}
+
+/// The largest integer that no other integer rounds to as a float.
+const SAFE_INTEGER_MAX: u64 = (1 << 53) - 1;
+
+impl Type {
+    /// Returns the values of an integer type.
+    pub fn integers(&self) -> Option<RangeInclusive<i128>> {
+        let unsigned = |bits: u32| Some(0..=(1 << bits) - 1);
+        let signed = |bits: u32| Some(-(1 << (bits - 1))..=(1 << (bits - 1)) - 1);
+        match self {
+            Self::U8 => unsigned(8),
+            Self::U16 => unsigned(16),
+            Self::U32 => unsigned(32),
+            Self::U64 => unsigned(64),
+            Self::S8 => signed(8),
+            Self::S16 => signed(16),
+            Self::S32 => signed(32),
+            Self::S64 => signed(64),
+            _ => None,
+        }
+    }
+
+    /// Returns the type inside an option, or the type itself.
+    pub fn required(&self) -> &Type {
+        if let Self::Option(inner) = self { inner } else { self }
+    }
+
+    pub(crate) fn is_number(&self) -> bool {
+        self.integers().is_some() || matches!(self, Self::F32 | Self::F64)
+    }
+
+    pub(crate) fn is_scalar(&self) -> bool {
+        self.is_number() || matches!(self, Self::Bool | Self::String | Self::Bytes | Self::Enum(_))
+    }
+
+    pub(crate) fn validate(&self, depth: usize) -> Result<(), TableError> {
+        let depth =
+            depth.checked_sub(1).ok_or_else(|| Invalid.error("type is nested too deeply"))?;
+        let validate = |inner: &Type| inner.validate(depth);
+        match self {
+            Self::Option(inner) if matches!(**inner, Self::Option(_)) => {
+                Err(Invalid.error("an option cannot contain an option; use an enum"))
+            }
+            Self::Option(inner) | Self::List(inner) | Self::Map(inner) => validate(inner),
+            Self::Tuple(types) => types.iter().try_for_each(validate),
+            Self::Record(fields) => fields.values().try_for_each(validate),
+            Self::Variant(cases) => cases.values().flatten().try_for_each(validate),
+            _ => Ok(()),
+        }
+    }
+
+    /// Converts `value` to this type's canonical representation.
+    ///
+    /// # Errors
+    /// `Invalid` if the value has another type or is out of range.
+    pub fn conform(&self, value: &mut Value) -> Result<(), TableError> {
+        let element = |(at, (ty, item)): (usize, (&Type, &mut Value))| {
+            ty.conform(item).map_err(|error| error.within(at))
+        };
+        match (self, &mut *value) {
+            (Self::Bool, Value::Bool(_)) | (Self::Option(_), Value::Null) => {}
+            (Self::String, Value::Text(_)) | (Self::Bytes, Value::Bytes(_)) => {}
+            (Self::Option(inner), value) => inner.conform(value)?,
+            (Self::Enum(cases), Value::Text(name)) if cases.contains(name) => {}
+            (Self::Variant(cases), Value::Text(name)) if cases.get(name) == Some(&None) => {}
+            (Self::List(ty), Value::List(items)) => {
+                std::iter::repeat(&**ty).zip(items).enumerate().try_for_each(element)?;
+            }
+            (Self::Tuple(types), Value::List(items)) if types.len() == items.len() => {
+                types.iter().zip(items).enumerate().try_for_each(element)?;
+            }
+            (Self::Map(_) | Self::Record(_), Value::Map(entries)) => self.conform_map(entries)?,
+            (Self::Variant(_), Value::Map(case)) if case.len() == 1 => self.conform_map(case)?,
+            (_, value) => *value = self.number(value).ok_or_else(|| value.mismatch(self))?,
+        }
+        Ok(())
+    }
+
+    fn number(&self, value: &Value) -> Option<Value> {
+        match (self, value) {
+            (Self::F64, &Value::Float(number)) => Some(Value::Float(number)),
+            (Self::F32, &Value::Float(number)) => {
+                let rounded = f64::from(number as f32);
+                (rounded.is_finite() == number.is_finite()).then_some(Value::Float(rounded))
+            }
+            (Self::F32 | Self::F64, &Value::Integer(number)) if number as f64 as i128 == number => {
+                self.number(&Value::Float(number as f64))
+            }
+            (_, &Value::Integer(number)) => {
+                self.integers()?.contains(&number).then_some(Value::Integer(number))
+            }
+            (_, &Value::Float(it)) if it.fract() == 0.0 && it.abs() <= SAFE_INTEGER_MAX as f64 => {
+                self.number(&Value::Integer(it as i128))
+            }
+            _ => None,
+        }
+    }
+
+    fn conform_map(&self, entries: &mut [(String, Value)]) -> Result<(), TableError> {
+        let quoted = |name: &str| Value::from(name).abbreviated();
+        entries.sort_by(|a, b| a.0.cmp(&b.0));
+        if let Some(pair) = entries.windows(2).find(|pair| pair[0].0 == pair[1].0) {
+            return Err(Invalid.error(format!("duplicate name {}", quoted(&pair[0].0))));
+        }
+        for (name, value) in &mut *entries {
+            let unknown = || Invalid.error(format!("unknown name {}", quoted(name)));
+            let ty = self.member(name).ok_or_else(unknown)?;
+            ty.conform(value).map_err(|error| error.within(quoted(name)))?;
+        }
+        let Self::Record(fields) = self else { return Ok(()) };
+        let mut names = entries.iter().map(|(name, _)| name);
+        match fields.keys().find(|name| names.next() != Some(name)) {
+            Some(name) => Err(Invalid.error(format!("missing field {name}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the type of a map entry, a record field or a case's payload.
+    fn member(&self, name: &str) -> Option<&Type> {
+        match self {
+            Self::Map(ty) => Some(ty),
+            Self::Record(fields) => fields.get(name),
+            Self::Variant(cases) => cases.get(name)?.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// Reads JSON in the format in which a [`Value`] is displayed. Integers may be quoted.
+    ///
+    /// # Errors
+    /// `Invalid` if the JSON has another type.
+    pub fn parse_json(&self, json: &Json) -> Result<Value, TableError> {
+        let mut value = from_json(Some(self), json);
+        self.conform(&mut value).map(|()| value)
+    }
+
+    /// Reads a CSV cell or a command-line argument: JSON, except that scalars are not quoted and
+    /// empty text is null in an optional field.
+    ///
+    /// # Errors
+    /// `Invalid` if the text has another type.
+    pub fn parse_text(&self, text: &str) -> Result<Value, TableError> {
+        match self {
+            Self::Option(_) if text.is_empty() => Ok(Value::Null),
+            Self::Option(inner) => inner.parse_text(text),
+            Self::String | Self::Bytes | Self::Enum(_) => self.parse_json(&text.into()),
+            _ => self.parse_json(&serde_json::from_str(text).unwrap_or_else(|_| text.into())),
+        }
+    }
+}
+
+/// Converts JSON, using `ty` to interpret strings. Mismatches are left for `conform` to report.
+fn from_json(ty: Option<&Type>, json: &Json) -> Value {
+    let ty = ty.map(Type::required);
+    match json {
+        Json::Null => Value::Null,
+        Json::Bool(value) => Value::Bool(*value),
+        Json::Number(it) => it.as_i128().map_or_else(|| it.as_f64().into(), Value::Integer),
+        Json::String(text) => {
+            let parsed = match ty {
+                Some(Type::Bytes) => from_hex(text).map(Value::Bytes),
+                Some(Type::F32 | Type::F64) => {
+                    let has_digit = text.contains(|it: char| it.is_ascii_digit());
+                    text.parse()
+                        .ok()
+                        .filter(|it: &f64| it.is_finite() == has_digit)
+                        .map(Value::Float)
+                }
+                Some(ty) if ty.is_number() => text.parse().ok().map(Value::Integer),
+                _ => None,
+            };
+            parsed.unwrap_or_else(|| Value::Text(text.clone()))
+        }
+        Json::Array(items) => {
+            let item = |(at, item)| match ty {
+                Some(Type::List(ty)) => from_json(Some(ty), item),
+                Some(Type::Tuple(types)) => from_json(types.get(at), item),
+                _ => from_json(None, item),
+            };
+            Value::List(items.iter().enumerate().map(item).collect())
+        }
+        Json::Object(entries) => {
+            let entry = |(name, value): (&String, _)| {
+                (name.clone(), from_json(ty.and_then(|ty| ty.member(name)), value))
+            };
+            Value::Map(entries.iter().map(entry).collect())
+        }
+    }
+}
+
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let digit = |byte: Option<&u8>| char::from(*byte?).to_digit(16);
+    let byte = |pair: &[u8]| Some((digit(pair.first())? << 4 | digit(pair.get(1))?) as u8);
+    text.as_bytes().chunks(2).map(byte).collect()
+}
+
+/// Joins items with commas.
+pub(crate) fn list(items: impl IntoIterator<Item: Display>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+impl Display for Type {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Option(inner) => write!(f, "option<{inner}>"),
+            Self::List(inner) => write!(f, "list<{inner}>"),
+            Self::Map(inner) => write!(f, "map<string, {inner}>"),
+            Self::Tuple(types) => write!(f, "tuple<{}>", list(types)),
+            Self::Record(fields) => {
+                let fields = fields.iter().map(|(name, ty)| format!("{name}: {ty}"));
+                write!(f, "record {{ {} }}", list(fields))
+            }
+            Self::Enum(cases) => write!(f, "enum {{ {} }}", list(cases)),
+            Self::Variant(cases) => {
+                let case = |(name, ty): (&String, &Option<Type>)| match ty {
+                    Some(ty) => format!("{name}({ty})"),
+                    None => name.clone(),
+                };
+                write!(f, "variant {{ {} }}", list(cases.iter().map(case)))
+            }
+            scalar => f.write_str(&format!("{scalar:?}").to_ascii_lowercase()),
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! [`replace`]: the only function that writes a row, and with it the row's index entries.
+//!
+//! ```text
+//! by_seat was added at epoch 4     before: epoch 3, seat 7A     after: epoch 5, seat 7A
+//!                                  not in the index             add the entry for 7A
+//! ```
+//!
+//! An index build and a migration therefore only rewrite each older row. Guarantees that all
+//! constraints are checked before the first write, so a rejected row leaves nothing behind.
+
+use crate::descriptor::IndexDescriptor;
+use crate::error::TableError;
+use crate::error::TableErrorKind::{Corrupt, Duplicate};
+use crate::layout::{entry_key, pointer};
+use crate::row::Row;
+use crate::schema::{Index, IndexKind};
+use crate::store::Store;
+use crate::value::Value;
+
+/// The number of rows in a group, and the sum of a field over them. Nulls count as 0 in a sum.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Total {
+    pub count: i128,
+    pub sum: i128,
+}
+
+/// A change to one key of an index.
+enum Edit<'a> {
+    Remove,
+    Add,
+    AddUnique(&'a Index, &'a Row<'a>),
+    /// An amount to add. Once the key has been read, its new value.
+    Adjust(Total),
+}
+
+/// Replaces the row at `key`. `before` is the stored row; `after` is `None` for a delete.
+///
+/// # Errors
+/// `Duplicate` if a unique index has another row with the same values, and `Invalid` if the row or
+/// an index key is too large.
+pub fn replace<S: Store>(
+    store: &mut S,
+    key: &[u8],
+    before: Option<&Row<'_>>,
+    after: Option<&Row<'_>>,
+) -> Result<(), S::Error> {
+    let Some(table) = after.map(|row| row.table).or(before.map(|row| row.table)) else {
+        return Ok(());
+    };
+    assert!(after.is_none_or(|row| row.epoch == table.epoch), "a write has the current epoch");
+    let (value, pointer) = (after.map(Row::encode).transpose()?, pointer(&table.name, key));
+    let mut edits = vec![];
+    for index in table.maintained() {
+        let earlier = edits.len();
+        add_edits::<S>(&mut edits, index, before, after)?;
+        if index.index.global && edits.len() > earlier {
+            store.use_global_index()?;
+        }
+    }
+    let read = edits.iter().filter(|(_, edit)| !matches!(edit, Edit::Add));
+    store.prefetch(read.map(|(key, _)| &key[..]))?;
+    for (key, edit) in &mut edits {
+        match edit {
+            Edit::AddUnique(index, row) if store.get(key)?.is_some_and(|it| it != pointer) => {
+                return Err(duplicate(row, Some(index)).into());
+            }
+            Edit::Adjust(total) => *total = total.plus(Total::decode(store.get(key)?.as_deref())?),
+            _ => {}
+        }
+    }
+    for (key, edit) in &edits {
+        match edit {
+            Edit::Remove => store.write(key, None)?,
+            Edit::Add | Edit::AddUnique(..) => store.write(key, Some(pointer))?,
+            Edit::Adjust(total) => store.write(key, total.encode().as_deref())?,
+        }
+    }
+    store.write(key, value.as_deref())
+}
+
+/// Adds the edits for one index, at most one per key.
+fn add_edits<'a, S: Store>(
+    edits: &mut Vec<(Vec<u8>, Edit<'a>)>,
+    entry: &'a IndexDescriptor,
+    before: Option<&Row<'_>>,
+    after: Option<&'a Row<'a>>,
+) -> Result<(), TableError> {
+    let index = &entry.index;
+    let key = |row: Option<&Row<'_>>| row.map_or(Ok(None), |row| entry_key(row, entry));
+    let (old, new) = (key(before)?, key(after)?);
+    if index.is_aggregate() {
+        let total = |row: Option<&Row<'_>>| row.map(|it| Total::of(it, index)).unwrap_or_default();
+        let (removed, added) = (total(before).negated(), total(after));
+        let mut adjust = |key: Option<Vec<u8>>, amount: Total| {
+            let key = key.filter(|_| amount != Total::default());
+            edits.extend(key.map(|key| (S::CELL.key(key), Edit::Adjust(amount))));
+        };
+        if old == new {
+            adjust(new, added.plus(removed));
+        } else {
+            adjust(old, removed);
+            adjust(new, added);
+        }
+    } else if old != new {
+        let unique = after.filter(|_| index.kind == IndexKind::Unique);
+        edits.extend(old.map(|key| (key, Edit::Remove)));
+        edits.extend(
+            new.map(|key| (key, unique.map_or(Edit::Add, |it| Edit::AddUnique(index, it)))),
+        );
+    }
+    Ok(())
+}
+
+/// Returns the error for a row that repeats a primary key, or the values of a unique index.
+pub fn duplicate(row: &Row<'_>, index: Option<&Index>) -> TableError {
+    let table = &row.table.name;
+    Duplicate.error(match index {
+        Some(Index { name, fields, .. }) => {
+            format!("unique index {name} of {table} already has {}", row.describe(fields))
+        }
+        None => format!("{table} already has a row {}", row.describe(&row.table.key)),
+    })
+}
+
+impl Total {
+    /// Returns a row's contribution to its group.
+    pub fn of(row: &Row<'_>, index: &Index) -> Total {
+        match index.summed().map(|name| row.get(name)) {
+            Some(&Value::Integer(sum)) => Total { count: 1, sum },
+            _ => Total { count: 1, sum: 0 },
+        }
+    }
+
+    /// Decodes a cell. An absent cell is zero.
+    ///
+    /// # Errors
+    /// `Corrupt` if the value is not a record of two integers.
+    pub fn decode(cell: Option<&[u8]>) -> Result<Total, TableError> {
+        let Some(cell) = cell else { return Ok(Total::default()) };
+        match Value::from_record(cell).and_then(|value| value.into_list().ok()).as_deref() {
+            Some(&[Value::Integer(count), Value::Integer(sum)]) => Ok(Total { count, sum }),
+            _ => Err(Corrupt.error("a count or sum is corrupt")),
+        }
+    }
+
+    /// Returns the value of a cell, or `None` if it is zero.
+    pub fn encode(self) -> Option<Vec<u8>> {
+        (self != Total::default()).then(|| Value::from(self).to_record())
+    }
+
+    /// Adds two totals. Only corrupt cells can overflow, because fields have at most 64 bits.
+    #[must_use]
+    pub fn plus(self, other: Total) -> Total {
+        Total { count: self.count.wrapping_add(other.count), sum: self.sum.wrapping_add(other.sum) }
+    }
+
+    #[must_use]
+    pub fn negated(self) -> Total {
+        Total { count: self.count.wrapping_neg(), sum: self.sum.wrapping_neg() }
+    }
+}
+
+impl From<Total> for Value {
+    fn from(total: Total) -> Value {
+        Value::List(vec![total.count.into(), total.sum.into()])
+    }
+}

@@ -1,0 +1,38 @@
+//! Tables: typed reads and watches, imports, consistency checks and schema changes.
+//!
+//! Functions declare and write tables; see `docs/guides/tables.md`. Uploading a component registers
+//! its tables. Everything here is built from ordinary reads and transactions, so it requires
+//! permissions on the keys under `@table/NAME/`.
+//!
+//! ```no_run
+//! # async fn example(client: aspen_client::Client) -> Result<(), aspen_client::Error> {
+//! use aspen_client::{ReadAt, tables::Query};
+//! let query = Query::index("by_status", ["UA1545".into(), "Waiting".into()]);
+//! for row in client.tables().scan("booking", &query, ReadAt::Latest).await?.rows {
+//!     println!("{}", row.fields);
+//! }
+//! # Ok(()) }
+//! ```
+
+mod catalog;
+mod batch;
+mod rewrite;
+mod deploy;
+mod check;
+mod read;
+
+pub use aspen_tables::descriptor::{
+    Descriptor, IndexDescriptor, IndexState, Migration, TableState,
+};
+pub use aspen_tables::evolve::Change as SchemaChange;
+pub use aspen_tables::layout::Selection;
+pub use aspen_tables::schema::{Field, Index, IndexKind, Previous, Schema};
+pub use aspen_tables::types::Type;
+pub use aspen_tables::value::Value as FieldValue;
+pub use aspen_tables::write::Total;
+pub use aspen_tables::{TableError, TableErrorKind};
+
+pub use self::check::{CheckReport, Problem, ProblemKind};
+pub use self::read::{Query, Row, RowChange, RowPage, RowWatch};
+pub use self::rewrite::ImportMode;
+pub use crate::handles::{SchemaEvent, SchemaObserver, Tables};

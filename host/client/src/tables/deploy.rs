@@ -1,0 +1,245 @@
+//! Drives schema changes around the activation of a component.
+//!
+//! ```text
+//! plan -> create tables, add fields, build indexes -> activate -> next version -> migrate rows
+//! ```
+//!
+//! Guarantees that an incompatible component or a failed index build stops the deployment before
+//! the component is active. All progress is stored in the cluster, so repeating a deployment
+//! resumes it. Out of scope: the sequence of descriptors (`aspen_tables::evolve`).
+
+use aspen_core::key::KeyRange;
+use aspen_protocol::ErrorReply;
+use aspen_tables::descriptor::{Descriptor, IndexState};
+use aspen_tables::evolve::{self, Change, Work};
+use aspen_tables::layout::{self, ROWS};
+use aspen_tables::row::{Row, epoch_of};
+use aspen_tables::schema::Schema;
+use futures::TryStreamExt;
+
+use super::catalog::{PRIMARY, not_found};
+use super::rewrite::{Action, Task};
+use crate::error::{Error, ErrorKind};
+use crate::handles::{SchemaEvent, Tables};
+use crate::options::{ReadAt, ScanOptions};
+
+/// Number of rows that a backfill examines per snapshot, so that it holds none for long.
+const SNAPSHOT_ROWS: usize = 4096;
+
+/// Maximum number of consecutive snapshots that may be lost to leader changes.
+pub(super) const SNAPSHOT_ATTEMPTS: usize = 10;
+
+/// Number of rejected rows that an error names.
+const REJECTIONS_SHOWN: usize = 10;
+
+impl Tables<'_> {
+    /// Returns the changes that deploying a component with this table would make.
+    ///
+    /// # Errors
+    /// `FailedPrecondition`, with the differences, if the declaration is incompatible.
+    pub async fn plan(self, declared: &Schema) -> Result<Vec<Change>, Error> {
+        let table = self.stored(&declared.name, PRIMARY, ReadAt::Latest).await?.table;
+        Ok(evolve::plan(table.as_ref(), declared)?)
+    }
+
+    /// Finishes an interrupted index build, migration or drop.
+    ///
+    /// # Errors
+    /// `NotFound` if the table has never existed. `FailedPrecondition`, naming the rows, if some
+    /// cannot be indexed or migrated. A failed index is dropped; a failed migration stays pending.
+    pub async fn resume(self, table: &str) -> Result<(), Error> {
+        let mut result = Ok(());
+        loop {
+            let stored = self.synchronize(table).await?;
+            let current = stored.table.as_ref().ok_or_else(|| not_found(table))?;
+            let Some((work, mut next)) = current.next_step() else { return result };
+            match work {
+                Work::Delete(prefixes) => self.delete_keys(current, prefixes).await?,
+                Work::Backfill(epoch) => {
+                    if let Some(error) = self.backfill(current, epoch).await? {
+                        let undo = current.drop_indexes(|it| it.state == IndexState::Building);
+                        next = undo.filter(|_| current.migration.is_none()).ok_or(error.clone())?;
+                        result = Err(error);
+                    }
+                }
+            }
+            self.swap(&stored, &next).await?;
+        }
+    }
+
+    /// Drops an index and deletes its entries. Calls that read it fail from then on, and deploying
+    /// a component that declares it builds it again.
+    ///
+    /// # Errors
+    /// `NotFound` if the table or the index does not exist.
+    pub async fn drop_index(self, table: &str, index: &str) -> Result<(), Error> {
+        if !self.describe(table).await?.indexes.iter().any(|it| it.index.name == index) {
+            return Err(Error::new(ErrorKind::NotFound, format!("{table} has no index {index}")));
+        }
+        let drop = |table: &Descriptor| table.drop_indexes(|it| it.index.name == index);
+        self.change(table, &|table| Ok(table.and_then(drop))).await?;
+        self.resume(table).await
+    }
+
+    /// Drops a table and deletes its rows.
+    ///
+    /// # Errors
+    /// `NotFound` if the table has never existed.
+    pub async fn drop_table(self, table: &str) -> Result<(), Error> {
+        self.change(table, &|table| Ok(table.and_then(Descriptor::drop_table))).await?;
+        self.resume(table).await
+    }
+
+    /// Makes the changes that must precede activation. Returns the tables to migrate after it.
+    pub(crate) async fn prepare(
+        self,
+        alias: &str,
+        schemas: Vec<Schema>,
+        is_canary: bool,
+    ) -> Result<Vec<Schema>, Error> {
+        let (mut compatible, mut migrating, mut plans) = (vec![], vec![], vec![]);
+        for schema in schemas {
+            let changes = self.plan(&schema).await?;
+            let migrates = changes.contains(&Change::Migrate(schema.version));
+            if migrates && is_canary {
+                return Err(Error::precondition(format!(
+                    "a canary cannot migrate table {}: the current component could not read the \
+                     migrated rows",
+                    schema.name
+                )));
+            }
+            plans.push((schema.name.clone(), changes));
+            if migrates { &mut migrating } else { &mut compatible }.push(schema);
+        }
+        for (table, changes) in &plans {
+            changes.iter().for_each(|change| self.notify(SchemaEvent::Planned { table, change }));
+        }
+        // Register the schemas again in case a concurrent change has dropped one of the indexes.
+        while self.register(alias, &compatible).await? {}
+        // Calls wait for a migration once the component is active, so fail now if it cannot start.
+        for schema in &migrating {
+            let stored = self.synchronize(&schema.name).await?;
+            let table = stored.table.as_ref().ok_or_else(|| not_found(&schema.name))?;
+            let mut next = table.clone();
+            while let Some(step) = evolve::register(Some(&next), schema, alias)? {
+                next = step;
+            }
+            // Rewriting the descriptor unchanged checks the permission to write it.
+            self.swap(&stored, table).await?;
+        }
+        Ok(migrating)
+    }
+
+    /// Registers schemas and completes their changes. Returns false if all were registered already.
+    pub(crate) async fn register(self, alias: &str, schemas: &[Schema]) -> Result<bool, Error> {
+        let mut has_changed = false;
+        for schema in schemas {
+            let next = |table: Option<&Descriptor>| Ok(evolve::register(table, schema, alias)?);
+            has_changed |= self.change(&schema.name, &next).await?;
+        }
+        // Finish every table, so that a failure in one leaves no other half built.
+        let mut result = Ok(());
+        for schema in schemas {
+            result = result.and(self.resume(&schema.name).await);
+        }
+        result.map(|()| has_changed)
+    }
+
+    /// Stores descriptors until `next` returns `None`. Returns false if it does so immediately.
+    async fn change(self, table: &str, next: &Transition<'_>) -> Result<bool, Error> {
+        let mut has_changed = false;
+        loop {
+            let stored = self.synchronize(table).await?;
+            let Some(next) = next(stored.table.as_ref())? else { return Ok(has_changed) };
+            self.swap(&stored, &next).await?;
+            has_changed = true;
+        }
+    }
+
+    /// Rewrites the rows that are older than `epoch`. Returns the error for any rejected rows.
+    async fn backfill(self, table: &Descriptor, epoch: u64) -> Result<Option<Error>, Error> {
+        let (name, mut rows, mut lines) = (&table.name, 0, vec![]);
+        let mut rest = Some(KeyRange::prefix(layout::prefix(name, ROWS)));
+        while let Some(range) = rest.take().filter(|_| lines.len() < REJECTIONS_SHOWN) {
+            let found = self.find(&range, &|stored| epoch_of(stored) < Some(epoch)).await?;
+            let task = |(position, key)| Task { position, key, action: Action::Refresh };
+            let tasks = found.keys.clone().into_iter().enumerate().map(task).collect();
+            let mut rejections = self.rewrite(table, tasks).await?;
+            rejections.truncate(REJECTIONS_SHOWN - lines.len());
+            for (position, error) in rejections {
+                let key = &found.keys[position];
+                let stored = self.client.get(key).await?;
+                let row = stored.and_then(|it| Row::decode(table, it.value.as_bytes()).ok());
+                let row = row.map_or(aspen_core::key::escape(key), |row| row.describe(&table.key));
+                lines.push(format!("\n  row {row}: {error}"));
+            }
+            (rest, rows) = (found.rest, rows + found.scanned as u64);
+            self.notify(SchemaEvent::Rewritten { table: name, rows });
+        }
+        let summary = match table.migration {
+            Some(_) => format!("cannot migrate {name}; fix these rows or the migration function"),
+            None => format!("cannot build the new indexes of {name}; fix these rows"),
+        };
+        let more = if lines.len() == REJECTIONS_SHOWN { "\n  and possibly others" } else { "" };
+        let message = format!("{summary}, and upload again:{}{more}", lines.concat());
+        Ok((!lines.is_empty()).then(|| Error::precondition(message)))
+    }
+
+    /// Deletes the keys of a dropped table or index.
+    async fn delete_keys(self, table: &Descriptor, prefixes: Vec<Vec<u8>>) -> Result<(), Error> {
+        let mut keys = 0;
+        for prefix in prefixes {
+            let mut rest = Some(KeyRange::prefix(prefix));
+            while let Some(range) = rest {
+                let found = self.find(&range, &|_| true).await?;
+                let task = |(position, key)| Task { position, key, action: Action::Delete };
+                let tasks = found.keys.into_iter().enumerate().map(task).collect();
+                if let Some((_, error)) = self.rewrite(table, tasks).await?.pop() {
+                    return Err(error.into());
+                }
+                (rest, keys) = (found.rest, keys + found.scanned as u64);
+                self.notify(SchemaEvent::Deleted { table: &table.name, keys });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the keys at the start of a range whose values match. A snapshot waits for prepared
+    /// cross-shard transactions, which may have been validated against an earlier descriptor.
+    async fn find(
+        self,
+        range: &KeyRange,
+        matches: &(dyn Fn(&[u8]) -> bool + Sync),
+    ) -> Result<Found, Error> {
+        let options = ScanOptions::default().at(ReadAt::Snapshot).limit(SNAPSHOT_ROWS);
+        let attempt = || async move {
+            let mut scan = self.client.scan(range.clone(), options).await?;
+            let mut found = Found::default();
+            while let Some(item) = scan.try_next().await? {
+                found.scanned += 1;
+                found.rest = (found.scanned == SNAPSHOT_ROWS).then(|| range.after(&item.key));
+                if matches(item.record.value.as_bytes()) {
+                    found.keys.push(item.key.as_bytes().into());
+                }
+            }
+            Ok::<_, Error>(found)
+        };
+        for _ in 1..SNAPSHOT_ATTEMPTS {
+            match attempt().await {
+                Err(error) if error.reply() == Some(&ErrorReply::ViewLost) => {}
+                result => return result,
+            }
+        }
+        attempt().await
+    }
+}
+
+type Transition<'a> = dyn Fn(Option<&Descriptor>) -> Result<Option<Descriptor>, Error> + Sync + 'a;
+
+#[derive(Default)]
+struct Found {
+    keys: Vec<Vec<u8>>,
+    scanned: usize,
+    /// The part of the range that was not scanned.
+    rest: Option<KeyRange>,
+}

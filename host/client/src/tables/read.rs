@@ -1,0 +1,344 @@
+//! Reads and watches rows from a client.
+//!
+//! Guarantees that each row returned by an index scan matched the query when it was read. Entries
+//! and rows are read separately, so a row that is written in between may be omitted. A historical
+//! read or a function sees one snapshot.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use aspen_core::change::{ChangeSet, Image};
+use aspen_core::ids::{Revision, ShardId};
+use aspen_core::key::{Key, KeyRange};
+use aspen_core::view::{Item, Record};
+use aspen_protocol::WatchToken;
+use aspen_tables::descriptor::{Descriptor, IndexDescriptor};
+use aspen_tables::layout::{self, ROWS, Selection};
+use aspen_tables::row::{self, epoch_of};
+use aspen_tables::value::Value;
+use aspen_tables::write::Total;
+use futures::TryStreamExt;
+use futures::future::try_join_all;
+
+use super::catalog::{PRIMARY, not_found};
+use crate::client::Client;
+use crate::error::{Error, ErrorKind};
+use crate::handles::Tables;
+use crate::options::{ReadAt, ScanOptions};
+use crate::watch::{Watch, WatchFrom, WatchOptions};
+
+/// Maximum number of rows in a page of an index. They are fetched concurrently.
+const INDEX_PAGE_ROWS: usize = 128;
+
+/// A row of a table.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Row {
+    /// A map from field names to values. It is displayed as JSON.
+    pub fields: Value,
+    /// The version of the row type. During a migration, it may be the previous version. It is 0 if
+    /// a watch delivers a row of a version that the table no longer has.
+    pub version: u32,
+}
+
+/// A range of a table's primary key or of an index.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Query {
+    /// The index, or `None` for the primary key.
+    pub index: Option<String>,
+    /// An empty selection selects everything, ordered by the bytes of the tags.
+    pub selection: Selection,
+    pub reverse: bool,
+    /// The maximum number of rows. A page may end earlier.
+    pub limit: Option<usize>,
+    /// The cursor from the previous page.
+    pub after: Option<Vec<u8>>,
+}
+
+/// One page of rows.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct RowPage {
+    pub rows: Vec<Row>,
+    /// The cursor for [`Query::after`], or `None` at the end of the range.
+    pub next: Option<Vec<u8>>,
+}
+
+/// An insert, update or delete.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct RowChange {
+    pub key: Key,
+    pub shard: ShardId,
+    pub revision: Revision,
+    /// `None` for an insert, or if the change log did not keep the previous row.
+    pub before: Option<Row>,
+    /// `None` for a delete.
+    pub after: Option<Row>,
+}
+
+/// The changes to a table's rows, with the guarantees of a [`Watch`]. Writes that leave a row
+/// unchanged, such as those of an index build, are omitted.
+#[derive(Debug)]
+pub struct RowWatch {
+    client: Client,
+    table: Descriptor,
+    watch: Watch,
+    /// A change set that is not decoded yet.
+    received: Option<ChangeSet>,
+    changes: VecDeque<RowChange>,
+    /// The position before `received` or `changes`.
+    token: WatchToken,
+}
+
+impl Query {
+    /// Selects rows by the leading fields of the primary key.
+    pub fn rows(equal: impl IntoIterator<Item = Value>) -> Self {
+        let selection = Selection::new(equal);
+        Self { index: None, selection, reverse: false, limit: None, after: None }
+    }
+
+    /// Selects by the tag and the leading fields of an index. A global index has no tag.
+    pub fn index(name: &str, equal: impl IntoIterator<Item = Value>) -> Self {
+        Self { index: Some(name.into()), ..Self::rows(equal) }
+    }
+}
+
+impl Row {
+    /// Decodes a stored row with a descriptor that is at least as recent.
+    ///
+    /// # Errors
+    /// `FailedPrecondition` if the row is corrupt or newer than the descriptor.
+    pub fn decode(table: &Descriptor, stored: &[u8]) -> Result<Row, Error> {
+        let oldest = table.migration.as_ref().map_or(table.since, |it| it.previous_since);
+        if epoch_of(stored) < Some(oldest)
+            && let Some((_, fields)) = row::untyped(stored)
+        {
+            return Ok(Row { fields: Value::Map(fields), version: 0 });
+        }
+        let row = row::Row::decode(table, stored)?;
+        let version = table.version.saturating_sub(row.needs_migration().into());
+        Ok(Row { fields: Value::Map(row.into_entries()), version })
+    }
+}
+
+/// A query, resolved against a descriptor.
+struct Resolved {
+    index: Option<IndexDescriptor>,
+    prefix: Vec<u8>,
+    range: KeyRange,
+}
+
+impl Resolved {
+    fn new(table: &Descriptor, query: &Query, is_aggregate: bool) -> Result<Self, Error> {
+        let index = query.index.as_ref().map(|name| table.readable(name)).transpose()?;
+        if index.is_some_and(|it| it.index.is_aggregate()) != is_aggregate {
+            return Err(Error::invalid("counts and sums have totals; other indexes have rows"));
+        }
+        let mut range = if query.selection == Selection::new([]) {
+            b"{".to_vec()..b"|".to_vec()
+        } else {
+            let range = query.selection.clone().range(table.shape(), index.map(|it| &it.index))?;
+            range.unwrap_or_default()
+        };
+        if let Some(cursor) = &query.after {
+            layout::resume(&mut range, cursor, query.reverse);
+        }
+        let rows = layout::prefix(&table.name, ROWS);
+        let prefix = index.map_or(rows, |index| layout::index_prefix(&table.name, index));
+        let Range { start, end } = range;
+        let range = ([&prefix[..], &start].concat()..[&prefix[..], &end].concat()).into();
+        Ok(Self { index: index.cloned(), prefix, range })
+    }
+
+    /// Fails if the index was dropped while it was being read.
+    fn validate(&self, table: &Descriptor) -> Result<(), Error> {
+        if self.index.as_ref().is_some_and(|index| !table.indexes.contains(index)) {
+            return Err(Error::new(ErrorKind::Conflict, "the index was dropped during the read"));
+        }
+        Ok(())
+    }
+}
+
+impl Tables<'_> {
+    /// Returns the row with a primary key, which starts with the tag.
+    ///
+    /// # Errors
+    /// `NotFound` if the table does not exist. `InvalidArgument` if the key has the wrong types, or
+    /// if `at` is a revision and the cluster has several shards.
+    pub async fn get(self, table: &str, key: Vec<Value>, at: ReadAt) -> Result<Option<Row>, Error> {
+        let mut descriptor = self.descriptor_at(table, at).await?;
+        let Some(key) = layout::lookup_key(table, descriptor.shape(), key)? else {
+            return Ok(None);
+        };
+        let Some(record) = self.client.get_at(key, at).await? else { return Ok(None) };
+        self.decode(&mut descriptor, record.value.as_bytes()).await.map(Some)
+    }
+
+    /// Returns one page of rows. A page may be empty although more rows follow.
+    ///
+    /// # Errors
+    /// As for [`Self::get`], and `FailedPrecondition` if the index is missing or incomplete.
+    pub async fn scan(self, table: &str, query: &Query, at: ReadAt) -> Result<RowPage, Error> {
+        let mut descriptor = self.descriptor_at(table, at).await?;
+        let resolved = Resolved::new(&descriptor, query, false)?;
+        if resolved.range.is_empty() || query.limit == Some(0) {
+            return Ok(RowPage::default());
+        }
+        let limit =
+            query.index.as_ref().map(|_| INDEX_PAGE_ROWS).into_iter().chain(query.limit).min();
+        let options = ScanOptions::default().reverse(query.reverse).limit(limit).at(at);
+        let page = self.client.scan_page(resolved.range.clone(), options).await?;
+        let last = page.items.last().filter(|_| page.next.is_some());
+        let next = last.map(|last| last.key.as_bytes()[resolved.prefix.len()..].to_vec());
+        let records = match &resolved.index {
+            Some(_) => self.follow(table, &page.items, at).await?,
+            None => page.items.iter().map(|item| Some(item.record.clone())).collect(),
+        };
+        if resolved.index.is_some() && at.historical().is_none() {
+            descriptor = self.describe(table).await?;
+            resolved.validate(&descriptor)?;
+        }
+        let mut rows = vec![];
+        for (item, record) in page.items.iter().zip(&records) {
+            let Some(stored) = record.as_ref().map(|it| it.value.as_bytes()) else { continue };
+            if let Some(index) = &resolved.index
+                && let Ok(row) = row::Row::decode(&descriptor, stored)
+                && layout::entry_key(&row, index)?.as_deref() != Some(item.key.as_bytes())
+            {
+                continue;
+            }
+            rows.push(self.decode(&mut descriptor, stored).await?);
+        }
+        Ok(RowPage { rows, next })
+    }
+
+    /// Returns a count or sum over the selected groups, from one snapshot.
+    ///
+    /// # Errors
+    /// As for [`Self::scan`].
+    pub async fn total(self, table: &str, query: &Query, at: ReadAt) -> Result<Total, Error> {
+        let resolved = Resolved::new(&self.descriptor_at(table, at).await?, query, true)?;
+        let mut total = Total::default();
+        if !resolved.range.is_empty() {
+            let options =
+                ScanOptions::default().at(at.historical().map_or(ReadAt::Snapshot, |_| at));
+            let mut scan = self.client.scan(resolved.range.clone(), options).await?;
+            while let Some(item) = scan.try_next().await? {
+                total = total.plus(Total::decode(Some(item.record.value.as_bytes()))?);
+            }
+        }
+        resolved.validate(&self.descriptor_at(table, at).await?).map(|()| total)
+    }
+
+    /// Watches the rows whose primary keys start with the values `prefix`, or all rows if it is
+    /// empty.
+    ///
+    /// # Errors
+    /// `NotFound` if the table does not exist. Otherwise the same as [`Client::watch`].
+    pub async fn watch(
+        self,
+        table: &str,
+        prefix: Vec<Value>,
+        from: WatchFrom,
+    ) -> Result<RowWatch, Error> {
+        let table = self.describe(table).await?;
+        let range = Resolved::new(&table, &Query::rows(prefix), false)?.range;
+        let watch =
+            self.client.watch(range, WatchOptions::default().from(from).before(true)).await?;
+        let (client, token) = (self.client.clone(), watch.token());
+        Ok(RowWatch { client, table, watch, received: None, changes: VecDeque::new(), token })
+    }
+
+    /// Like [`Row::decode`], but first reloads the descriptor if the row is newer.
+    ///
+    /// # Errors
+    /// `FailedPrecondition` if the row is corrupt.
+    pub async fn decode(self, table: &mut Descriptor, stored: &[u8]) -> Result<Row, Error> {
+        if epoch_of(stored) > Some(table.epoch) {
+            let current = self.stored(&table.name, PRIMARY, ReadAt::Latest).await?.table;
+            *table = current.ok_or_else(|| not_found(&table.name))?;
+        }
+        Row::decode(table, stored)
+    }
+
+    async fn descriptor_at(self, table: &str, at: ReadAt) -> Result<Descriptor, Error> {
+        match at {
+            ReadAt::Revision(_) if self.client.router().only().is_none() => {
+                Err(Error::revision_spans_shards())
+            }
+            // A stale replica may not have finished an index that its descriptor elsewhere has.
+            ReadAt::Stale(_) => {
+                Err(Error::invalid("tables do not support stale reads; use a query"))
+            }
+            _ => self.live(table, PRIMARY, at).await,
+        }
+    }
+
+    /// Fetches the rows that index entries point to. Concurrent gets share messages.
+    async fn follow(
+        self,
+        table: &str,
+        entries: &[Item],
+        at: ReadAt,
+    ) -> Result<Vec<Option<Record>>, Error> {
+        let mut records = vec![];
+        // Each historical read holds one of a shard's few views.
+        for entries in entries.chunks(if at.historical().is_some() { 1 } else { INDEX_PAGE_ROWS }) {
+            let key = |entry: &Item| layout::pointed_key(table, entry.record.value.as_bytes());
+            let gets: Vec<_> = entries.iter().map(|it| self.client.get_at(key(it), at)).collect();
+            records.extend(try_join_all(gets).await?);
+        }
+        Ok(records)
+    }
+}
+
+impl RowWatch {
+    /// Waits for the next change. Canceling the wait loses nothing.
+    ///
+    /// # Errors
+    /// The same as [`Watch::recv`], and `FailedPrecondition` for a corrupt row.
+    pub async fn recv(&mut self) -> Result<RowChange, Error> {
+        loop {
+            if let Some(change) = self.changes.pop_front() {
+                return Ok(change);
+            }
+            let Some(ChangeSet { shard, revision, changes, .. }) = self.received.clone() else {
+                self.token = self.watch.token();
+                self.received = Some(self.watch.recv().await?);
+                continue;
+            };
+            let mut decoded = VecDeque::new();
+            for change in changes {
+                let (after, before) =
+                    (self.row(change.after).await?, self.row(change.before).await?);
+                // Compare the encodings, in which NaN equals itself.
+                let encoded =
+                    |row: &Option<Row>| row.as_ref().map(|it| (it.version, it.fields.encode()));
+                if after.is_none() || encoded(&before) != encoded(&after) {
+                    decoded.push_back(RowChange {
+                        key: change.key,
+                        shard,
+                        revision,
+                        before,
+                        after,
+                    });
+                }
+            }
+            (self.changes, self.received) = (decoded, None);
+        }
+    }
+
+    /// Returns a token that resumes the watch. If a revision has been delivered only in part, the
+    /// resumed watch delivers all of it again.
+    pub fn token(&self) -> WatchToken {
+        let is_delivered = self.received.is_none() && self.changes.is_empty();
+        if is_delivered { self.watch.token() } else { self.token.clone() }
+    }
+
+    async fn row(&mut self, image: Option<Image>) -> Result<Option<Row>, Error> {
+        let Some(value) = image.and_then(|image| image.value) else { return Ok(None) };
+        self.client.tables().decode(&mut self.table, value.as_bytes()).await.map(Some)
+    }
+}

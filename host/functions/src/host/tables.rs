@@ -1,0 +1,230 @@
+//! `aspen:function/tables`: runs the operations of `aspen-tables` on a call's view and writes.
+//!
+//! Guarantees that tables are subject to the same shard checks, key scopes, locks and write limits
+//! as plain keys, and that values are charged before they are decoded.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use aspen_core::function::GuestFault;
+use aspen_core::ids::ShardId;
+use aspen_core::key::{Key, KeyRange, Value};
+use aspen_core::limits::{KEY_BYTES_MAX, SCAN_ENTRIES_MAX, VALUE_BYTES_MAX};
+use aspen_core::placement::descriptor_key;
+use aspen_tables::TableErrorKind;
+use aspen_tables::descriptor::{Descriptor, unregistered};
+use aspen_tables::guest::{self, Operation};
+use aspen_tables::layout::Cell;
+use aspen_tables::limits::{PAGE_ROWS_MAX, ROW_BYTES_MAX, ROW_KEY_BYTES_MAX};
+use aspen_tables::store::{CallStore, Page, Store};
+use aspen_tables::value::count_values;
+use wasmtime::StoreContextMut;
+use wasmtime::component::{ComponentType, Lift, Lower, WasmList, WasmStr};
+
+use super::call_data::CallData;
+use super::call_stop::CallStop;
+use super::declared_table::DeclaredTable;
+use super::scan::scan;
+use crate::profile::prices::{
+    BYTE_FUEL, HOST_CALL_FUEL, SCAN_ENTRY_FUEL, SCAN_FUEL, SCHEMA_BYTE_FUEL, TABLE_VALUE_FUEL,
+};
+
+const _: () = assert!(ROW_KEY_BYTES_MAX == KEY_BYTES_MAX && PAGE_ROWS_MAX == SCAN_ENTRIES_MAX);
+const _: () = assert!(ROW_BYTES_MAX <= VALUE_BYTES_MAX);
+
+macro_rules! operations {
+    ($($variant:ident = $name:literal),+) => {
+        #[derive(Clone, Copy, ComponentType, Lift)]
+        #[component(enum)]
+        #[repr(u8)]
+        #[allow(dead_code, reason = "wasmtime creates the variants from their numbers")]
+        pub(super) enum GuestOperation {
+            $(#[component(name = $name)] $variant),+
+        }
+
+        const OPERATIONS: &[Operation] = &[$(Operation::$variant),+];
+    };
+}
+
+operations!(
+    Get = "get",
+    Insert = "insert",
+    Update = "update",
+    Upsert = "upsert",
+    Delete = "delete",
+    Scan = "scan",
+    Total = "total",
+    NextId = "next-id"
+);
+
+#[derive(ComponentType, Lower)]
+#[component(variant)]
+pub(super) enum GuestError {
+    #[component(name = "invalid")]
+    Invalid(String),
+    #[component(name = "duplicate")]
+    Duplicate(String),
+    #[component(name = "not-found")]
+    NotFound(String),
+}
+
+pub(super) fn execute(
+    mut ctx: StoreContextMut<'_, CallData>,
+    (name, operation, input): (WasmStr, GuestOperation, WasmList<u8>),
+) -> wasmtime::Result<(Result<Vec<u8>, GuestError>,)> {
+    let mut fuel = Meter(ctx.get_fuel()?);
+    fuel.charge(HOST_CALL_FUEL, input.len())?;
+    fuel.charge_values(input.as_le_slice(&ctx))?;
+    let (name, tables) = (name.to_str(&ctx)?, ctx.data().tables.clone().unwrap_or_default());
+    let Some(position) = tables.iter().position(|table| table.schema.name == name) else {
+        let message = format!("the component does not declare table {name:.64}");
+        return Err(CallStop::Table(TableErrorKind::Schema.error(message)).into());
+    };
+    let (table, input) = (&tables[position], input.as_le_slice(&ctx).to_vec());
+    let mut store = Access { call: ctx.data_mut(), fuel: &mut fuel, table, position };
+    let result = guest::execute(&mut store, &table.schema, OPERATIONS[operation as usize], &input);
+    let result = deliver(result, &mut fuel);
+    ctx.set_fuel(fuel.0)?;
+    Ok((result?,))
+}
+
+/// Charges for a result, and separates the errors that the guest may handle from the others.
+fn deliver(
+    result: Result<Vec<u8>, CallStop>,
+    fuel: &mut Meter,
+) -> Result<Result<Vec<u8>, GuestError>, CallStop> {
+    match result {
+        Ok(output) => {
+            fuel.charge(0, output.len())?;
+            fuel.charge_values(&output).map(|()| Ok(output))
+        }
+        Err(CallStop::Table(error)) => {
+            let variant = match error.kind() {
+                TableErrorKind::Invalid => GuestError::Invalid,
+                TableErrorKind::Duplicate => GuestError::Duplicate,
+                TableErrorKind::NotFound => GuestError::NotFound,
+                _ => return Err(error.into()),
+            };
+            // A message may quote a type, which is as slow to format as to parse.
+            let message = String::from(error);
+            fuel.charge(SCHEMA_BYTE_FUEL * message.len() as u64, 0).map(|()| Err(variant(message)))
+        }
+        Err(stop) => Err(stop),
+    }
+}
+
+/// The call's remaining fuel.
+struct Meter(u64);
+
+impl Meter {
+    fn charge(&mut self, fuel: u64, bytes: usize) -> Result<(), CallStop> {
+        self.0 =
+            self.0.checked_sub(fuel + BYTE_FUEL * bytes as u64).ok_or(GuestFault::OutOfFuel)?;
+        Ok(())
+    }
+
+    fn charge_values(&mut self, encoded: &[u8]) -> Result<(), CallStop> {
+        self.charge(TABLE_VALUE_FUEL * count_values(encoded) as u64, 0)
+    }
+}
+
+/// One operation's access to a table.
+struct Access<'a> {
+    call: &'a mut CallData,
+    fuel: &'a mut Meter,
+    table: &'a DeclaredTable,
+    position: usize,
+}
+
+impl Access<'_> {
+    /// Returns the shard whose descriptor governs `key`. In a single-shard call, accessing a key of
+    /// another shard faults anyway.
+    fn shard(&self, key: &[u8]) -> ShardId {
+        self.call.shard.unwrap_or_else(|| self.call.router.shard(key))
+    }
+
+    fn descriptor_key(&self, shard: ShardId) -> Result<Key, CallStop> {
+        descriptor_key(&self.table.schema.name, shard)
+            .map_err(|it| CallStop::Length(it.to_string()))
+    }
+
+    fn read_descriptor(&mut self, shard: ShardId) -> Result<Arc<Descriptor>, CallStop> {
+        let id = (self.position, shard);
+        if let Some((_, descriptor)) = self.call.descriptors.iter().find(|(it, _)| *it == id) {
+            return Ok(descriptor.clone());
+        }
+        let stored = self.call.view().get(&self.descriptor_key(shard)?)?;
+        let stored = stored.ok_or_else(|| unregistered(&self.table.schema.name))?.value;
+        self.fuel.charge(SCHEMA_BYTE_FUEL * stored.as_bytes().len() as u64, 0)?;
+        let descriptor = self.table.admit(stored)?;
+        self.call.descriptors.push((id, descriptor.clone()));
+        Ok(descriptor)
+    }
+}
+
+impl Store for Access<'_> {
+    type Error = CallStop;
+    const CELL: Cell = Cell::Calls;
+
+    fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, CallStop> {
+        self.fuel.charge(HOST_CALL_FUEL, key.len())?;
+        let record = self.call.overlay.get(self.call.view(), &self.call.key(key)?)?;
+        let Some(value) = record.as_ref().map(|it| it.value.as_bytes()) else { return Ok(None) };
+        self.fuel.charge(0, value.len())?;
+        self.fuel.charge_values(value).map(|()| Some(value.to_vec()))
+    }
+
+    fn write(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), CallStop> {
+        self.fuel.charge(HOST_CALL_FUEL, key.len() + value.map_or(0, <[u8]>::len))?;
+        let key = self.call.key(key)?;
+        let (view, overlay) = self.call.parts();
+        match value.map(Value::new) {
+            Some(value) => overlay.put(key, value.map_err(|it| CallStop::Length(it.to_string()))?),
+            None => overlay.delete(view, key).map(drop),
+        }
+    }
+
+    fn prefetch<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>) -> Result<(), CallStop> {
+        if self.call.shard.is_some() {
+            return Ok(());
+        }
+        let mut all = vec![];
+        for key in keys {
+            all.extend([self.call.key(key)?, self.descriptor_key(self.shard(key))?]);
+        }
+        Ok(self.call.view().prefetch(&all)?)
+    }
+
+    fn use_global_index(&mut self) -> Result<(), CallStop> {
+        if self.call.shard.is_some() { Err(GuestFault::GlobalIndex.into()) } else { Ok(()) }
+    }
+}
+
+impl CallStore for Access<'_> {
+    fn descriptor(&mut self, key: &[u8]) -> Result<Arc<Descriptor>, CallStop> {
+        let table = self.read_descriptor(self.shard(key))?;
+        // This runs once per row. It covers defaults and the keys of unchanged index entries.
+        let indexed = table.maintained().map(|it| it.index.fields.len() + table.key.len());
+        let values = table.fields.len() + 2 * indexed.sum::<usize>();
+        self.fuel.charge(TABLE_VALUE_FUEL * values as u64, 0).map(|()| table)
+    }
+
+    fn scan(
+        &mut self,
+        range: &Range<Vec<u8>>,
+        reverse: bool,
+        limit: usize,
+    ) -> Result<Page, CallStop> {
+        self.fuel.charge(SCAN_FUEL, range.start.len() + range.end.len())?;
+        let range = KeyRange::from(&range.start..&range.end);
+        self.call.check_range(&range)?;
+        let mut pay = |bytes| self.fuel.charge(SCAN_ENTRY_FUEL, bytes);
+        let page = scan(&self.call.overlay, self.call.view(), &range, reverse, limit, &mut pay)?;
+        let mut items = Vec::with_capacity(page.items.len());
+        for (key, record) in page.items {
+            self.fuel.charge_values(record.value.as_bytes())?;
+            items.push((key, record.value.as_bytes().to_vec()));
+        }
+        Ok(Page { items, more: page.more })
+    }
+}
