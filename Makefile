@@ -13,8 +13,8 @@ export MALLOC_CONF ?= thp:always,metadata_thp:always
 ALL_PROGRAMS = --workspace --bins --tests
 DEMO_PROGRAMS = --workspace --bin aspen --bin aspen-demo
 LOAD_PROGRAMS = --bin aspen --bin aspen-load
-# Empty if the selected benchmarks only run `aspen-load`. Linking each other program takes minutes.
-OTHER_PARTS = $(filter-out path transfers large-state,$(or $(PARTS),$(if $(BASE),path,all)))
+# Empty if the selected benchmarks need no other programs. Linking each other program takes minutes.
+OTHER_PARTS = $(filter-out path transfers large-state tables,$(or $(PARTS),$(if $(BASE),path,all)))
 BASE_DIR = target/base/$(shell git rev-parse --short=12 $(BASE))
 
 # cargo-nextest runs test binaries in parallel; `cargo test` runs them one at a time.
@@ -36,7 +36,7 @@ timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s)
 .NOTPARALLEL:
 .PHONY: demo test test-programs test-all format spelling dependencies check bench package image book sim guest-toolchain language-toolchains monitoring-tools
 
-## demo: process 69,659 real purchases with a function on three nodes, and kill the leader midway
+## demo: load 69,659 real purchases into a table on three nodes, add an index and kill the leader
 demo: guest-toolchain
 	@$(call timed,demo: build,$(CARGO) build $(FLAGS) --profile $(PROFILE) $(DEMO_PROGRAMS))
 	@$(call timed,demo: run,target/$(if $(filter dev,$(PROFILE)),debug,$(PROFILE))/aspen-demo)

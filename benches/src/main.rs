@@ -39,6 +39,7 @@ mod scale;
 mod scan;
 mod shards;
 mod unauthenticated;
+mod tables;
 mod tenants;
 mod timeline;
 mod transactions;
@@ -88,6 +89,8 @@ enum Part {
     Cluster,
     /// Calls on an embedded node, with one and with two shards.
     Embedded,
+    /// Inserts into a table, compared with hand-written keys and indexes.
+    Tables,
     /// Puts and calls from Python and Node.js, compared with the Rust client.
     Clients,
     /// The costs of permissions and quotas.
@@ -210,9 +213,7 @@ fn run(options: &Options) -> Result<(), Failure> {
         built.map(|built| built.component)
     };
     let bank = build("examples/bank")?;
-    if wanted(Part::Call) {
-        call::measure(&bank, &build("examples/echo")?)?;
-    }
+    measure_calls(&wanted, &bank)?;
     measure_clients(&wanted, &bank, time)?;
     if wanted(Part::Embedded) {
         load::embedded(&bank, time)?;
@@ -245,6 +246,15 @@ fn run(options: &Options) -> Result<(), Failure> {
     }
     measure_large(&wanted, time, options.rate)?;
     if wanted(Part::Idle) { idle(options) } else { Ok(()) }
+}
+
+/// Runs the benchmarks of what a function costs.
+fn measure_calls(wanted: &dyn Fn(Part) -> bool, bank: &[u8]) -> Result<(), Failure> {
+    if wanted(Part::Call) {
+        let echo = aspen_toolchain::build::build("examples/echo".as_ref(), &Default::default())?;
+        call::measure(bank, &echo.component)?;
+    }
+    if wanted(Part::Tables) { tables::measure() } else { Ok(()) }
 }
 
 /// Runs the request latency benchmarks: a per-step breakdown, and latency while a node is

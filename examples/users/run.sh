@@ -4,7 +4,7 @@
 
 expect 1 add "$tag" '{name: "Ada", email: "ada@example.org", city: "London"}'
 expect 2 add "$tag" '{name: "Ben", email: "ben@example.org", city: "London"}'
-refuse 'ada@example.org belongs to user 1' \
+refuse 'unique index by_email of account already has {"email": "ada@example.org"}' \
     add "$tag" '{name: "Eve", email: "Ada@Example.org", city: "Rome"}'
 expect 3 add "$tag" '{name: "Cleo", email: "cleo@example.org", city: "Rome"}'
 expect 'some({id: 2, user: {name: "Ben", email: "ben@example.org", city: "London"}})' \

@@ -61,7 +61,7 @@ fn reservation_expires_at_its_deadline() {
     let confirm = shard.call(|| Inventory::confirm("lamp".into(), "a".into()));
     assert_eq!(confirm.unwrap_err(), "the reservation for a has expired");
     reserve(&mut shard, "b", 10, 1000).unwrap();
-    assert_eq!(shard.scan("").len(), 3, "levels, order b and its expiry entry");
+    assert_eq!(shard.scan("").len(), 4, "the stock, order b, its expiry entry and the sum");
 }
 
 #[test]

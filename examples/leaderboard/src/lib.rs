@@ -2,13 +2,12 @@
 //!
 //! Guarantees exact ranks at a cost independent of the board's size. For each score prefix of one
 //! to four bytes, a counter holds the number of players with that prefix. The number of players
-//! ahead of a score is then the sum of at most 255 counters at each of the four lengths. A score
-//! change decrements four counters and increments four. The board is the tag, so its keys are on
-//! one shard. Out of scope: breaking ties by time (they are listed by name), and weekly boards
-//! (give each its own name).
+//! ahead of a score is then the sum of at most 255 counters at each of the four lengths. Out of
+//! scope: breaking ties by time (they are listed by name).
 
-use aspen_guest::keys::{Key, KeyError};
-use aspen_guest::store;
+use std::ops::Bound::{Excluded, Unbounded};
+
+use aspen_guest::Table;
 
 aspen_guest::function!({ world: "leaderboard", path: "wit" });
 
@@ -16,133 +15,68 @@ const NAME_BYTES_MAX: usize = 64;
 /// Maximum number of players listed.
 const TOP_MAX: u32 = 100;
 
-/// The keys of one board.
-struct Board(Key);
+#[derive(Table)]
+#[table(tag = board, key = player)]
+#[index(by_score = desc(score))]
+#[count(prefix1 = a)]
+#[count(prefix2 = (a, b))]
+#[count(prefix3 = (a, b, c))]
+#[count(prefix4 = (a, b, c, score))]
+struct Score {
+    board: String,
+    player: String,
+    score: u32,
+    /// `a`, `b` and `c` are the score's three highest bytes.
+    a: u32,
+    b: u32,
+    c: u32,
+}
 
 struct Leaderboard;
 
 impl Guest for Leaderboard {
     fn submit(board: String, player: String, score: u32) -> Result<Standing, String> {
-        let board = Board::new(&board)?;
-        check_name(&player)?;
-        let score = match board.score_of(&player) {
-            Some(best) if best >= score => best,
-            before => {
-                before.inspect(|before| board.take_out(&player, *before));
-                board.put_in(&player, score);
-                score
-            }
-        };
-        Ok(board.standing(player, score))
+        if !(1..=NAME_BYTES_MAX).contains(&player.len()) {
+            return Err(format!("name must be 1 to {NAME_BYTES_MAX} bytes"));
+        }
+        if let Some(best) = Score::get(&board, &player).filter(|best| best.score >= score) {
+            return Ok(standing(best));
+        }
+        let [a, b, c, _] = score.to_be_bytes().map(u32::from);
+        let best = Score { board, player, score, a, b, c };
+        best.upsert()?;
+        Ok(standing(best))
     }
 
     fn remove(board: String, player: String) -> Result<bool, String> {
-        let board = Board::new(&board)?;
-        check_name(&player)?;
-        let score = board.score_of(&player);
-        Ok(score.inspect(|score| board.take_out(&player, *score)).is_some())
+        Ok(Score::delete(board, player))
     }
 
     fn top(board: String, limit: u32) -> Result<Vec<Standing>, String> {
-        let board = Board::new(&board)?;
-        let by_score = board.by_score();
         let mut top: Vec<Standing> = vec![];
-        for item in store::below(&by_score).take(limit.min(TOP_MAX) as usize) {
-            let mut parts = by_score.parts_below(&item.key).map_err(text_of)?;
-            let score = u32::MAX - parts.take::<u32>().map_err(text_of)?;
-            let player = parts.only().map_err(text_of)?;
-            let rank = match top.last() {
-                Some(last) if last.score == score => last.rank,
-                _ => top.len() as u64 + 1,
-            };
+        for Score { player, score, .. } in Score::by_score(board).page(limit.min(TOP_MAX)).0 {
+            let tied = top.last().filter(|last| last.score == score);
+            let rank = tied.map_or(top.len() as u64 + 1, |tied| tied.rank);
             top.push(Standing { player, score, rank });
         }
         Ok(top)
     }
 
     fn rank(board: String, player: String) -> Result<Option<Standing>, String> {
-        let board = Board::new(&board)?;
-        check_name(&player)?;
-        Ok(board.score_of(&player).map(|score| board.standing(player, score)))
+        Ok(Score::get(board, player).map(standing))
     }
 }
 
 aspen_guest::export!(Leaderboard);
 
-fn text_of(error: KeyError) -> String {
-    error.to_string()
-}
-
-fn check_name(name: &str) -> Result<(), String> {
-    let is_good = (1..=NAME_BYTES_MAX).contains(&name.len());
-    if is_good { Ok(()) } else { Err(format!("name must be 1 to {NAME_BYTES_MAX} bytes")) }
-}
-
-impl Board {
-    fn new(name: &str) -> Result<Self, String> {
-        check_name(name)?;
-        Key::try_tagged(name).map(Self).map_err(text_of)
-    }
-
-    /// The value is the score.
-    fn player(&self, player: &str) -> Key {
-        self.0.clone().part("player").part(player)
-    }
-
-    /// Prefix for players in descending score order, keyed by inverted score and name.
-    fn by_score(&self) -> Key {
-        self.0.clone().part("by-score")
-    }
-
-    /// Prefix for the counters that extend the score prefix `start` by one byte.
-    fn counters(&self, start: &[u8]) -> Key {
-        self.0.clone().part("count").part(start)
-    }
-
-    fn score_of(&self, player: &str) -> Option<u32> {
-        store::get_as(self.player(player))
-    }
-
-    fn put_in(&self, player: &str, score: u32) {
-        store::put_as(self.player(player), &score);
-        store::put(self.by_score().part(u32::MAX - score).part(player), "");
-        self.count(score, |players| players + 1);
-    }
-
-    fn take_out(&self, player: &str, score: u32) {
-        store::delete(self.player(player));
-        store::delete(self.by_score().part(u32::MAX - score).part(player));
-        self.count(score, |players| players - 1);
-    }
-
-    /// Updates a score's four counters, deleting any that reach zero.
-    fn count(&self, score: u32, change: impl Fn(u64) -> u64) {
-        let bytes = score.to_be_bytes();
-        for (at, next) in bytes.iter().enumerate() {
-            let counter = self.counters(&bytes[..at]).part(*next);
-            match change(store::get_u64(&counter).unwrap_or(0)) {
-                0 => drop(store::delete(counter)),
-                players => store::put_u64(counter, players),
-            }
-        }
-    }
-
-    fn standing(&self, player: String, score: u32) -> Standing {
-        Standing { player, score, rank: 1 + self.players_ahead(score) }
-    }
-
-    /// Returns the number of players with a higher score. At each length, counts the scores with
-    /// the same prefix and a greater next byte.
-    fn players_ahead(&self, score: u32) -> u64 {
-        let bytes = score.to_be_bytes();
-        let ahead_at = |(at, next): (usize, &u8)| {
-            let counters = self.counters(&bytes[..at]);
-            let after = counters.clone().part(u16::from(*next) + 1);
-            let greater = store::range(after, Some(&counters.bounds_below().1));
-            greater.map(|item| item.value_u64()).sum::<u64>()
-        };
-        bytes.iter().enumerate().map(ahead_at).sum()
-    }
+/// At each length, counts the scores with the same prefix and a greater next byte.
+fn standing(Score { board, player, score, a, b, c }: Score) -> Standing {
+    let above = |value| (Excluded(value), Unbounded);
+    let ahead = Score::prefix1(&board).range(above(a)).count()
+        + Score::prefix2(&board).eq(a).range(above(b)).count()
+        + Score::prefix3(&board).eq(a).eq(b).range(above(c)).count()
+        + Score::prefix4(&board).eq(a).eq(b).eq(c).range(above(score)).count();
+    Standing { player, score, rank: 1 + ahead }
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Tests individual orders, and trading under injected faults.
 
+use aspen_guest::store;
 use aspen_guest::testing::{Harness, faults};
 
 use super::*;

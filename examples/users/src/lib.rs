@@ -1,14 +1,9 @@
-//! Users with a unique index and a secondary index, maintained by the call that changes a user.
+//! A user directory with a unique index and a secondary index.
 //!
-//! Guarantees that email addresses are unique within a directory and that both indexes always match
-//! the users, because one call writes all three atomically. No retries are needed: two clients
-//! competing for an address cost two calls. The directory is the tag, so all of its keys are on one
-//! shard. Multiple directories, such as one per customer, are spread across shards. Out of scope:
-//! uniqueness across directories, which needs an index with its own tag and a cross-shard call.
+//! Guarantees that email addresses are unique within a directory. The directory is the tag, so its
+//! rows are on one shard. Out of scope: uniqueness across directories, which needs a global index.
 
-use aspen_guest::keys::{Key, KeyError};
-use aspen_guest::store;
-use serde::{Deserialize, Serialize};
+use aspen_guest::Table;
 
 aspen_guest::function!({ world: "users", path: "wit" });
 
@@ -16,143 +11,65 @@ const FIELD_BYTES_MAX: usize = 200;
 /// Maximum users per response.
 const FOUND_MAX: usize = 100;
 
-/// The value of `{DIRECTORY} "user" ID`.
-#[derive(Serialize, Deserialize)]
-struct Record {
+#[derive(Table)]
+#[table(tag = directory, key = id)]
+#[unique(by_email = email)]
+#[index(by_city = (city, id))]
+struct Account {
+    directory: String,
+    id: u64,
     name: String,
     email: String,
     city: String,
 }
 
-/// The keys of one directory.
-struct Directory(Key);
-
 struct Users;
 
 impl Guest for Users {
     fn add(directory: String, user: User) -> Result<u64, String> {
-        let directory = Directory::new(&directory)?;
-        let last = directory.last_id();
-        let id = store::get_u64(&last).unwrap_or(0) + 1;
-        store::put_u64(&last, id);
-        directory.insert(id, &record(user)?)?;
+        let id = Account::next_id(&directory)?;
+        account(directory, id, user)?.insert()?;
         Ok(id)
     }
 
     fn update(directory: String, id: u64, user: User) -> Result<(), String> {
-        let directory = Directory::new(&directory)?;
-        if !directory.remove(id) {
-            return Err(format!("no user {id}"));
-        }
-        // If the new address is taken, the call aborts and the removal is rolled back.
-        directory.insert(id, &record(user)?)
+        Ok(account(directory, id, user)?.update()?)
     }
 
     fn remove(directory: String, id: u64) -> Result<bool, String> {
-        Ok(Directory::new(&directory)?.remove(id))
+        Ok(Account::delete(directory, id))
     }
 
     fn get(directory: String, id: u64) -> Result<Option<User>, String> {
-        Ok(Directory::new(&directory)?.get(id).map(user))
+        Ok(Account::get(directory, id).map(|account| found(account).user))
     }
 
     fn by_email(directory: String, email: String) -> Result<Option<Found>, String> {
-        let directory = Directory::new(&directory)?;
-        let email = check_field("e-mail", email)?.to_ascii_lowercase();
-        let id = store::get_u64(directory.email(&email));
-        id.map(|id| directory.found(id)).transpose()
+        Ok(Account::by_email(directory).eq(email.to_ascii_lowercase()).first().map(found))
     }
 
     fn in_city(directory: String, city: String, after: u64) -> Result<Vec<Found>, String> {
-        let directory = Directory::new(&directory)?;
-        let city = directory.city(&check_field("city", city)?);
         let Some(first) = after.checked_add(1) else { return Ok(vec![]) };
-        let start = city.clone().part(first);
-        let items = store::range(start, Some(&city.bounds_below().1)).take(FOUND_MAX);
-        let ids = items.map(|item| city.parts_below(&item.key)?.only::<u64>());
-        ids.map(|id| directory.found(id.map_err(text_of)?)).collect()
+        Ok(Account::by_city(directory).eq(city).range(first..).take(FOUND_MAX).map(found).collect())
     }
 }
 
 aspen_guest::export!(Users);
 
-impl Directory {
-    fn new(name: &str) -> Result<Self, String> {
-        if name.len() > FIELD_BYTES_MAX {
-            return Err(format!("directory name must be at most {FIELD_BYTES_MAX} bytes"));
-        }
-        Key::try_tagged(name).map(Self).map_err(text_of)
+fn account(directory: String, id: u64, user: User) -> Result<Account, String> {
+    let User { name, email, city } = user;
+    if [&name, &email, &city].iter().any(|text| !(1..=FIELD_BYTES_MAX).contains(&text.len())) {
+        return Err(format!("name, email and city must be 1 to {FIELD_BYTES_MAX} bytes"));
     }
-
-    fn last_id(&self) -> Key {
-        self.0.clone().part("last-id")
-    }
-
-    fn user(&self, id: u64) -> Key {
-        self.0.clone().part("user").part(id)
-    }
-
-    /// The unique index: its value is the id.
-    fn email(&self, email: &str) -> Key {
-        self.0.clone().part("email").part(email)
-    }
-
-    /// Prefix for the secondary index, whose entries are IDs with empty values.
-    fn city(&self, city: &str) -> Key {
-        self.0.clone().part("city").part(city)
-    }
-
-    fn get(&self, id: u64) -> Option<Record> {
-        store::get_as(self.user(id))
-    }
-
-    /// Returns the user that an index entry refers to.
-    fn found(&self, id: u64) -> Result<Found, String> {
-        let record = self.get(id).ok_or_else(|| format!("an index refers to deleted user {id}"))?;
-        Ok(Found { id, user: user(record) })
-    }
-
-    fn insert(&self, id: u64, record: &Record) -> Result<(), String> {
-        let email = self.email(&record.email);
-        if let Some(other) = store::get_u64(&email) {
-            return Err(format!("{} belongs to user {other}", record.email));
-        }
-        store::put_as(self.user(id), record);
-        store::put_u64(email, id);
-        store::put(self.city(&record.city).part(id), "");
-        Ok(())
-    }
-
-    fn remove(&self, id: u64) -> bool {
-        let Some(record) = self.get(id) else { return false };
-        store::delete(self.user(id));
-        store::delete(self.email(&record.email));
-        store::delete(self.city(&record.city).part(id));
-        true
-    }
-}
-
-fn text_of(error: KeyError) -> String {
-    error.to_string()
-}
-
-fn check_field(name: &str, text: String) -> Result<String, String> {
-    let is_good = (1..=FIELD_BYTES_MAX).contains(&text.len());
-    if is_good { Ok(text) } else { Err(format!("{name} must be 1 to {FIELD_BYTES_MAX} bytes")) }
-}
-
-/// Addresses are case-insensitive for ASCII only, because Unicode tables would double the
-/// component's size.
-fn record(User { name, email, city }: User) -> Result<Record, String> {
-    let email = check_field("e-mail", email)?.to_ascii_lowercase();
     if !email.contains('@') {
         return Err(format!("{email} is not a valid email address"));
     }
-    Ok(Record { name: check_field("name", name)?, email, city: check_field("city", city)? })
+    // Unicode case tables would double the component's size.
+    Ok(Account { directory, id, name, email: email.to_ascii_lowercase(), city })
 }
 
-fn user(Record { name, email, city }: Record) -> User {
-    User { name, email, city }
+fn found(Account { id, name, email, city, .. }: Account) -> Found {
+    Found { id, user: User { name, email, city } }
 }
 
 #[cfg(test)]
@@ -203,7 +120,8 @@ mod tests {
         add(&mut shard, "ada@x.org", "London").unwrap();
         add(&mut shard, "ben@x.org", "Rome").unwrap();
         let before = shard.scan("");
-        let taken = Err("ada@x.org belongs to user 1".to_string());
+        let taken =
+            Err(r#"unique index by_email of account already has {"email": "ada@x.org"}"#.into());
         assert_eq!(add(&mut shard, "ADA@x.org", "Rome").map(drop), taken);
         assert_eq!(update(&mut shard, 2, "ada@x.org", "Rome"), taken);
         assert_eq!(shard.scan(""), before);
@@ -221,7 +139,8 @@ mod tests {
         assert_eq!(add(&mut shard, "ada@x.org", "Rome"), Ok(2));
         assert_eq!(shard.call(|| Users::remove("d".into(), 1)), Ok(true));
         assert_eq!(shard.call(|| Users::remove("d".into(), 1)), Ok(false));
-        assert_eq!(update(&mut shard, 1, "a@b", "c"), Err("no user 1".into()));
+        let missing = r#"account has no row {"directory": "d", "id": 1}"#;
+        assert_eq!(update(&mut shard, 1, "a@b", "c"), Err(missing.into()));
         assert_eq!(shard.scan("").len(), 4, "the last id, a user and his two index keys");
     }
 
@@ -237,20 +156,12 @@ mod tests {
 
     /// Every user has two index keys, and there are no other index keys.
     fn indexes_agree() {
-        let directory = Directory::new("d").unwrap();
-        let mut expected = 0;
-        let users = directory.0.clone().part("user");
-        for item in store::below(&users) {
-            let id: u64 = users.parts_below(&item.key).unwrap().only().unwrap();
-            let record = directory.get(id).unwrap();
-            assert_eq!(store::get_u64(directory.email(&record.email)), Some(id));
-            assert!(store::exists(directory.city(&record.city).part(id)));
-            expected += 1;
+        for Account { id, email, city, .. } in Account::scan("d") {
+            assert_eq!(Account::by_email("d").eq(email).first().unwrap().id, id);
+            assert_eq!(Account::by_city("d").eq(city).eq(id).count(), 1);
         }
-        for index in ["email", "city"] {
-            let index = directory.0.clone().part(index);
-            assert_eq!(store::below(&index).count(), expected);
-        }
+        let entries = [Account::by_email("d").count(), Account::by_city("d").count()];
+        assert_eq!(entries, [Account::scan("d").count(); 2]);
     }
 
     #[test]

@@ -1,0 +1,191 @@
+//! Tables in the Rust SDK: the derived schema, the vectors that all SDKs share, and selections.
+
+use std::collections::BTreeMap;
+
+use aspen_guest::table::{Bytes, TableErrorKind};
+use aspen_guest::testing::Harness;
+use aspen_guest::{Column, Table, store};
+use aspen_tables::schema::Schema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+
+#[derive(Debug, Table)]
+#[table(tag = group, key = id)]
+#[index(by_ratio = (status, desc(ratio)))]
+#[unique(by_note = note, global)]
+#[sum(deltas = flag, of = delta)]
+struct Sample {
+    group: String,
+    id: u64,
+    delta: i64,
+    #[column(default = 7)]
+    small: u32,
+    ratio: f64,
+    flag: bool,
+    note: Option<String>,
+    blob: Bytes,
+    status: Status,
+    labels: Vec<String>,
+    scores: BTreeMap<String, i32>,
+    pair: (u8, String),
+    place: Place,
+    payment: Payment,
+}
+
+#[derive(Debug, Column, Serialize, Deserialize)]
+enum Status {
+    Waiting,
+    #[serde(rename = "Held")]
+    OnHold,
+}
+
+#[derive(Debug, Column, Serialize, Deserialize)]
+struct Place {
+    y: f32,
+    x: i16,
+}
+
+#[derive(Debug, Column, Serialize, Deserialize)]
+enum Payment {
+    Cash,
+    Card(u64),
+}
+
+fn vectors() -> Json {
+    serde_json::from_str(include_str!("../table-vectors.json")).unwrap()
+}
+
+fn samples() -> [Sample; 3] {
+    let first = || Sample {
+        group: "g".into(),
+        id: 1_800_000_000_000,
+        delta: i64::MIN,
+        small: 0,
+        ratio: 2.0,
+        flag: true,
+        note: None,
+        blob: Bytes(vec![]),
+        status: Status::OnHold,
+        labels: vec![String::new()],
+        scores: BTreeMap::new(),
+        pair: (0, String::new()),
+        place: Place { y: 0.5, x: -1 },
+        payment: Payment::Cash,
+    };
+    let second = Sample {
+        id: (1 << 53) + 1,
+        small: u32::MAX,
+        ratio: -0.0,
+        note: Some("é}\0".into()),
+        blob: Bytes(vec![0, 0xff]),
+        status: Status::Waiting,
+        labels: vec![],
+        scores: [("b".into(), 1), ("a".into(), -1)].into(),
+        pair: (255, "x".into()),
+        place: Place { y: 2.0, x: 0 },
+        payment: Payment::Card((1 << 53) + 1),
+        ..first()
+    };
+    let third = Sample {
+        id: u64::MAX,
+        delta: 1,
+        small: 7,
+        ratio: f64::NAN,
+        flag: false,
+        note: Some(String::new()),
+        blob: Bytes(vec![0x7d]),
+        status: Status::Waiting,
+        labels: vec!["a".into(), "b".into()],
+        pair: (1, "y".into()),
+        place: Place { y: -1.0, x: 1 },
+        ..first()
+    };
+    [first(), second, third]
+}
+
+#[test]
+fn derived_schema_matches_the_vector() {
+    let derived = Schema::parse(&Sample::SCHEMA.to_array::<{ Sample::SCHEMA.size() }>()).unwrap();
+    assert_eq!(derived, Schema::parse(vectors()["schema"].to_string().as_bytes()).unwrap());
+}
+
+#[test]
+fn rows_are_stored_as_in_the_vector_and_read_back() {
+    let mut shard = Harness::new();
+    shard.call(|| samples().iter().try_for_each(Table::insert)).unwrap();
+    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    let stored = shard.scan("").into_iter();
+    let stored: Json =
+        stored.map(|it| json!({ "key": hex(&it.key), "value": hex(&it.record.value) })).collect();
+    assert!(stored == vectors()["stored"], "stored: {stored}");
+    shard.run(|| {
+        assert_eq!(format!("{:?}", Vec::from_iter(Sample::scan("g"))), format!("{:?}", samples()));
+        assert_eq!(Sample::deltas("g").eq(true).sum(), 2 * i128::from(i64::MIN));
+        let id =
+            |ratio: f64| Sample::by_ratio("g").eq(Status::Waiting).eq(ratio).first().unwrap().id;
+        assert_eq!([id(0.0), id(-f64::NAN)], [(1 << 53) + 1, u64::MAX]);
+        assert_eq!(Sample::by_note("").first().unwrap().id, u64::MAX);
+    });
+}
+
+#[derive(Debug, PartialEq, Table)]
+#[table(tag = list, key = id)]
+#[unique(by_rank = rank)]
+struct Entry {
+    list: u8,
+    id: u64,
+    rank: u64,
+}
+
+fn entries(count: u64) -> Harness {
+    let mut shard = Harness::new();
+    shard.call(|| (1..=count).try_for_each(|id| Entry { list: 0, id, rank: id }.insert())).unwrap();
+    shard
+}
+
+#[test]
+fn cursor_resumes_in_a_later_call() {
+    let mut shard = entries(6);
+    let mut page = |cursor| {
+        let (rows, next) = shard.run(|| Entry::by_rank(0).range(2..6).rev().after(cursor).page(2));
+        (Vec::from_iter(rows.iter().map(|row| row.id)), next)
+    };
+    let (first, cursor) = page(None);
+    assert_eq!((first, page(cursor)), (vec![5, 4], (vec![3, 2], None)));
+}
+
+#[test]
+fn iterator_sees_writes_ahead_of_it() {
+    entries(5).run(|| {
+        let mut rows = Entry::scan(0).map(|row| row.rank);
+        assert_eq!(rows.nth(1), Some(2));
+        assert!(Entry::delete(0, 3));
+        Entry { list: 0, id: 4, rank: 40 }.update().unwrap();
+        assert_eq!(Vec::from_iter(rows), [40, 5]);
+    });
+}
+
+#[test]
+fn rejected_write_changes_nothing_even_if_the_call_commits() {
+    let mut shard = entries(2);
+    let before = shard.scan("");
+    let entry = |id, rank| Entry { list: 0, id, rank };
+    let results = shard.run(|| [entry(1, 9).insert(), entry(1, 2).upsert(), entry(3, 3).update()]);
+    let kinds = [TableErrorKind::Duplicate, TableErrorKind::Duplicate, TableErrorKind::NotFound];
+    assert_eq!((results.map(|it| it.unwrap_err().kind()), shard.scan("")), (kinds, before));
+}
+
+#[test]
+fn sequence_starts_after_existing_rows_and_never_repeats() {
+    entries(2).run(|| {
+        assert_eq!(Entry::next_id(0), Ok(3));
+        Entry::delete(0, 2);
+        assert_eq!(Entry::next_id(0), Ok(4));
+    });
+}
+
+#[test]
+#[should_panic = "use the table API"]
+fn raw_write_to_a_table_is_refused() {
+    Harness::new().run(|| store::put("@table/entry/row/{0}", ""));
+}
