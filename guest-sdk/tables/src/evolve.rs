@@ -72,12 +72,7 @@ pub fn plan(table: Option<&Descriptor>, declared: &Schema) -> Result<Vec<Change>
     }
     let omitted = table.fields.iter().filter(|old| field(&declared.fields, &old.name).is_err());
     changes.extend(omitted.filter(|_| migrates).cloned().map(Change::DropField));
-    let is_kept = |old: &IndexDescriptor| {
-        let ty = |fields, name| field(fields, name).ok().map(|field| &field.ty);
-        let mut names = old.index.fields.iter().chain(old.index.summed());
-        declared.indexes.contains(&old.index)
-            && names.all(|name| ty(&table.fields, name) == ty(&declared.fields, name))
-    };
+    let is_kept = |old: &IndexDescriptor| table.keeps(&old.index, declared);
     for old in table.maintained().filter(|old| old.state != IndexState::Retiring && !is_kept(old)) {
         changes
             .push(if migrates { Change::DropIndex } else { Change::KeepIndex }(old.index.clone()));
@@ -132,22 +127,24 @@ impl Descriptor {
         }
     }
 
-    /// Checks that a function with this declaration may use the table now.
+    /// Checks that a function with this declaration may read the table. The declaration may be
+    /// ahead of the descriptor, as it is in a historical query.
     ///
     /// # Errors
-    /// `Pending` if the declared version is not registered yet, and otherwise `Schema`.
+    /// `Schema` if the table is dropped or the declaration is incompatible with it.
     pub fn admit(&self, declared: &Schema) -> Result<(), TableError> {
-        let Schema { name, version, fields, .. } = declared;
         if self.state != TableState::Live {
-            return Err(unregistered(name));
+            return Err(unregistered(&declared.name));
         }
-        check(self, declared)?;
-        let is_missing = |it: &Field| field(&self.fields, &it.name).is_err();
-        if *version > self.version || fields.iter().any(is_missing) {
-            let message = format!("the new schema of {name} is not registered yet");
-            return Err(TableErrorKind::Pending.error(message));
-        }
-        Ok(())
+        check(self, declared)
+    }
+
+    /// Returns true if `declared` has one of this table's indexes, on fields of the same types.
+    pub(crate) fn keeps(&self, index: &Index, declared: &Schema) -> bool {
+        let ty = |fields, name| field(fields, name).ok().map(|field| &field.ty);
+        let mut names = index.fields.iter().chain(index.summed());
+        declared.indexes.contains(index)
+            && names.all(|name| ty(&self.fields, name) == ty(&declared.fields, name))
     }
 
     /// Returns the next step of a change in progress, and the descriptor to store after it. Every

@@ -8,7 +8,7 @@ use std::ops::{Bound, Range};
 
 use crate::cbor::token::Token;
 use crate::error::TableError;
-use crate::error::TableErrorKind::{Corrupt, Invalid, NotFound};
+use crate::error::TableErrorKind::{Corrupt, Invalid, NotFound, Pending};
 use crate::layout::{self, ROWS, SEQUENCES, Selection};
 use crate::limits::{PAGE_ROWS_BYTES, PAGE_ROWS_MAX};
 use crate::row::Row;
@@ -80,7 +80,8 @@ impl<'a, S: CallStore> Table<'a, S> {
     fn output(&mut self, key: &[u8], stored: &[u8], out: &mut Vec<u8>) -> Result<(), S::Error> {
         let table = self.store.descriptor(key)?;
         let row = Row::decode(&table, stored)?;
-        let previous = self.schema.previous.as_ref().filter(|_| row.needs_migration());
+        let is_old = row.needs_migration() || table.version < self.schema.version;
+        let previous = self.schema.previous.as_ref().filter(|_| is_old);
         Token::Bool(previous.is_some()).write(out);
         row.project(previous.map_or(&self.schema.fields, |it| &it.fields), out);
         Ok(())
@@ -108,6 +109,11 @@ impl<'a, S: CallStore> Table<'a, S> {
         let key = layout::primary_key(name, ROWS, key)?;
         let stored = self.read(&key)?;
         let table = self.store.descriptor(&key)?;
+        if table.version < self.schema.version
+            || fields.iter().any(|field| position(&table.fields, &field.name).is_err())
+        {
+            return Err(unregistered(name).into());
+        }
         let mut row = Row::new(&table, fields.iter().map(|field| &field.name).zip(values))?;
         let before = match (operation, stored) {
             (Operation::Insert, Some(_)) => return Err(duplicate(&row, None).into()),
@@ -146,7 +152,12 @@ impl<'a, S: CallStore> Table<'a, S> {
             self.store.use_global_index()?;
         }
         let table = self.store.descriptor(&range.start)?;
+        let is_kept =
+            |name| table.index(name).is_some_and(|it| table.keeps(&it.index, self.schema));
         let prefix = match index {
+            Some(index) if table.version < self.schema.version && !is_kept(&index.name) => {
+                return Err(unregistered(name).into());
+            }
             Some(index) => layout::index_prefix(name, table.readable(&index.name)?),
             None => layout::prefix(name, ROWS),
         };
@@ -271,6 +282,10 @@ fn bound(value: Value) -> Result<Bound<Value>, TableError> {
 
 fn exactly<const N: usize>(values: Vec<Value>) -> Result<[Value; N], TableError> {
     values.try_into().map_err(|_| malformed())
+}
+
+fn unregistered(table: &str) -> TableError {
+    Pending.error(format!("the new schema of {table} is not registered yet"))
 }
 
 fn malformed() -> TableError {

@@ -115,10 +115,15 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// Appends the values of `fields` as a CBOR array.
+    /// Appends the values of `fields` as a CBOR array. Unregistered fields have their defaults.
     pub fn project(&self, fields: &[Field], out: &mut Vec<u8>) {
         Token::Array(fields.len()).write(out);
-        fields.iter().for_each(|field| self.get(&field.name).write(out));
+        for wanted in fields {
+            match self.fields.iter().position(|field| field.name == wanted.name) {
+                Some(at) => self.values[at].write(out),
+                None => wanted.default_value().unwrap_or_default().write(out),
+            }
+        }
     }
 
     /// Returns the name and value of each field.

@@ -90,16 +90,22 @@ impl Functions<'_> {
             Command::Canary { name, canary: Some((component, _)), .. } => (name, component, true),
             _ => return pointed.await.map(drop),
         };
-        let describe = request::Describe { component: ComponentRef::Hash(*component) };
-        let schemas = match self.client.send(ShardId::new(0), describe).await {
-            // The command fails for the same reason, with a more precise error.
+        let schemas = self.schemas(*component).await?;
+        self.deploy(name.as_str(), schemas, is_canary, pointed).await.map(drop)
+    }
+
+    /// Returns a component's tables, or none if it is unknown or inaccessible. Deploying it then
+    /// fails with a more precise error.
+    pub(crate) async fn schemas(self, component: ComponentHash) -> Result<Vec<Schema>, Error> {
+        let describe = request::Describe { component: ComponentRef::Hash(component) };
+        match self.client.send(ShardId::new(0), describe).await {
             Err(it) if matches!(it.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
-                vec![]
+                Ok(vec![])
             }
-            manifest => manifest?.tables,
-        };
-        let schemas: Result<_, _> = schemas.iter().map(|it| Schema::parse(it.as_bytes())).collect();
-        self.deploy(name.as_str(), schemas?, is_canary, pointed).await.map(drop)
+            manifest => {
+                manifest?.tables.iter().map(|it| Ok(Schema::parse(it.as_bytes())?)).collect()
+            }
+        }
     }
 
     /// Runs `activate` between the schema changes that must precede it and those that follow it.

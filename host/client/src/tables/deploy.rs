@@ -108,6 +108,9 @@ impl Tables<'_> {
                     schema.name
                 )));
             }
+            if migrates {
+                self.check_other_aliases(alias, &schema).await?;
+            }
             plans.push((schema.name.clone(), changes));
             if migrates { &mut migrating } else { &mut compatible }.push(schema);
         }
@@ -128,6 +131,32 @@ impl Tables<'_> {
             self.swap(&stored, table).await?;
         }
         Ok(migrating)
+    }
+
+    /// Refuses to start a migration that would break another alias. Otherwise, uploading a release
+    /// candidate under a second name would take the table away from the current release.
+    async fn check_other_aliases(self, alias: &str, schema: &Schema) -> Result<(), Error> {
+        let (name, functions) = (&schema.name, self.client.functions());
+        let version = self.describe(name).await?.version;
+        if version == schema.version {
+            return Ok(());
+        }
+        for other in functions.list().await? {
+            if other.name.as_str() == alias {
+                continue;
+            }
+            for hash in [other.component, other.canary.map_or(other.component, |(hash, _)| hash)] {
+                let tables = functions.schemas(hash).await?;
+                if tables.iter().any(|table| table.name == *name && table.version == version) {
+                    return Err(Error::precondition(format!(
+                        "migrating table {name} would break alias {0}, which uses version \
+                         {version}; upload to that alias, or run `aspen function remove {0}` first",
+                        other.name
+                    )));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Registers schemas and completes their changes. Returns false if all were registered already.
