@@ -2,12 +2,14 @@
 //
 // Guarantees that the function sees its arguments as sent, that a result which does not fit its WIT
 // type faults, and that every uncaught exception is logged with its stack. A thrown value that is
-// not an Error is the `err` of a function that returns a `result`.
+// not an Error is the `err` of a function that returns a `result`. So is the message of a
+// TableError, if the `err` is a string.
 import { log } from 'aspen:function/context@0.1.0';
 
 import { beginCall } from './entry.ts';
 import { inspect } from './globals.ts';
 import { nextUnobserved, untracked } from './promises.ts';
+import { TableError } from './tables.ts';
 import { named, refuse } from './values.ts';
 import { type Signature, type Tagged, type Type, casesOf, checked } from './wit.ts';
 
@@ -37,7 +39,9 @@ export function wrap(work: (...args: unknown[]) => unknown, signature: Signature
         const val = await work(...lifted);
         const tag = mayReturnResult && (val as Tagged | undefined)?.tag;
         outcome = !cases || tag === 'ok' || tag === 'err' ? val : { tag: 'ok', val };
-      } catch (thrown) {
+      } catch (caught) {
+        const isMessage = caught instanceof TableError && cases?.[1] === 'String';
+        const thrown = isMessage ? caught.message : caught;
         // The engine throws this string when it cannot allocate.
         if (!cases || isError(thrown) || thrown === 'out of memory') throw thrown;
         outcome = { tag: 'err', val: cases[1] === null ? undefined : thrown };

@@ -37,6 +37,13 @@ declare module 'aspen:function/store@0.1.0' {
   export { remove as delete };
 }
 
+declare module 'aspen:function/tables@0.1.0' {
+  export type Write = 'insert' | 'update' | 'upsert';
+  export type Operation = Write | 'get' | 'delete' | 'scan' | 'total' | 'next-id';
+  /** Throws an Error whose `payload` is the `table-error`. */
+  export function execute(table: string, operation: Operation, input: Uint8Array): Uint8Array;
+}
+
 declare module 'aspen:function/context@0.1.0' {
   export function revision(): bigint;
   export function timeMs(): bigint;

@@ -3,8 +3,11 @@
 // A function runs inside the replicated state machine, next to the data. `store` reads and writes
 // keys; `context` provides the timestamp, random seed and caller. Throwing a plain value, as in
 // `throw 'overflow'`, discards the call's writes and returns the value to the caller as an error.
-// Throwing an `Error` faults the call.
+// Throwing an `Error` faults the call. `table` declares a table, with the field types of `t`.
+export * as t from './columns.ts';
 export * as context from './context.ts';
 export { Key, parts } from './keys.ts';
 export type { Part } from './keys.ts';
 export * as store from './store.ts';
+export { TableError, table } from './tables.ts';
+export type { Bounds, Groups, RowOf, Select, Table } from './tables.ts';

@@ -6,22 +6,7 @@ import { fileURLToPath } from 'node:url';
 
 import { build } from 'rolldown';
 
-const HOST_FUNCTIONS =
-  'get getMany exists scan put delete revision timeMs seed caller principal roles log'.split(' ');
-
-/** Lets a test import the pure parts of a module that also uses `store` or `context`. */
-const withoutHost = {
-  name: 'without host',
-  resolveId: (source) => (source.startsWith('aspen:') ? '\0host' : undefined),
-  load: (id) =>
-    id !== '\0host'
-      ? undefined
-      : `
-    function fail() {
-      throw new Error('store and context work only in the component: use Harness.call');
-    }
-    export { ${HOST_FUNCTIONS.map((name) => `fail as ${name}`)} };`,
-};
+import { withoutHost } from './without-host.mjs';
 
 process.chdir(fileURLToPath(new URL('..', import.meta.url)));
 const tests = readdirSync('.').filter((name) => name.endsWith('.test.ts'));
@@ -34,7 +19,8 @@ rmSync('build/tests', { recursive: true, force: true });
 await build({
   input: tests,
   platform: 'node',
-  plugins: [withoutHost],
+  // A test may import the pure parts of a module that also uses the host.
+  plugins: [withoutHost('work only in the component: use Harness.call')],
   logLevel: 'warn',
   output: { dir: 'build/tests', entryFileNames: '[name].mjs', sourcemap: true },
 });

@@ -44,7 +44,7 @@ function describe(value: unknown): string {
 }
 
 /** A value that does not fit: `value.items[2] is NaN; JSON cannot represent it`. */
-class Refusal extends TypeError {
+export class Refusal extends TypeError {
   #path: (string | number)[] = [];
   readonly #problem: string;
 

@@ -107,16 +107,48 @@ fn add_typescript_tests(project: &Path) {
     let languages = root.join("tests/languages");
     let read = |path: PathBuf| std::fs::read_to_string(path).unwrap();
     let files = std::fs::read_dir(languages.join("typescript")).unwrap();
-    let shared = [languages.join("tour/tour.json"), root.join("../../guest-sdk/vectors.json")];
+    let shared = [
+        languages.join("tour/tour.json"),
+        root.join("../../guest-sdk/vectors.json"),
+        root.join("../../guest-sdk/table-vectors.json"),
+    ];
     for file in files.map(|entry| entry.unwrap().path()).chain(shared) {
         std::fs::copy(&file, project.join(file.file_name().unwrap())).unwrap();
     }
+    let guide = read(root.join("../../docs/guides/tables-typescript.md"));
+    let blocks = guide.split("```ts\n").skip(1).map(|rest| rest.split("```").next().unwrap());
+    std::fs::write(project.join("guide.ts"), blocks.collect::<String>()).unwrap();
     let exports = "export * from './probes.ts';\nexport * from './tour.ts';\n";
     std::fs::write(project.join("app.ts"), read(project.join("app.ts")) + exports).unwrap();
     let wit = project.join("wit/typescript.wit");
     let world = read(wit.clone()).trim_end().strip_suffix('}').unwrap().to_string();
     let exports = ["typescript/probes.wit", "tour/tour.wit"].map(|file| read(languages.join(file)));
     std::fs::write(wit, format!("{world}\n{}", exports.concat())).unwrap();
+}
+
+/// Creates version 1 of the TypeScript guide's `passenger` table, with more rows than a call has
+/// the fuel to migrate.
+fn add_old_passengers(directory: &Path, cluster: &Path) {
+    let text = r#"(component
+        (core module $m (func (export "f") (param i32) (result i32) local.get 0))
+        (core instance $i (instantiate $m))
+        (func (export "same-u32") (param "n" u32) (result u32) (canon lift (core func $i "f"))))"#;
+    let schema = serde_json::json!({
+        "name": "passenger", "version": 1, "key": ["id"],
+        "fields": [{"name": "id", "type": "string"}, {"name": "name", "type": "string"}],
+    });
+    let mut component = wat::parse_str(text).unwrap();
+    aspen_tables::component::append_schemas(&mut component, &schema.to_string());
+    std::fs::write(directory.join("old.wasm"), component).unwrap();
+    let rows: String = (0..150).map(|id| format!("p{id},Ann Lee\n")).collect();
+    std::fs::write(directory.join("old.csv"), format!("id,name\n{rows}")).unwrap();
+    for args in
+        [["upload", "old.wasm", "--name", "ts"], ["table", "import", "passenger", "old.csv"]]
+    {
+        let args = [&["--connect", cluster.to_str().unwrap()], &args[..]].concat();
+        let (code, _, errors) = run_in(directory, ASPEN, &args);
+        assert_eq!(code, Some(0), "{errors}");
+    }
 }
 
 /// Runs the SDK's tests with `aspen test`, then shows that a node gives the same results.
@@ -148,13 +180,17 @@ fn process_typescript_function_behaves_the_same_in_tests_and_on_a_node() {
     let aspen = |args: &[&str]| {
         run_in(directory, ASPEN, &[&["--connect", dir.to_str().unwrap()], args].concat())
     };
+    add_old_passengers(directory, &dir);
     let (code, _, warnings) = aspen(&["upload", "typescript/typescript.wasm", "--name", "ts"]);
     assert_eq!(code, Some(0), "{warnings}");
     assert!(!warnings.contains("JavaScript"), "{warnings}");
+    let (_, rows, errors) = aspen(&["table", "export", "passenger"]);
+    assert_eq!(rows.matches(r#""names":["Ann","Lee"],"miles":0"#).count(), 150, "{rows}{errors}");
     let call = |args: &[&str]| aspen(&[&["call", "ts", "--key", "{t}"], args].concat());
     assert_eq!(call(&["add", "{t}", "5"]).1, "5");
     assert_eq!(call(&["same-u32", "2147483648"]).1, "2147483648");
     assert_eq!(call(&["same-s64", "--", "-5"]).1, "-5");
+    assert_eq!(call(&["evaluate", "tables.book('t', 'p1', '7A', 90)"]).1, "1");
     let ids = [(); 2].map(|()| call(&["evaluate", "crypto.randomUUID()"]).1);
     assert_ne!(ids[0], ids[1]);
     assert_eq!(aspen(&["delete", "{t}"]).0, Some(0));

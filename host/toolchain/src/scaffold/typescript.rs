@@ -6,6 +6,7 @@ use super::template::{Template, WIT_WITH_IMPORTS};
 const SDK: &[(&str, &str)] = &[
     ("build.mjs", include_str!("../../../../guest-sdk/typescript/aspen-guest/build.mjs")),
     ("call.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/call.ts")),
+    ("columns.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/columns.ts")),
     ("context.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/context.ts")),
     ("entry.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/entry.ts")),
     ("globals.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/globals.ts")),
@@ -15,12 +16,18 @@ const SDK: &[(&str, &str)] = &[
     ("keys.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/keys.ts")),
     ("promises.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/promises.ts")),
     ("record.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/record.ts")),
+    ("rows.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/rows.ts")),
     ("store.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/store.ts")),
+    ("tables.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/tables.ts")),
     ("test.mjs", include_str!("../../../../guest-sdk/typescript/aspen-guest/test.mjs")),
     ("testing.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/testing.ts")),
     ("tsconfig.json", include_str!("../../../../guest-sdk/typescript/aspen-guest/tsconfig.json")),
     ("values.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/values.ts")),
     ("wit.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/wit.ts")),
+    (
+        "without-host.mjs",
+        include_str!("../../../../guest-sdk/typescript/aspen-guest/without-host.mjs"),
+    ),
 ];
 
 /// The versions must match [`LOCK`].

@@ -1,6 +1,7 @@
 // The functions that the tests call. Most tests send a snippet to `evaluate`, so that one component
 // serves them all.
 import { Key, context, parts, store } from './aspen-guest/index.ts';
+import * as tables from './tables.ts';
 
 export { checkVector } from './vectors.ts';
 
@@ -48,7 +49,7 @@ const debits = [
 ];
 
 function run(code: string): unknown {
-  const scope = { Key, context, parts, store, captured, atBuild, debits };
+  const scope = { Key, context, parts, store, captured, atBuild, debits, tables };
   return new Function(...Object.keys(scope), 'code', 'return eval(code)')(
     ...Object.values(scope),
     code,

@@ -1,0 +1,445 @@
+// Typed tables with indexes, which the host maintains.
+//
+// The types of rows, keys and selections are inferred from the declaration. A rejected operation
+// throws a `TableError` and writes nothing. Out of scope: key layout, index maintenance and schema
+// checks, which are the host's work.
+import * as host from 'aspen:function/tables@0.1.0';
+
+import { isInCall } from './entry.ts';
+import { type Cursor, cursorOf, decodeItem, encodeItem, enterArray, readItem } from './record.ts';
+import { type Defaulted, type Fields, RowCodec, type Shape } from './rows.ts';
+import { Refusal, refuse, within } from './values.ts';
+
+/** Receives each schema. It exists only while build.mjs lists the tables. */
+declare const aspenDeclare: ((schema: object) => void) | undefined;
+
+/** Pages start small, because a loop that writes discards the rest of each page. */
+const PAGE_FIRST = 4;
+const PAGE_MAX = 256;
+
+const declared = new Map<string, Source>();
+
+/**
+ * Declares a table. Call it at the top level of a module.
+ *
+ * The result is a `Table` with one more method per index, which has the name of the index. Such a
+ * method takes the tag, unless the index is global, and then values for any number of the index's
+ * leading fields. It returns a `Select`, or `Groups` for a count or sum.
+ */
+export function table<
+  F extends Fields,
+  Tag extends keyof F,
+  const Key extends readonly (keyof F)[] = [],
+  const Indexes extends Record<string, Index<keyof F>> = {},
+  Old extends Fields = {},
+>(name: string, declaration: Declaration<F, Tag, Key, Indexes, Old>): Typed<F, Tag, Key, Indexes> {
+  if (isInCall()) throw new Error(`declare table ${name} at the top level of a module`);
+  if (declared.has(name)) throw new Error(`two tables are named ${name}`);
+  const { fields, tag, key = [], indexes = {}, version = 1, previous, migrate } = declaration;
+  if (!previous !== !migrate) throw new TypeError(`table ${name} needs both previous and migrate`);
+  const source = new Source(name, fields, previous, migrate);
+  const result: any = new Table(source);
+  const schemas = Object.entries<Index<unknown>>(indexes).map(([index, options]) => {
+    if (index in result) throw new TypeError(`index ${index} of ${name} has the name of a method`);
+    const Selection: new (query: Query) => unknown = options.count || options.sum ? Groups : Select;
+    result[index] = (...equal: unknown[]) => new Selection(queryOf(source, index, equal));
+    return indexSchema(index, options);
+  });
+  declared.set(name, source);
+  if (typeof aspenDeclare === 'function') {
+    aspenDeclare({
+      name,
+      version,
+      fields: source.codec.schema(),
+      key: [tag, ...key],
+      indexes: schemas,
+      previous: source.previous && { export: 'aspen-migrate', fields: source.previous.schema() },
+    });
+  }
+  return result;
+}
+
+/** The schema of a table. Names are stored as they are written. */
+export interface Declaration<F extends Fields, Tag, Key, Indexes, Old extends Fields> {
+  /** The type of each field, from `t`. */
+  fields: F;
+  /** The first field of the primary key, which selects the shard: a string or an integer. */
+  tag: Tag;
+  /** The remaining fields of the primary key. */
+  key?: Key;
+  /** The indexes, counts and sums, by name. */
+  indexes?: Indexes;
+  /** The version of the row type, by default 1. Only a migration increments it. */
+  version?: number;
+  /** The fields of the preceding version that `migrate` reads. */
+  previous?: Old;
+  /** Converts a row of the preceding version. The result must depend only on that row. */
+  migrate?: NoInfer<(old: Shape<Old>) => Shape<F, Defaulted>>;
+}
+
+/** An index, a count or a sum. It has exactly one of `index`, `unique`, `count` and `sum`. */
+export interface Index<Field> {
+  /** The fields of an index. */
+  index?: readonly Field[];
+  /** The fields of a unique index. Rows in which one of them is `undefined` never conflict. */
+  unique?: readonly Field[];
+  /** The fields by which rows are grouped and counted. `[]` counts the rows of each tag. */
+  count?: readonly Field[];
+  /** The integer field to sum. */
+  sum?: Field;
+  /** The fields by which a sum is grouped. */
+  by?: readonly Field[];
+  /** The numeric fields that sort in descending order. */
+  descending?: readonly Field[];
+  /** Partition the entries by their first field instead of by the row's tag. */
+  global?: boolean;
+}
+
+/** The type of a table's rows: `RowOf<typeof bookings>`. */
+export type RowOf<T extends { update(row: never): void }> = Parameters<T['update']>[0];
+
+/**
+ * A rejected operation. If it is not caught, the call's writes are discarded: a function whose
+ * error type is `string` returns the message as its error, and any other function faults.
+ */
+export class TableError extends Error {
+  override name = 'TableError';
+  /**
+   * `invalid` if a value does not match the schema or exceeds a limit, `duplicate` if a primary key
+   * or unique index has the values already, and `not-found` if the row to update does not exist.
+   */
+  readonly kind: 'invalid' | 'duplicate' | 'not-found';
+
+  constructor(kind: TableError['kind'], message: string) {
+    super(message);
+    this.kind = kind;
+  }
+}
+
+/** A declared table. `Key` starts with the tag. A `NewRow` may omit fields that have defaults. */
+export class Table<Row, NewRow, Key extends unknown[]> {
+  readonly #source: Source;
+
+  constructor(source: Source) {
+    this.#source = source;
+  }
+
+  /** Returns the row with this primary key. Changing the object does not change the table. */
+  get(...key: Key): Row | undefined {
+    const found = decodeItem(this.#source.execute('get', key)) as [boolean, unknown[]] | null;
+    return found ? this.#source.read(found[0], found[1]) : undefined;
+  }
+
+  /** Adds a row. Throws `duplicate` if its primary key exists. */
+  insert(row: NewRow): void {
+    this.#source.write('insert', row);
+  }
+
+  /** Replaces the row with the same primary key. Throws `not-found` if there is none. */
+  update(row: Row): void {
+    this.#source.write('update', row);
+  }
+
+  /** Adds a row, or replaces the row with the same primary key. */
+  upsert(row: NewRow): void {
+    this.#source.write('upsert', row);
+  }
+
+  /** Deletes the row with this primary key. Returns true if it existed. */
+  delete(...key: Key): boolean {
+    this.#source.writes += 1;
+    return decodeItem(this.#source.execute('delete', key)) as boolean;
+  }
+
+  /** Returns the next number of the tag's sequence: 1, 2, 3, ... */
+  nextId(tag: Key[0]): bigint {
+    return decodeItem(this.#source.execute('next-id', [tag])) as bigint;
+  }
+
+  /** Selects the rows whose primary key starts with these values, in the order of that key. */
+  scan<Equal extends Prefix<Key>>(...equal: Equal): Select<Row, Next<Key, Equal>> {
+    return new Select(queryOf(this.#source, null, equal));
+  }
+}
+
+/** At most one lower and one upper bound. A field that is `undefined` is outside any bound. */
+export interface Bounds<Value> {
+  gt?: Value;
+  gte?: Value;
+  lt?: Value;
+  lte?: Value;
+}
+
+/**
+ * An immutable, iterable selection of rows, in the order of the index and then of the primary key.
+ *
+ * Rows are fetched on demand and each costs fuel, so use `page` on data that grows. An iterator
+ * sees the call's writes ahead of its position: a row that an update moves there is visited again.
+ */
+export class Select<Row, Field = never> {
+  readonly #query: Query;
+
+  constructor(query: Query) {
+    this.#query = query;
+  }
+
+  /** Selects the rows in which the next field is within bounds. */
+  range(bounds: Bounds<Field>): Select<Row> {
+    return new Select(bounded(this.#query, bounds));
+  }
+
+  /** Reverses the order. */
+  reverse(): Select<Row, Field> {
+    return new Select({ ...this.#query, reverse: !this.#query.reverse });
+  }
+
+  /** Skips the rows up to and including a cursor, if there is one. */
+  after(cursor: Uint8Array | undefined): Select<Row, Field> {
+    return new Select({ ...this.#query, cursor });
+  }
+
+  /** Returns the first row. */
+  first(): Row | undefined {
+    return new Scan<Row>(this.#query).read(1);
+  }
+
+  /**
+   * Returns up to `limit` rows, and a cursor for `after` if more rows follow. The cursor is valid
+   * in later calls with the same index and direction.
+   */
+  page(limit: number): { rows: Row[]; cursor: Uint8Array | undefined } {
+    if (!Number.isSafeInteger(limit) || limit < 0)
+      refuse(limit, 'expected a non-negative integer', 'limit');
+    const scan = new Scan<Row>(this.#query);
+    const rows: Row[] = [];
+    for (let row; rows.length < limit && (row = scan.read(limit - rows.length)); ) rows.push(row);
+    return { rows, cursor: scan.more ? scan.cursor : undefined };
+  }
+
+  [Symbol.iterator](): Iterator<Row, undefined> {
+    return new Scan<Row>(this.#query);
+  }
+}
+
+/** A selection of the groups of a count or sum. Reading it scans the groups, not the rows. */
+export class Groups<Field = never> {
+  readonly #query: Query;
+
+  constructor(query: Query) {
+    this.#query = query;
+  }
+
+  /** Selects the groups in which the next field is within bounds. */
+  range(bounds: Bounds<Field>): Groups {
+    return new Groups(bounded(this.#query, bounds));
+  }
+
+  /** Returns the number of rows in the selected groups. */
+  count(): number {
+    return Number(this.#total()[0]);
+  }
+
+  /** Returns the exact sum over the selected groups, or 0 if the index is a count. */
+  sum(): bigint {
+    return this.#total()[1];
+  }
+
+  #total(): [bigint, bigint] {
+    const { source, index, equal, lower, upper } = this.#query;
+    return decodeItem(source.execute('total', [index, equal, lower, upper])) as [bigint, bigint];
+  }
+}
+
+/** @internal Converts `[table, [ROW...]]` of the previous version to `[ROW...]`. */
+export function aspenMigrate(input: Uint8Array): Uint8Array {
+  const [name, rows] = decodeItem(input) as [string, unknown[][]];
+  const source = declared.get(name);
+  if (!source?.previous) throw `table ${name} has no migration function`;
+  try {
+    return encodeItem(rows.map((values) => source.migrate(values)));
+  } catch (error) {
+    throw within(error, name);
+  }
+}
+
+/** A table with the methods for its indexes. */
+type Typed<F extends Fields, Tag, Key extends Names, Indexes> = {
+  readonly [Name in keyof Indexes]: Selector<
+    Shape<F>,
+    Indexes[Name],
+    ValuesOf<F, [...(Indexes[Name] extends { global: true } ? [] : [Tag]), ...By<Indexes[Name]>]>
+  >;
+} & Table<Shape<F>, Shape<F, Defaulted>, ValuesOf<F, [Tag, ...Key]>>;
+
+type Selector<Row, Options, Values extends unknown[]> = <Equal extends Prefix<Values>>(
+  ...equal: Equal
+) => Options extends { count: unknown } | { sum: unknown }
+  ? Groups<Next<Values, Equal>>
+  : Select<Row, Next<Values, Equal>>;
+
+type Names = readonly unknown[];
+
+/** The names of the fields of an index. */
+type By<Options, Found = Options[keyof Options & ('index' | 'unique' | 'count' | 'by')]> =
+  [Found] extends [never] ? [] : Extract<Found, Names>;
+
+type ValuesOf<F extends Fields, List extends unknown[]> = {
+  [At in keyof List]: F[List[At] & keyof F]['value'];
+};
+
+/** The nonempty prefixes of a tuple. The first value selects the shard, so it must be present. */
+type Prefix<Values, Absent = undefined> = Values extends [infer First, ...infer Rest]
+  ? [Exclude<First, Absent>] | [Exclude<First, Absent>, ...Prefix<Rest, never>]
+  : never;
+
+/** The type of the value that follows a prefix. */
+type Next<Values extends unknown[], Equal extends unknown[]> = NonNullable<Values[Equal['length']]>;
+
+type Bound = [value: unknown, inclusive: boolean] | null;
+
+interface Query {
+  source: Source;
+  index: string | null;
+  equal: unknown[];
+  lower: Bound;
+  upper: Bound;
+  reverse: boolean;
+  cursor?: Uint8Array | undefined;
+}
+
+/** The untyped operations on one table. */
+class Source {
+  readonly codec: RowCodec;
+  readonly previous: RowCodec | undefined;
+  /** The number of row writes so far, by which a scan detects that its page may be stale. */
+  writes = 0;
+  readonly #name: string;
+  readonly #migrate: ((old: any) => unknown) | undefined;
+  /** The fields of both versions. `{ ...old }` may carry fields that the new version drops. */
+  readonly #known: string[];
+
+  constructor(name: string, fields: Fields, previous?: Fields, migrate?: (old: any) => unknown) {
+    this.codec = new RowCodec(fields);
+    this.previous = previous && new RowCodec(previous);
+    this.#name = name;
+    this.#migrate = migrate;
+    this.#known = Object.keys({ ...fields, ...previous });
+  }
+
+  read(isOld: boolean, values: unknown[]): any {
+    return this.codec.read(isOld ? this.migrate(values) : values);
+  }
+
+  migrate(values: unknown[]): unknown[] {
+    const row = this.#migrate!(this.previous!.read(values));
+    try {
+      return this.codec.write(row, this.#known);
+    } catch (error) {
+      throw this.#invalid(error);
+    }
+  }
+
+  write(operation: host.Write, row: unknown): void {
+    this.writes += 1;
+    this.#call(operation, row, this.codec);
+  }
+
+  execute(operation: host.Operation, input: unknown[]): Uint8Array {
+    // A copy in this realm: see store.ts.
+    return new Uint8Array(this.#call(operation, input));
+  }
+
+  #call(operation: host.Operation, input: unknown, codec?: RowCodec): Uint8Array {
+    let bytes;
+    try {
+      bytes = codec ? codec.encode(input) : encodeItem(input);
+    } catch (error) {
+      throw this.#invalid(error);
+    }
+    try {
+      return host.execute(this.#name, operation, bytes);
+    } catch (error) {
+      const { payload } = error as { payload?: { tag: TableError['kind']; val: string } };
+      throw payload ? new TableError(payload.tag, payload.val) : error;
+    }
+  }
+
+  #invalid(error: unknown): unknown {
+    if (!(error instanceof Refusal)) return error;
+    error.prepend(this.#name);
+    return new TableError('invalid', error.message);
+  }
+}
+
+/** A position in a selection. Rows are decoded one at a time, since that is most of their cost. */
+class Scan<Row> {
+  cursor: Uint8Array | undefined;
+  /** False if no rows follow the current page. */
+  more = true;
+  readonly #query: Query;
+  #page: Cursor | undefined;
+  #left = 0;
+  #limit = PAGE_FIRST;
+  #writes = 0;
+
+  constructor(query: Query) {
+    this.#query = query;
+    this.cursor = query.cursor;
+  }
+
+  next(): IteratorResult<Row, undefined> {
+    const value = this.read();
+    return value ? { done: false, value } : { done: true, value: undefined };
+  }
+
+  /** Returns the next row. `limit` is the size of the next page, if one is needed. */
+  read(limit?: number): Row | undefined {
+    const { source } = this.#query;
+    const isStale = this.#writes !== source.writes;
+    if (isStale) this.#limit = PAGE_FIRST;
+    if (isStale || (this.#left === 0 && this.more)) this.#fetch(limit ?? this.#limit);
+    if (this.#left === 0) return undefined;
+    this.#left -= 1;
+    const entry = readItem(this.#page!) as [Uint8Array, boolean, unknown[]];
+    this.cursor = entry[0];
+    return source.read(entry[1], entry[2]);
+  }
+
+  #fetch(limit: number): void {
+    const { source, index, equal, lower, upper, reverse } = this.#query;
+    const input = [index, equal, lower, upper, reverse, BigInt(limit), this.cursor ?? null];
+    this.#page = cursorOf(source.execute('scan', input));
+    enterArray(this.#page);
+    this.more = readItem(this.#page) as boolean;
+    this.#left = enterArray(this.#page);
+    this.#limit = Math.min(4 * limit, PAGE_MAX);
+    this.#writes = source.writes;
+  }
+}
+
+function queryOf(source: Source, index: string | null, equal: unknown[]): Query {
+  for (let at = 0; at < equal.length; at += 1) equal[at] ??= null;
+  return { source, index, equal, lower: null, upper: null, reverse: false };
+}
+
+function bounded(query: Query, { gt, gte, lt, lte, ...unknown }: Bounds<unknown>): Query {
+  for (const name in unknown) throw new TypeError(`unknown bound ${name}; use gt, gte, lt or lte`);
+  if (query.lower || query.upper) throw new TypeError('the selection already has a range');
+  return { ...query, lower: bound(gt, gte), upper: bound(lt, lte) };
+}
+
+function bound(exclusive: unknown, inclusive: unknown): Bound {
+  if (exclusive === undefined) return inclusive === undefined ? null : [inclusive, true];
+  if (inclusive !== undefined) throw new TypeError('a range has at most one bound on each side');
+  return [exclusive, false];
+}
+
+function indexSchema(name: string, options: Index<unknown>): object {
+  const { index, unique, count, sum, by, descending, global, ...unknown } = options;
+  for (const option in unknown) throw new TypeError(`index ${name}: unknown option ${option}`);
+  if ([index, unique, count, sum].filter(Boolean).length !== 1)
+    throw new TypeError(`index ${name} needs exactly one of index, unique, count and sum`);
+  if (by && !sum) throw new TypeError(`index ${name}: only a sum has the option by`);
+  const kind = sum ? { sum } : index ? 'index' : unique ? 'unique' : 'count';
+  return { name, kind, fields: index ?? unique ?? count ?? by ?? [], descending, global };
+}

@@ -1,0 +1,177 @@
+// Tests of tables in the TypeScript SDK, including the code of docs/guides/tables-typescript.md.
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { test } from 'node:test';
+
+import { decodeItem, encodeItem } from './aspen-guest/record.ts';
+import { aspenMigrate } from './aspen-guest/tables.ts';
+import { Harness } from './aspen-guest/testing.ts';
+import * as tables from './tables.ts';
+
+type Work<Result> = (scope: typeof tables, argument: any) => Result;
+
+const vector = JSON.parse(readFileSync('table-vectors.json', 'utf8'));
+const schemas = readFileSync('build/tables.jsonl', 'utf8').trim().split('\n');
+const schemaOf = (name: string) =>
+  schemas.map((it) => JSON.parse(it)).find((it) => it.name === name);
+const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString('hex');
+
+/** Runs the source of `work` in the component. Records omit the fields that are `undefined`. */
+async function run<Result>(shard: Harness, work: Work<Result>, argument?: unknown) {
+  shard.putAs('{f}', { argument });
+  const result = `(${work})(tables, store.getAs('{f}').argument)`;
+  await shard.call('evaluate', `store.putAs('{f}', { result: ${result} })`);
+  return shard.getAs<{ result: Result }>('{f}')!.result;
+}
+
+/** Returns a shard with bookings 1 to 6 for 10 to 60 cents. Only the first two have seats. */
+async function booked(): Promise<Harness> {
+  const shard = new Harness();
+  await run(shard, ({ book }) => {
+    for (let id = 1; id <= 6; id += 1) book('f', `p${id % 3}`, `${id % 2}A`, 10 * id);
+  });
+  return shard;
+}
+
+test('shared rows are stored as Rust stores them', async () => {
+  assert.deepEqual(schemaOf('sample'), vector.schema);
+  const shard = new Harness();
+  await shard.call('evaluate', 'for (const row of tables.sampleRows) tables.samples.insert(row)');
+  const stored = shard.scan().map(({ key, item }) => ({ key: hex(key), value: hex(item.value) }));
+  assert.deepEqual(stored, vector.stored);
+});
+
+test('shared rows are read as Rust wrote them', async () => {
+  const shard = new Harness({ crossShard: true });
+  for (const { key, value } of vector.stored)
+    shard.put(Buffer.from(key, 'hex'), Buffer.from(value, 'hex'));
+  const rows = await run(shard, ({ samples }) => [...samples.scan('g')]);
+  assert.deepEqual(
+    rows.map((row) => ({ note: undefined, ...row })),
+    tables.sampleRows,
+  );
+  assert.equal(await run(shard, ({ samples }) => samples.deltas('g', true).sum()), -(2n ** 64n));
+});
+
+test('omitted fields get their defaults, and an empty option stays empty', async () => {
+  const rows = await run(new Harness({ crossShard: true }), ({ settings }) => {
+    settings.upsert({ id: 1 });
+    const first = settings.get(1)!;
+    const steps = [{}, { size: 2 }];
+    settings.upsert({ ...first, label: undefined, mode: { tag: 'on', val: undefined }, steps });
+    settings.update(settings.get(1)!);
+    return [first, settings.get(1), settings.get(2) === undefined];
+  });
+  const same = { id: 1, big: 2n ** 64n - 1n, limit: -Infinity, salt: Uint8Array.of(1, 255) };
+  assert.deepEqual(rows, [
+    { ...same, label: 'new', mode: { tag: 'off' }, steps: [] },
+    { ...same, mode: { tag: 'on' }, steps: [{}, { size: 2 }] },
+    true,
+  ]);
+  assert.deepEqual(
+    schemaOf('setting').fields.map((field: { default: unknown }) => field.default),
+    [undefined, '18446744073709551615', '-Infinity', '01ff', 'new', 'off', []],
+  );
+});
+
+test('selections follow the order and bounds of their index', async () => {
+  const shard = await booked();
+  for (const [selection, ids] of [
+    [`scan('f')`, '1,2,3,4,5,6'],
+    [`scan('g')`, ''],
+    [`scan('f').range({ gt: 2n, lte: 4n })`, '3,4'],
+    [`scan('f').reverse().range({ gte: 2n, lt: 4n })`, '3,2'],
+    [`byStatus('f')`, '2,1,6,5,4,3'],
+    [`byStatus('f', 'waiting').range({ gte: 50 })`, '6,5'],
+    [`bySeat('f', undefined)`, '3,4,5,6'],
+    [`bySeat('f').range({ lt: '1A' })`, '2'],
+    [`byPassenger('p1')`, '1,4'],
+  ]) {
+    const code = `Array.from(tables.bookings.${selection}, (row) => row.id)`;
+    assert.equal(await shard.call('evaluate', code), ids, selection);
+  }
+});
+
+test('counts and sums follow updates and deletes', async () => {
+  const shard = await booked();
+  await run(shard, ({ cancel }) => cancel('f', 1n));
+  await assert.rejects(shard.call('evaluate', `tables.cancel('f', 1n)`), /no such booking/);
+  const { waiting, cents, newest } = await run(shard, ({ report }) => report('f'));
+  assert.deepEqual([waiting, cents, newest.rows[0]?.seat], [3, 80n, '1A']);
+  const rest = run(shard, ({ bookings }) => bookings.revenue('f').range({ gt: 'held' }).sum());
+  assert.equal(await rest, 120n);
+});
+
+test('cursor resumes in a later call, and the last page has none', async () => {
+  const shard = await booked();
+  const page = (cursor?: Uint8Array) =>
+    run(shard, ({ bookings }, at) => bookings.byStatus('f').reverse().after(at).page(3), cursor);
+  const first = await page();
+  const second = await page(first.cursor);
+  const ids = [first, second].map(({ rows }) => rows.map(({ id }) => id).join());
+  assert.deepEqual([...ids, second.cursor], ['3,4,5', '6,1,2', undefined]);
+});
+
+test('iteration sees writes ahead of its position', async () => {
+  const seen = await run(await booked(), ({ bookings }) =>
+    Array.from(bookings.scan('f'), (row) => {
+      if (row.id === 1n) bookings.delete('f', 2n);
+      if (row.id === 3n) bookings.update({ ...row, id: 4n, cents: 41 });
+      if (row.id === 6n) bookings.insert({ ...row, id: 7n, cents: 70 });
+      return row.cents;
+    }),
+  );
+  assert.deepEqual(seen, [10, 30, 41, 50, 60, 70]);
+});
+
+test('rejected operation throws a typed error and writes nothing', async () => {
+  const shard = await booked();
+  const before = shard.scan();
+  const start = `const { bookings } = tables, row = bookings.get('f', 1n), { seat, ...rest } = row`;
+  for (const [code, expected] of [
+    ['insert(row)', /^duplicate booking already has a row/],
+    ['upsert({ ...row, id: 9n })', /^duplicate unique index bySeat/],
+    ['update({ ...rest, id: 9n })', /^not-found /],
+    ['update({ ...row, cents: 1.5 })', /^invalid cents: expected u32/],
+    ['update({ ...row, passenger: undefined })', /^invalid passenger: expected string/],
+    ['update({ ...row, cents: new Date() })', /^invalid booking.cents is an instance of Date/],
+    ['update({ ...rest, saet: seat })', /^invalid .*unknown field saet and no seat/],
+    [`get('f', 2 ** 53)`, /^invalid id: expected u64/],
+    [`nextId('}')`, /^invalid /],
+  ] as const) {
+    const caught = `${start}; try { bookings.${code} } catch (it) { it.kind + ' ' + it.message }`;
+    assert.match(String(await shard.call('evaluate', caught)), expected);
+  }
+  const uncaught = `${start}; bookings.delete('f', 2n); bookings.insert(row)`;
+  await assert.rejects(shard.call('evaluate', uncaught), /^Aborted: booking already has a row/);
+  await assert.rejects(shard.call('asRow', uncaught), /^Faulted: .*TableError: booking already/);
+  assert.deepEqual(shard.scan(), before);
+});
+
+test('rows of the previous version are converted by reads and for an upload', async () => {
+  const { previous, ...schema } = schemaOf('passenger');
+  const { fields } = previous;
+  const migration = { previous_since: 1, fields, alias: 'a', function: previous, output: [] };
+  const shard = new Harness();
+  // This replaces shard 0's descriptor with that of a migration in progress.
+  const descriptor = { ...schema, epoch: 2, since: 2, state: 'live', migration };
+  shard.putJson('@table/passenger/schema/{168}', descriptor);
+  shard.putAs('@table/passenger/row/{f}', { $: 1n, id: 'f', name: 'Ann Lee' });
+  const row = { id: 'f', names: ['Ann', 'Lee'], miles: 0n };
+  const rows = await run(shard, ({ passengers }) => [passengers.get('f'), ...passengers.scan('f')]);
+  assert.deepEqual(rows, [row, row]);
+  const output = aspenMigrate(encodeItem(['passenger', [['f', 'Ann Lee']]]));
+  assert.deepEqual(decodeItem(output), [Object.values(row)]);
+});
+
+test('misuse of the API is reported', async () => {
+  const { bookings, t, table } = tables;
+  const declare = (rest: object) => () => table('a', { fields: { id: t.u8 }, tag: 'id', ...rest });
+  assert.throws(() => bookings.get('f', 1n), /work only in the component: use Harness.call/);
+  assert.throws(() => bookings.scan('f').range({ gt: 1n, gte: 1n }), /one bound on each side/);
+  assert.throws(declare({ indexes: { get: { count: [] } } }), /has the name of a method/);
+  assert.throws(declare({ indexes: { all: { count: [], sum: 'id' } } }), /exactly one of/);
+  assert.throws(declare({ indexes: { all: { count: [], globl: true } } }), /unknown option/);
+  assert.throws(declare({ version: 2, previous: {} }), /needs both previous and migrate/);
+  await assert.rejects(new Harness().call('evaluate', `tables.table('a', {})`), /top level/);
+});
