@@ -1,8 +1,9 @@
 """The Python SDK for Aspen functions.
 
 A function runs inside the replicated state machine, next to the data. `store` reads and writes
-keys; `context` provides the timestamp, random seed and caller. `raise Err(value)` discards the
-call's writes and returns the value to the caller as an error. Any other exception faults the call,
+keys; `tables` stores typed rows with indexes; `context` provides the timestamp, random seed and
+caller. `raise Err(value)` discards the call's writes and returns the value to the caller as an
+error, as does a `TableError` if the error type is `string`. Any other exception faults the call,
 and its traceback is written to the call log.
 """
 

@@ -4,6 +4,7 @@ Guarantees that a call begins with the entry's clock and seed, that its result f
 and that an exception reaches the caller as the cause of the fault, with a traceback in the log.
 """
 
+import abc
 import gc
 import importlib
 import json
@@ -13,6 +14,7 @@ import warnings
 from collections.abc import Callable
 from typing import Any
 
+import wit_world
 from componentize_py_types import Err
 
 from . import _sandbox, context
@@ -40,12 +42,22 @@ _INSPECTED_FRAMES_MAX = 40
 _SDK = os.path.dirname(__file__) + "/"
 _PROJECT = os.path.dirname(os.path.dirname(__file__)) + "/"
 
+# The signature of the export that build.py adds to the world.
+_MIGRATION = {
+    "name": "aspen-migrate",
+    "params": [{"ty": {"List": "U8"}}],
+    "result": {"Result": [{"List": "U8"}, "String"]},
+}
+
 # The coroutines that were dropped without running. CPython only warns of them, through this hook.
 _unawaited: list[str] = []
 warnings._warn_unawaited_coroutine = lambda coroutine: _unawaited.append(coroutine.__qualname__)
 
 
-def _export(function: Function, method: Callable[..., Any]) -> Callable[..., Any]:
+def _export(function: Function, method: Callable[..., Any], tables: Any) -> Callable[..., Any]:
+    returns_messages = function.error is not None and function.error.kind == "String"
+    table_error = tables.TableError if tables and returns_messages else ()
+
     def call(*args: Any) -> Any:
         _sandbox.begin_call()
         try:
@@ -57,6 +69,8 @@ def _export(function: Function, method: Callable[..., Any]) -> Callable[..., Any
                 function.error.check(error.value, f"error of {function.name}")
                 # componentize-py does not recognize a subclass.
                 refusal = Err(error.value)
+            except table_error as error:
+                refusal = Err(str(error))
             else:
                 if _unawaited:
                     raise RuntimeError(f"coroutine {_unawaited[0]} was never awaited")
@@ -115,11 +129,26 @@ def _log_fault(error: BaseException) -> None:
     context.log(f"failed: {type(error).__name__}{place}: {_message(error)}")
 
 
+def _no_migration(_rows: bytes) -> bytes:
+    raise Err("the component declares no tables")
+
+
 def _load() -> type:
+    # The SDK implements this export, so the app's base class must not require it.
+    migration = Function(_MIGRATION)
+    delattr(wit_world.WitWorld, migration.name)
+    abc.update_abstractmethods(wit_world.WitWorld)
     world = importlib.import_module("app").WitWorld()
+    # Not imported here: its memory would cost fuel in apps without tables too.
+    tables = sys.modules.get("aspen_guest.tables")
+    if tables and (schemas := tables._schemas()):
+        with open(_PROJECT + "build/tables.jsonl", "w", encoding="utf-8") as file:
+            file.writelines(json.dumps(schema) + "\n" for schema in schemas)
     with open(_PROJECT + "build/functions.json", encoding="utf-8") as file:
         functions = [Function(signature) for signature in json.load(file)]
-    exports = {it.name: staticmethod(_export(it, getattr(world, it.name))) for it in functions}
+    methods = {it: getattr(world, it.name) for it in functions}
+    methods[migration] = tables._migrate if tables else _no_migration
+    exports = {it.name: staticmethod(_export(it, method, tables)) for it, method in methods.items()}
     for module, needed in _LAZY_IMPORTS.items():
         if module in sys.modules:
             for name in needed:

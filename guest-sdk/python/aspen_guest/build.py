@@ -2,7 +2,8 @@
 
 The compiler lives in `.venv`. The packages of `requirements.txt` live in
 `build/lib/site-packages`, which is installed again whenever the requirements change. The component
-gets those packages and no others. Prints the path of the component.
+gets those packages and no others. Prints the path of the component. If it declares tables, `_entry`
+writes their schemas to `tables.jsonl` in the same directory while the compiler loads the app.
 """
 
 import os
@@ -21,6 +22,11 @@ BUILD = ROOT / "build"
 VENV = ROOT / ".venv"
 PIP = [VENV / "bin/python", "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
 
+# Added to the project's world. The app is loaded only during compilation, so every component gets
+# the export, whether or not it has a migration function.
+IMPORTS = "include aspen:function/imports@0.1.0;"
+MIGRATION = "export aspen-migrate: func(rows: list<u8>) -> result<list<u8>, string>;"
+
 
 def main() -> None:
     if sys.version_info < (3, 11):
@@ -30,17 +36,31 @@ def main() -> None:
     (BUILD / "functions.json").write_text(functions, encoding="utf-8")
     install_compiler()
     install_packages()
-    wit = "\n".join(file.read_text(encoding="utf-8") for file in (ROOT / "wit").glob("*.wit"))
-    world = re.findall(r"\bworld\s+%?([\w-]+)\s*\{", re.sub(r"//.*|/\*[\s\S]*?\*/", "", wit))[0]
+    world = extend_world(IMPORTS)
     component = BUILD / f"{world}.component.wasm"
-    compiler = [VENV / "bin/componentize-py", "--quiet", "--wit-path", "wit", "--world", world]
+    compiler = [VENV / "bin/componentize-py", "--quiet", "--wit-path=build/wit", "--world", world]
     print(f"building {world} with the Python interpreter", file=sys.stderr)
     shutil.rmtree(BUILD / "bindings", ignore_errors=True)
     run(*compiler, "bindings", "build/bindings")
+    extend_world(IMPORTS + MIGRATION)
+    (BUILD / "tables.jsonl").unlink(missing_ok=True)
     # componentize-py bundles `site-packages` from VIRTUAL_ENV, or from the system if it is unset.
     arguments = ["componentize", "--stub-wasi", "aspen_guest._entry", "--output", component]
     run(*compiler, *arguments, VIRTUAL_ENV=str(BUILD))
     print(component)
+
+
+def extend_world(items: str) -> str:
+    """Copies `wit` to `build/wit`, adds `items` to its world, and returns the world's name."""
+    shutil.rmtree(BUILD / "wit", ignore_errors=True)
+    shutil.copytree(ROOT / "wit", BUILD / "wit", copy_function=shutil.copyfile)
+    for file in sorted((BUILD / "wit").glob("*.wit")):
+        text = file.read_text(encoding="utf-8")
+        code = re.sub(r"//.*|/\*[\s\S]*?\*/", lambda comment: " " * len(comment[0]), text)
+        if world := re.search(r"\bworld\s+%?([\w-]+)\s*\{", code):
+            file.write_text(text[: world.end()] + items + text[world.end() :], encoding="utf-8")
+            return world[1]
+    sys.exit("the files in wit/ define no world")
 
 
 def install_compiler() -> None:

@@ -26,7 +26,9 @@ fn process_python_sdk_passes_its_tests_in_the_component() {
 
     let languages = package.join("tests/languages");
     let own = fs::read_dir(languages.join("python")).unwrap().map(|entry| entry.unwrap().path());
-    let shared = [languages.join("tour/tour.json"), package.join("../../guest-sdk/vectors.json")];
+    let sdk = package.join("../../guest-sdk");
+    let vectors = ["vectors.json", "table-vectors.json"].map(|name| sdk.join(name));
+    let shared = vectors.into_iter().chain([languages.join("tour/tour.json")]);
     for file in own.chain(shared).filter(|path| path.is_file()) {
         fs::copy(&file, project.join(file.file_name().unwrap())).unwrap();
     }
@@ -39,7 +41,7 @@ fn process_python_sdk_passes_its_tests_in_the_component() {
     fs::write(project.join("requirements.txt"), requirements).unwrap();
 
     let printed = run(&project, ASPEN, &["test", "--", "--verbose"]);
-    for module in ["app", "build", "differences", "harness", "vectors"] {
+    for module in ["app", "build", "differences", "harness", "tables", "vectors"] {
         assert!(printed.contains(&format!("(test_{module}.")), "{module} did not run: {printed}");
     }
 }

@@ -6,7 +6,9 @@ use super::template::{Template, WIT_WITH_IMPORTS};
 const SDK: &[(&str, &str)] = &[
     ("__init__.py", include_str!("../../../../guest-sdk/python/aspen_guest/__init__.py")),
     ("_arguments.py", include_str!("../../../../guest-sdk/python/aspen_guest/_arguments.py")),
+    ("_columns.py", include_str!("../../../../guest-sdk/python/aspen_guest/_columns.py")),
     ("_entry.py", include_str!("../../../../guest-sdk/python/aspen_guest/_entry.py")),
+    ("_messages.py", include_str!("../../../../guest-sdk/python/aspen_guest/_messages.py")),
     ("_sandbox.py", include_str!("../../../../guest-sdk/python/aspen_guest/_sandbox.py")),
     ("_wit.py", include_str!("../../../../guest-sdk/python/aspen_guest/_wit.py")),
     ("build.py", include_str!("../../../../guest-sdk/python/aspen_guest/build.py")),
@@ -14,6 +16,7 @@ const SDK: &[(&str, &str)] = &[
     ("formats.py", include_str!("../../../../guest-sdk/python/aspen_guest/formats.py")),
     ("keys.py", include_str!("../../../../guest-sdk/python/aspen_guest/keys.py")),
     ("store.py", include_str!("../../../../guest-sdk/python/aspen_guest/store.py")),
+    ("tables.py", include_str!("../../../../guest-sdk/python/aspen_guest/tables.py")),
     ("testing.py", include_str!("../../../../guest-sdk/python/aspen_guest/testing.py")),
 ];
 

@@ -20,6 +20,7 @@ from typing import Any
 
 import aspen_guest
 import pinned
+import rows
 import wit_world
 from aspen_guest import Err, Key, context, store
 

@@ -1,0 +1,251 @@
+"""Derives a table's fields from a dataclass, and converts its rows to and from lists of values.
+
+Annotations are inspected once, during the build. Out of scope: checking values against their types.
+A conversion passes on any value that it does not recognize, and the encoder or the host rejects it.
+"""
+
+import json
+import math
+from collections.abc import Callable, Sequence
+from dataclasses import Field, fields, is_dataclass
+from enum import Enum, EnumType, Flag
+from functools import lru_cache
+from keyword import iskeyword
+from operator import attrgetter
+from types import NoneType, UnionType
+from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar, Union
+from typing import get_args, get_origin, get_type_hints
+
+from componentize_py_types import Err, Ok
+
+from ._arguments import wrong_type
+
+_SCALARS = {bool: "bool", int: "s64", float: "f64", str: "string", bytes: "bytes"}
+
+T = TypeVar("T")
+
+
+class Width(str):
+    """In `Annotated`, the name of a numeric type in a schema."""
+
+
+def _same(value: Any) -> Any:
+    return value
+
+
+class _Column(NamedTuple):
+    """A type in a schema, and the conversions to and from the values of a message."""
+
+    schema: Any
+    dump: Callable[[Any], Any] = _same
+    load: Callable[[Any], Any] = _same
+
+
+class RowType(Generic[T]):
+    """The fields of a row or of a nested record. `outer` lists the enclosing types."""
+
+    def __init__(self, cls: type[T], outer: tuple[Any, ...] = ()) -> None:
+        self._cls: type[T] = cls
+        if not is_dataclass(cls):
+            raise TypeError(f"{cls!r} is not a dataclass")
+        hints, declared = get_type_hints(cls, include_extras=True), fields(cls)
+        self.columns: list[_Column] = []
+        for field in declared:
+            try:
+                if not field.init:
+                    raise TypeError("a stored field cannot have init=False")
+                self.columns.append(_column(hints[field.name], (*outer, cls)))
+            except TypeError as error:
+                raise TypeError(f"{cls.__name__}.{field.name}: {error}") from None
+        self._attributes = attributes = [field.name for field in declared]
+        self.names = list(map(self.stored_name, attributes))
+        self.schema = [
+            {"name": name, "type": column.schema, **_default(field)}
+            for name, column, field in zip(self.names, self.columns, declared)
+        ]
+        self._converted = [(at, it) for at, it in enumerate(self.columns) if it.load is not _same]
+        self._needs_keywords = any(field.kw_only for field in declared)
+        self._values: Callable[[T], Any] = lambda row: [getattr(row, it) for it in attributes]
+        if len(attributes) > 1:
+            self._values = attrgetter(*attributes)
+
+    def stored_name(self, attribute: str) -> str:
+        """Returns a field's name in the schema, where a keyword needs no trailing underscore."""
+        if attribute not in self._attributes:
+            raise TypeError(f"{self._cls.__name__} has no field {attribute!r}")
+        stem = attribute.removesuffix("_")
+        return stem if iskeyword(stem) else attribute
+
+    def check(self, row: T) -> None:
+        # The additional fields of a subclass would be lost.
+        if type(row) is not self._cls:
+            raise wrong_type("row", self._cls.__name__, row)
+
+    def dump(self, row: T) -> list[Any]:
+        self.check(row)
+        values = [*self._values(row)]
+        for at, column in self._converted:
+            values[at] = column.dump(values[at])
+        return values
+
+    def load(self, values: list[Any]) -> T:
+        for at, column in self._converted:
+            values[at] = column.load(values[at])
+        if self._needs_keywords:
+            return self._cls(**dict(zip(self._attributes, values)))
+        return self._cls(*values)
+
+
+# `typed`, because members of different `IntEnum` classes can be equal.
+@lru_cache(maxsize=None, typed=True)
+def case_name(case: Any) -> str:
+    """Returns the stored name of an enum member or case class. WIT cases get their Rust names."""
+    if not isinstance(case, Enum):
+        return str(case.__name__.rpartition("_")[2])
+    if isinstance(case.value, str):
+        return case.value
+    return "".join(map(str.capitalize, case.name.split("_"))) if case.name.isupper() else case.name
+
+
+def is_unit_case(cls: type) -> bool:
+    """Returns true for a dataclass without fields."""
+    return is_dataclass(cls) and not fields(cls)
+
+
+def _default(field: Field[Any]) -> dict[str, Any]:
+    """Returns a field's default if a schema can hold it. Other factories may not be constant."""
+    factory: Any = field.default_factory
+    value = factory() if factory in (list, dict) else field.default
+    if isinstance(value, Enum):
+        value = case_name(value)
+    elif is_unit_case(type(value)):
+        value = case_name(value.__class__)
+    elif isinstance(value, bytes):
+        value = value.hex()
+    elif isinstance(value, float) and not math.isfinite(value):
+        value = json.dumps(value)
+    return {"default": value} if type(value) in _SCALARS or value in ([], (), {}) else {}
+
+
+def _column(hint: Any, outer: tuple[Any, ...]) -> _Column:
+    if hint in outer:
+        raise TypeError("a recursive type cannot be stored")
+    origin, args = get_origin(hint), get_args(hint)
+    if origin is Annotated:
+        widths = [str(it) for it in args if isinstance(it, Width)]
+        return _Column(widths[-1]) if widths else _column(args[0], outer)
+    if origin is Union or origin is UnionType:
+        cases = [it for it in args if it is not NoneType]
+        inner = _column(cases[0], outer) if len(cases) == 1 else _variant(cases, outer)
+        return _container("option", inner, _map_option) if NoneType in args else inner
+    if origin is Literal and all(type(it) is str for it in args):
+        return _Column({"enum": list(args)})
+    if origin is list and args:
+        return _container("list", _column(args[0], outer), _map_list)
+    if origin is dict and args and _column(args[0], outer).schema == "string":
+        return _container("map", _column(args[1], outer), _map_dict)
+    if origin is tuple and ... in args:
+        items = _container("list", _column(args[0], outer), _map_list)
+        return _Column(items.schema, items.dump, lambda values: tuple(items.load(values)))
+    if origin is tuple and args:
+        return _tuple([_column(it, outer) for it in args])
+    if isinstance(hint, EnumType) and not issubclass(hint, Flag):
+        return _enum(hint)
+    if isinstance(hint, type) and is_dataclass(hint):
+        return _record(hint, RowType(hint, outer))
+    # A `NewType`, or an alias from a `type` statement.
+    if aliased := getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None):
+        return _column(aliased, (*outer, hint))
+    if hint in _SCALARS:
+        return _Column(_SCALARS[hint])
+    raise TypeError(f"a table cannot store {hint!r}")
+
+
+def _container(kind: str, inner: _Column, apply: Callable[[Any, Any], Any]) -> _Column:
+    schema, dump, load = inner
+    if load is _same:
+        return _Column({kind: schema})
+    return _Column({kind: schema}, lambda it: apply(dump, it), lambda it: apply(load, it))
+
+
+def _map_option(convert: Callable[[Any], Any], value: Any) -> Any:
+    return None if value is None else convert(value)
+
+
+def _map_list(convert: Callable[[Any], Any], value: Any) -> Any:
+    return list(map(convert, value)) if isinstance(value, (list, tuple)) else value
+
+
+def _map_dict(convert: Callable[[Any], Any], value: Any) -> Any:
+    return {key: convert(it) for key, it in value.items()} if isinstance(value, dict) else value
+
+
+def _tuple(parts: list[_Column]) -> _Column:
+    def dump(value: Any) -> Any:
+        fits = isinstance(value, tuple) and len(value) == len(parts)
+        return [part.dump(it) for part, it in zip(parts, value)] if fits else value
+
+    def load(values: list[Any]) -> Any:
+        return tuple([part.load(it) for part, it in zip(parts, values)])
+
+    return _Column({"tuple": [part.schema for part in parts]}, dump, load)
+
+
+def _enum(cls: Any) -> _Column:
+    members = _by_name(list(cls))
+    # Hashing a member would run Python code.
+    names = {id(member): name for name, member in members.items()}
+    return _Column({"enum": list(members)}, lambda it: names.get(id(it), it), members.__getitem__)
+
+
+def _record(cls: type, row: RowType[Any]) -> _Column:
+    return _Column(
+        {"record": {name: column.schema for name, column in zip(row.names, row.columns)}},
+        lambda it: dict(zip(row.names, row.dump(it))) if type(it) is cls else it,
+        lambda it: row.load([it[name] for name in row.names]),
+    )
+
+
+def _variant(hints: list[Any], outer: tuple[Any, ...]) -> _Column:
+    classes = [get_origin(hint) or hint for hint in hints]
+    if not all(map(is_dataclass, classes)):
+        raise TypeError("each case of a union must be a dataclass")
+    cases = {name: _case(hint, outer) for name, hint in zip(_by_name(classes), hints)}
+    names = dict(zip(classes, cases))
+
+    def dump(value: Any) -> Any:
+        if (name := names.get(type(value))) is None:
+            return value
+        return name if cases[name].schema is None else {name: cases[name].dump(value)}
+
+    def load(value: Any) -> Any:
+        name, payload = (value, None) if type(value) is str else value.popitem()
+        return cases[name].load(payload)
+
+    payloads = {name: case.schema for name, case in cases.items()}
+    schema = {"variant": payloads} if any(payloads.values()) else {"enum": list(cases)}
+    return _Column(schema, dump, load)
+
+
+def _case(hint: Any, outer: tuple[Any, ...]) -> _Column:
+    """Returns the payload of a case: nothing, its only field `value`, or a record."""
+    cls = get_origin(hint) or hint
+    if cls in outer:
+        raise TypeError("a recursive type cannot be stored")
+    if is_unit_case(cls):
+        return _Column(None, load=lambda _: cls())
+    if cls in (Ok, Err):
+        schema, dump, load = _column(get_args(hint)[0], outer)
+    elif (row := RowType(cls, outer)).names == ["value"]:
+        schema, dump, load = row.columns[0]
+    else:
+        return _record(cls, row)
+    return _Column(schema, lambda it: dump(it.value), lambda it: cls(value=load(it)))
+
+
+def _by_name(cases: Sequence[Any]) -> dict[str, Any]:
+    named: dict[str, Any] = {}
+    for case in cases:
+        if named.setdefault(case_name(case), case) is not case:
+            raise TypeError(f"two cases are named {case_name(case)}")
+    return named

@@ -1,0 +1,126 @@
+"""The tables of the test component. `samples` is the table of table-vectors.json."""
+
+import enum
+import math
+from dataclasses import dataclass, field
+from typing import Literal, NewType
+
+import wit_world
+from aspen_guest import Err
+from aspen_guest.tables import F32, S16, S32, U8, U32, U64, Table
+from componentize_py_types import Ok
+
+
+class Status(enum.Enum):
+    HELD = enum.auto()
+    WAITING = enum.auto()
+
+
+@dataclass
+class Place:
+    y: F32
+    x: S16
+
+
+@dataclass(frozen=True)
+class Cash:
+    pass
+
+
+@dataclass
+class Card:
+    value: U64
+
+
+@dataclass
+class Sample:
+    group: str
+    id: U64
+    delta: int
+    small: U32 = field(default=7, kw_only=True)
+    ratio: float
+    flag: bool
+    note: str | None
+    blob: bytes
+    status: Status
+    labels: list[str]
+    scores: dict[str, S32]
+    pair: tuple[U8, str]
+    place: Place
+    payment: Cash | Card
+
+
+samples = Table(Sample, tag="group", key="id")
+by_ratio = samples.index("by_ratio", "status", "-ratio")
+by_note = samples.unique("by_note", "note", global_=True)
+deltas = samples.sum("deltas", "flag", of="delta")
+
+SAMPLES = [
+    Sample("g", 1800000000000, -(2**63), 2.0, True, None, b"", Status.HELD,
+           [""], {}, (0, ""), Place(0.5, -1), Cash(), small=0),
+    Sample("g", 2**53 + 1, -(2**63), -0.0, True, "é}\0", b"\0\xff", Status.WAITING,
+           [], {"b": 1, "a": -1}, (255, "x"), Place(2.0, 0), Card(2**53 + 1), small=2**32 - 1),
+    Sample("g", 2**64 - 1, 1, math.nan, False, "", b"}", Status.WAITING,
+           ["a", "b"], {}, (1, "y"), Place(-1.0, 1), Cash()),
+]  # fmt: skip
+
+
+@dataclass
+class BookingV1:
+    flight: str
+    id: U64
+    dollars: U32
+
+
+@dataclass
+class Booking:
+    flight: str
+    id: U64
+    cents: U32
+    seat: str | None = None
+
+
+def to_cents(old: BookingV1) -> Booking:
+    return Booking(old.flight, old.id, old.dollars * 100)
+
+
+bookings = Table(Booking, tag="flight", key="id", version=2, migrate=to_cents)
+by_seat = bookings.unique("by_seat", "seat")
+by_price = bookings.index("by_price", "-cents")
+
+
+class Size(enum.StrEnum):
+    SMALL = "s"
+
+
+Owner = NewType("Owner", int)
+
+
+@dataclass(frozen=True, slots=True)
+class HTTPSettings:
+    owner: Owner
+    colour: wit_world.Colour = wit_world.Colour.DARK_BLUE
+    from_: Literal["web", "app"] = "web"
+    size: Size | None = Size.SMALL
+    salt: bytes = b"\xff"
+    limit: float = -math.inf
+    states: tuple[wit_world.State, ...] = ()
+    places: dict[str, list[tuple[Place, Size]]] = field(default_factory=dict)
+    target: Cash | Place | None = Cash()
+    outcome: Ok[U8] | Err[str] | None = None
+
+
+settings = Table(HTTPSettings, tag="owner", key=("colour", "from_"))
+origins = settings.count("origins", "from_", "owner", global_=True)
+
+SETTINGS = [
+    HTTPSettings(Owner(-1), outcome=Ok(1)),
+    HTTPSettings(
+        Owner(2),
+        size=None,
+        states=(wit_world.State_Open(), wit_world.State_Noted(None)),
+        places={"home": [(Place(1.5, 2), Size.SMALL)]},
+        target=Place(0.0, 1),
+        outcome=Err("no"),
+    ),
+]

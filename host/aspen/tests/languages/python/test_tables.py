@@ -1,0 +1,215 @@
+"""Tables: declarations, the cross-language vector, operations, errors and migrations."""
+
+import ast
+import json
+import unittest
+from dataclasses import dataclass, make_dataclass
+from pathlib import Path
+from typing import Any
+
+import rows
+from aspen_guest import Err, formats
+from aspen_guest.tables import Table
+from aspen_guest.testing import Fault, Harness
+from wit_world import Rights
+
+VECTOR = json.loads(Path("table-vectors.json").read_text(encoding="utf-8"))
+STORED = [(bytes.fromhex(it["key"]), bytes.fromhex(it["value"])) for it in VECTOR["stored"]]
+LINES = Path("build/tables.jsonl").read_text(encoding="utf-8").splitlines()
+SCHEMAS = {schema["name"]: schema for schema in map(json.loads, LINES)}
+
+
+@dataclass
+class Tree:
+    children: "list[Tree]"
+
+
+class DeclarationTest(unittest.TestCase):
+    def test_schema_matches_the_vector(self) -> None:
+        indexes = [{"descending": [], "global": False} | it for it in VECTOR["schema"]["indexes"]]
+        self.assertEqual(SCHEMAS["sample"], VECTOR["schema"] | {"indexes": indexes})
+
+    def test_schema_has_stored_names_and_defaults(self) -> None:
+        schema = SCHEMAS["http_settings"]
+        self.assertEqual(schema["key"], ["owner", "colour", "from"])
+        defaults = [None, "DarkBlue", "web", "s", "ff", "-Infinity", [], {}, "Cash", None]
+        self.assertEqual([field.get("default") for field in schema["fields"]], defaults)
+        cases = schema["fields"][6]["type"]["list"]["variant"]
+        self.assertEqual(list(cases), ["Open", "Moved", "Noted"])
+
+    def test_unsupported_type_is_reported_with_its_field(self) -> None:
+        for hint in (set[str], list, dict[int, str], int | str, Any, Rights, Tree):
+            with self.subTest(hint), self.assertRaisesRegex(TypeError, "^Bad.field: "):
+                Table(make_dataclass("Bad", [("tag", str), ("field", hint)]), tag="tag")
+
+    def test_incomplete_declaration_is_refused(self) -> None:
+        self.assertRaisesRegex(TypeError, "not a dataclass", Table, dict, tag="tag")
+        self.assertRaisesRegex(TypeError, "no field 'row'", rows.bookings.index, "by_row", "-row")
+        with self.assertRaisesRegex(TypeError, "annotate"):
+            Table(rows.Booking, tag="flight", version=2, migrate=lambda old: old)
+
+    def test_native_use_names_the_remedy(self) -> None:
+        self.assertRaisesRegex(RuntimeError, "aspen test", rows.bookings.get, "f", 1)
+
+
+class TableTest(unittest.TestCase):
+    def setUp(self) -> None:
+        self.shard = Harness()
+
+    def call(self, export: str, *lines: str) -> Any:
+        imports = ["from aspen_guest import tables", "from rows import *"]
+        return self.shard.call(export, "\n".join([*imports, *lines]))
+
+    def evaluate(self, *lines: str) -> Any:
+        return ast.literal_eval(self.call("evaluate", *lines))
+
+    def ids(self, selection: str) -> Any:
+        return self.evaluate(f"[it.id for it in {selection}]")
+
+    def book(self, count: int) -> None:
+        self.evaluate(f"[bookings.insert(Booking('f', n, 10 * n)) for n in range({count})]")
+
+    def test_rows_are_stored_as_in_the_other_languages(self) -> None:
+        self.evaluate("[samples.insert(it) for it in SAMPLES]")
+        self.assertEqual([(it.key, it.item.value) for it in self.shard.scan()], STORED)
+
+    def test_rows_of_the_other_languages_are_read(self) -> None:
+        for key, value in STORED:
+            self.shard.put(key, value)
+        # Unlike `==`, text distinguishes -0.0 from 0.0 and equates NaN. Maps are read in key order.
+        expected = repr(rows.SAMPLES).replace("'b': 1, 'a': -1", "'a': -1, 'b': 1")
+        self.assertEqual(self.call("evaluate", "list(samples.scan('g'))"), expected)
+        self.assertEqual(self.ids("by_ratio('g', Status.WAITING, 0)"), [2**53 + 1])
+        self.assertEqual(self.ids("by_note('')"), [2**64 - 1])
+        totals = "deltas('g').count(), deltas('g', True).sum()"
+        self.assertEqual(self.evaluate(totals), (3, -(2**64)))
+
+    def test_sum_can_exceed_64_bits(self) -> None:
+        for delta in (2**63 - 1, -(2**63)):
+            write = f"for it in SAMPLES: it.delta = {delta}; samples.upsert(it)"
+            self.assertEqual(self.evaluate(write, "deltas('g').sum()"), 3 * delta)
+
+    def test_nested_and_wit_types_are_read_as_written(self) -> None:
+        self.shard = Harness(cross_shard=True)
+        self.evaluate("[settings.insert(it) for it in SETTINGS]")
+        read = "[settings.get(it.owner, it.colour, 'web') for it in SETTINGS]"
+        self.assertEqual(self.call("evaluate", read), repr(rows.SETTINGS))
+        counts = "origins('web').count(), origins('web').range(lt=0).count()"
+        self.assertEqual(self.evaluate(counts), (2, 1))
+
+    def test_rows_are_replaced_and_deleted(self) -> None:
+        self.book(3)
+        self.assertEqual(self.evaluate("bookings.next_id('f'), bookings.next_id('f')"), (3, 4))
+        self.evaluate("bookings.update(Booking('f', 0, 99))")
+        self.evaluate("bookings.upsert(Booking('f', 1, 50)), bookings.upsert(Booking('f', 3, 0))")
+        self.assertEqual(self.ids("by_price('f')"), [0, 1, 2, 3])
+        self.assertIs(self.evaluate("bookings.remove(bookings.get('f', 1))"), True)
+        self.assertEqual(self.evaluate("[bookings.delete('f', n) for n in (1, 2)]"), [False, True])
+        self.assertIsNone(self.evaluate("bookings.get('f', 2)"))
+
+    def test_selections_apply_values_bounds_and_order(self) -> None:
+        self.book(7)
+        self.evaluate("bookings.update(Booking('f', 2, 20, '7A'))")
+        for selection, expected in {
+            "bookings.scan('f', 3)": [3],
+            "bookings.scan('f').range(gt=0, le=2)": [1, 2],
+            "bookings.scan('f').range(ge=1).range(lt=3).reverse()": [2, 1],
+            "by_price('f').range(ge=50)": [6, 5],
+            "reversed(by_seat('f', None))": [6, 5, 4, 3, 1, 0],
+            "(lambda same: [same.reverse().first(), same.first()])(by_price('f'))": [0, 6],
+        }.items():
+            self.assertEqual(self.ids(selection), expected, selection)
+        taken = "[bool(by_seat('f', seat)) for seat in ('7A', '7B')]"
+        self.assertEqual(self.evaluate(taken), [True, False])
+
+    def test_cursor_resumes_in_a_later_call(self) -> None:
+        self.book(4)
+        cursor = None
+        for expected in ([3, 2], [1, 0]):
+            read = f"page, cursor = by_price('f').after({cursor!r}).page(2)"
+            ids, cursor = self.evaluate(read, "[it.id for it in page], cursor")
+            self.assertEqual(ids, expected)
+        self.assertIsNone(cursor)
+
+    def test_page_is_filled_when_the_host_returns_fewer_rows(self) -> None:
+        self.evaluate(
+            "for it in SAMPLES: it.blob = bytes(150_000)", "[samples.insert(it) for it in SAMPLES]"
+        )
+        self.assertEqual(len(self.ids("samples.scan('g').page(3)[0]")), 3)
+
+    def test_iteration_sees_writes_ahead_of_it(self) -> None:
+        self.book(4)
+        seen = self.evaluate(
+            "seen = []",
+            "for it in bookings.scan('f'):",
+            "    seen.append(it.id)",
+            "    if it.id == 1: bookings.delete('f', 2)",
+            "    if it.id == 3: bookings.insert(Booking('f', 9, 0))",
+            "seen",
+        )
+        self.assertEqual(seen, [0, 1, 3, 9])
+
+    def test_rejected_writes_raise_typed_errors(self) -> None:
+        self.evaluate("bookings.insert(Booking('f', 1, 0, '7A'))")
+        for write, kind, message in [
+            ("insert(Booking('f', 1, 0))", "Duplicate", '"id": 1'),
+            ("insert(Booking('f', 2, 0, '7A'))", "Duplicate", "7A"),
+            ("update(Booking('f', 2, 0))", "NotFound", "has no row"),
+            ("insert(Booking('f', 2, -1))", "Invalid", "cents: expected u32"),
+            ("insert(Booking('f', 2, True))", "Invalid", "cents: expected u32"),
+            ("insert(Booking('f', 2**64, 0))", "Invalid", "id: the integer"),
+            ("insert(Booking('f', 2, {0}))", "Invalid", "cents: unexpected value of type set"),
+            ("insert(Booking('f', 2, 0, chr(0xD800)))", "Invalid", "seat: "),
+        ]:
+            catch = f"except tables.{kind}Error as error: caught = str(error)"
+            self.assertIn(message, self.evaluate(f"try: bookings.{write}", catch, "caught"))
+        self.assertEqual(self.shard.revision, 1)
+
+    def test_uncaught_error_is_returned_only_as_a_string_error(self) -> None:
+        code = ["bookings.insert(Booking('f', 1, 0))", "bookings.update(Booking('f', 2, 0))"]
+        with self.assertRaises(Err) as refused:
+            self.call("return_unit", *code)
+        self.assertEqual(refused.exception.value, 'booking has no row {"flight": "f", "id": 2}')
+        self.assertRaisesRegex(Fault, "^NotFoundError", self.evaluate, *code)
+        self.assertEqual(self.shard.scan(), [])
+
+    def test_misuse_faults(self) -> None:
+        for code, message in {
+            "bookings.insert(BookingV1('f', 1, 0))": "row must be Booking",
+            "bookings.remove(BookingV1('f', 1, 0))": "row must be Booking",
+            "by_price('f').range(gt=1, ge=1)": "one lower",
+            "by_price('f').range(lt=1).range(lt=2)": "one upper",
+            "origins('web').sum()": "is a count",
+        }.items():
+            self.assertRaisesRegex(Fault, f"^TypeError.*{message}", self.call, "return_unit", code)
+
+    def test_older_row_is_migrated_when_it_is_read(self) -> None:
+        schema = SCHEMAS["booking"]
+        self.shard = Harness(cross_shard=True)
+        find = "it = next(store.prefix_iter('@table/booking/schema/'))"
+        descriptor_key, descriptor = self.evaluate(find, "it.key, store.get_json(it.key)")
+        migration = {"previous_since": 1, "alias": "shop", "output": rows.Booking.__match_args__}
+        migration |= {"fields": schema["previous"]["fields"], "function": schema["previous"]}
+        descriptor |= {"epoch": 2, "since": 2, "indexes": [], "migration": migration}
+        self.book(1)
+        (key,) = [it.key for it in self.shard.scan() if b"cents" in it.item.value]
+        self.shard.put_as(key, {"$": 1, "flight": "f", "id": 0, "dollars": 3})
+        self.shard.put(descriptor_key, json.dumps(descriptor))
+        read = "[bookings.get('f', 0), *(it := bookings.scan('f')), it.first(), *it.page(1)[0]]"
+        self.assertEqual(self.call("evaluate", read), repr([rows.Booking("f", 0, 300)] * 4))
+
+    def test_migration_export_converts_a_batch(self) -> None:
+        record = formats.encode_record(["booking", [["f", 1, 2], ["g", 3, 4]]])
+        prefix, request = record[:3], record[3:]
+        response = self.evaluate(f"aspen_guest._entry.WitWorld.aspen_migrate({request!r})")
+        migrated = formats.decode_record(prefix + response)
+        self.assertEqual(migrated, [["f", 1, 200, None], ["g", 3, 400, None]])
+
+    def test_inserts_with_two_indexes_cost_less_fuel_than_put_json(self) -> None:
+        insert = "bookings.insert(Booking('f', n, 900, str(n)))"
+        put = "store.put_json('k', {'flight': 'f', 'id': n, 'cents': 900, 'seat': str(n)})"
+        fuel = []
+        for choice in (0, 1):
+            self.evaluate(f"raw = {choice}", f"[{put} if raw else {insert} for n in range(20)]")
+            fuel.append(self.shard.fuel)
+        self.assertLess(*fuel)
