@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use aspen_core::function::{Field, FunctionSignature, Manifest, Type};
 use aspen_core::ids::ComponentHash;
 use aspen_tests::guests::component;
+use aspen_tests::typed::table_fixture;
+use aspen_toolchain::client_gen::interface::Interface;
 use aspen_toolchain::client_gen::{Language, Options, from_manifest, from_path};
 
 fn wit(example: &str) -> PathBuf {
@@ -55,6 +57,28 @@ fn client_gen_generates_clients_for_other_languages() {
     check(Language::Python, "echo", "host/bindings/python/tests/echo.py");
     check(Language::Typescript, "inventory", "examples/shop/inventory.ts");
     check(Language::Python, "inventory", "examples/shop/inventory.py");
+}
+
+#[test]
+fn client_gen_includes_tables_but_not_migration_functions() {
+    let (dir, bytes) = (tempfile::tempdir().unwrap(), table_fixture::source());
+    let source = dir.path().join("tables.wasm");
+    std::fs::write(&source, &bytes).unwrap();
+    let manifest = aspen_functions::check(&bytes).unwrap();
+    for (language, file) in [
+        (Language::Rust, "tests/src/typed/tables.rs"),
+        (Language::Python, "host/bindings/python/tests/tables.py"),
+        (Language::Typescript, "host/bindings/nodejs/tests/tables.ts"),
+    ] {
+        let written = from_path(&source, &Options { language, ..Options::default() }).unwrap();
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file);
+        assert!(written == std::fs::read_to_string(path).unwrap(), "{file} should be:\n{written}");
+        let uploaded = from_manifest(&manifest, "tables", language).unwrap();
+        assert!(uploaded.ends_with(written.split_once("MovingRow").unwrap().1), "{uploaded}");
+        assert!(!(written + &uploaded).to_lowercase().contains("migrate"));
+    }
+    let described = Interface::new(&manifest, Some(&bytes)).unwrap().lines();
+    assert_eq!(described, ["enum class-row { first, second }", "run: func(row: class-row)"]);
 }
 
 #[test]

@@ -5,6 +5,7 @@
 use std::fmt;
 
 use aspen_tables::evolve::Change;
+use aspen_tables::schema::Schema;
 
 use crate::client::Client;
 
@@ -33,6 +34,7 @@ pub struct Functions<'a> {
 pub struct Tables<'a> {
     pub(crate) client: &'a Client,
     observer: &'a SchemaObserver<'a>,
+    pub(crate) declared: Option<&'a Schema>,
 }
 
 /// A callback for the progress of schema changes and checks.
@@ -57,6 +59,14 @@ impl<'a> Tables<'a> {
     #[must_use]
     pub fn observed(self, observer: &'a SchemaObserver<'a>) -> Self {
         Self { observer, ..self }
+    }
+
+    /// Reads rows as code that declares `schema` sees them: other fields are omitted, and fields
+    /// that the table lacks have their defaults. A row of another version, or with a field of
+    /// another type, is a `FailedPrecondition` error.
+    #[must_use]
+    pub fn declared(self, schema: &'a Schema) -> Self {
+        Self { declared: Some(schema), ..self }
     }
 
     pub(crate) fn notify(self, event: SchemaEvent<'_>) {
@@ -106,7 +116,7 @@ impl Client {
 
     /// Returns the handle for tables.
     pub fn tables(&self) -> Tables<'_> {
-        Tables { client: self, observer: &|_| {} }
+        Tables { client: self, observer: &|_| {}, declared: None }
     }
 
     /// Returns the handle for cluster administration.

@@ -11,6 +11,8 @@
 //! bank.transfer("ada", "ben", 30).key("ada").call_if(reads).await?   if these still hold
 //! ```
 //!
+//! Each table gets a row type, and a struct whose methods return a [`Select`].
+//!
 //! Guarantees that a wrong argument type or a missing routing key is a compile error. The
 //! function's own errors become [`TypedCallError::Returned`]. A function that no longer matches the
 //! module yields an error rather than a panic. Out of scope: code generation (`aspen-toolchain`).
@@ -20,10 +22,14 @@ mod error;
 
 mod call;
 mod wit;
+mod column;
+mod table;
 
 pub use aspen_core::val::{IntoPayload, IntoVal};
 pub use call::{Call, Component, KeyedCall, TypedDryRun, TypedReply};
+pub use column::{Argument, Column};
 pub use convert::{FromPayload, FromVal, Mismatch};
 pub use error::TypedCallError;
+pub use table::{Changes, Groups, Rows, Select, Table, TypedWatch};
 #[doc(hidden)]
 pub use wit::{case, field, fields, flags, no_payload, payload, unknown};

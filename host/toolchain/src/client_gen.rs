@@ -21,6 +21,7 @@ pub mod interface;
 mod write;
 mod typescript;
 mod python;
+mod tables;
 
 use std::path::Path;
 
@@ -34,11 +35,12 @@ use crate::client_gen::model::Module;
 pub use crate::language::Language;
 
 fn write_in(language: Language, module: &Module) -> String {
-    match language {
+    let functions = match language {
         Language::Rust => write::module(module),
         Language::Typescript => typescript::module(module),
         Language::Python => python::module(module),
-    }
+    };
+    functions + &tables::write(language, module)
 }
 
 /// The source, the name and the language of a client.

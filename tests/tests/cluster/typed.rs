@@ -3,14 +3,23 @@
 use std::convert::Infallible;
 use std::fmt::Debug;
 
-use aspen_client::typed::{Component, FromPayload, KeyedCall, TypedCallError};
-use aspen_client::{Error, ErrorKind, Expectation, GuestFault, Key, Read, ReadAt, Refusal};
+use aspen_client::typed::{Changes, Component, FromPayload, KeyedCall, Table, TypedCallError};
+use aspen_client::{
+    Client, Error, ErrorKind, Expectation, GuestFault, Key, Read, ReadAt, Refusal, Timestamp,
+    WatchFrom,
+};
 use aspen_node::Timing;
 use aspen_protocol::ErrorReply;
 use aspen_tests::cluster::Cluster;
 use aspen_tests::guests::component;
 use aspen_tests::typed::bank::{Bank, Receipt};
 use aspen_tests::typed::echo::*;
+use aspen_tests::typed::table_fixture;
+use aspen_tests::typed::tables::{
+    ClassAt, ClassRow_, ClassTable, MovingRow, MovingTable, SamplePayment, SamplePlace, SampleRow,
+    SampleStatus, SampleTable,
+};
+use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_typed_client_calls_the_bank() {
@@ -210,4 +219,106 @@ async fn errors_come_back(echo: &Echo) {
     assert!(text.contains("lib.rs:") && text.ends_with(": as asked"), "{text}");
     let queried = echo.panic().key(KEY).query(ReadAt::Latest).await.unwrap_err();
     assert_eq!(queried.to_string(), text);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_typed_client_reads_and_watches_tables() {
+    let cluster = Cluster::with_shards(1, 3, Timing::default()).await;
+    let client = cluster.client().await;
+    let time = table_fixture::load(&client).await;
+    check_values(&client).await;
+    check_selections(&client, time).await;
+    check_watches(&client, time).await;
+    check_versions(&client, time).await;
+    cluster.stop().await;
+}
+
+async fn check_values(client: &Client) {
+    let (table, id) = (SampleTable::new(client.clone()), (1 << 53) + 1);
+    let want = SampleRow {
+        group: "g".into(),
+        id,
+        delta: i64::MIN,
+        small: u32::MAX,
+        ratio: -0.0,
+        flag: true,
+        note: Some("é}\0".into()),
+        blob: vec![0, 255].into(),
+        status: SampleStatus::Waiting,
+        labels: vec![],
+        scores: [("a".into(), -1), ("b".into(), 1)].into(),
+        pair: (255, "x".into()),
+        place: SamplePlace { x: 0, y: 2.0 },
+        payment: SamplePayment::Card(id),
+    };
+    assert_eq!(table.get("g", id, ReadAt::Latest).await.unwrap().unwrap(), want);
+    assert_eq!(table.get("g", 1, ReadAt::Latest).await.unwrap(), None);
+    assert_eq!(table.by_note().eq("é}\0").first().await.unwrap().unwrap(), want);
+    let small = table.by_ratio().eq("g").eq(SampleStatus::Waiting).range(-0.5..0.5);
+    assert_eq!(tokio::spawn(small.all()).await.unwrap().unwrap(), [want]);
+    assert_eq!(table.scan().first().await.unwrap().unwrap().payment, SamplePayment::Cash);
+    let total = table.deltas().eq("g").eq(true).total().await.unwrap();
+    assert_eq!((total.count, total.sum), (2, -1 << 64));
+}
+
+async fn check_selections(client: &Client, time: Timestamp) {
+    let ids = |rows: Result<Vec<ClassRow_>, Error>| {
+        Vec::from_iter(rows.unwrap().iter().map(|it| it.from))
+    };
+    let (table, before) = (ClassTable::new(client.clone()), ReadAt::Time(time));
+    let second = || table.get_().eq(-1).eq(ClassAt::X2nd);
+    assert_eq!(ids(second().all().await), Vec::from_iter(1..300));
+    assert_eq!(ids(second().rev().limit(200).all().await), Vec::from_iter((100..300).rev()));
+    assert_eq!(ids(second().rev().limit(1).at(before).all().await), [300]);
+    assert_eq!(ids(table.scan().eq(-1).range(3..=4).all().await), [3, 4]);
+    assert_eq!(table.get(-1, 300, before).await.unwrap().unwrap().unregistered, 9);
+    assert_eq!(table.aspen().at(before).total().await.unwrap().count, 301);
+    let snapshot = second().at(ReadAt::Snapshot).all().await;
+    assert_eq!(snapshot.unwrap_err().kind(), ErrorKind::InvalidArgument);
+}
+
+async fn check_watches(client: &Client, time: Timestamp) {
+    let table = ClassTable::new(client.clone());
+    let mut watch = table.watch().eq(-1).start(WatchFrom::Time(time)).await.unwrap();
+    let update = watch.recv().await.unwrap();
+    assert_eq!(update.before.unwrap().unit_price_, None);
+    assert_eq!(update.after.unwrap().unit_price_.unwrap().proto, [Some(7), None]);
+    let token = || WatchFrom::Token(watch.token());
+    let later_rows = table.watch().eq(-1).range(1..).start(WatchFrom::Time(time)).await;
+    for watch in [table.watch().start(token()).await, later_rows] {
+        let delete = watch.unwrap().recv().await.unwrap();
+        assert_eq!((delete.before.unwrap().from, delete.after), (300, None));
+    }
+    let other_tag = table.watch().eq(1).start(token()).await.unwrap_err();
+    let other_table = MovingTable::new(client.clone()).watch().start(token()).await.unwrap_err();
+    assert_eq!([other_tag.kind(), other_table.kind()], [ErrorKind::InvalidArgument; 2]);
+}
+
+async fn check_versions(client: &Client, time: Timestamp) {
+    let check = |error: Error, text: &str| {
+        assert_eq!(error.kind(), ErrorKind::FailedPrecondition);
+        assert!(error.to_string().contains(text), "{error}");
+    };
+    let new = MovingTable::new(client.clone());
+    check(new.get(1, ReadAt::Latest).await.unwrap_err(), "found version 1");
+    check(new.scan().all().await.unwrap_err(), "found version 1");
+    check(new.prices().total().await.unwrap_err(), "found version 1");
+
+    let declare = |ty| {
+        let fields = json!([{"name": "id", "type": "u8"}, {"name": "price", "type": ty}]);
+        let schema = json!({"name": "moving", "version": 1, "key": ["id"], "fields": fields});
+        Table::new(client.clone(), &schema.to_string())
+    };
+    let retyped = declare("u16").get::<MovingRow>(vec![1.into()], ReadAt::Latest).await;
+    check(retyped.unwrap_err(), "has no field `price: u16`");
+
+    // An old client's watch stops at the migrated row, and a new client resumes from there.
+    let old = declare("u32").select::<Changes<MovingRow>, ()>(None);
+    let mut old = old.start(WatchFrom::Time(time)).await.unwrap();
+    for _ in 0..2 {
+        check(old.recv().await.unwrap_err(), "found version 2; regenerate");
+    }
+    let mut watch = new.watch().start(WatchFrom::Token(old.token())).await.unwrap();
+    let change = watch.recv().await.unwrap();
+    assert_eq!((change.before, change.after), (None, Some(MovingRow { id: 2, price: 500 })));
 }

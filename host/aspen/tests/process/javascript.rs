@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use aspen_tests::guests;
+use aspen_tests::typed::table_fixture;
 
 use crate::python::{assemble, run_shop};
 use crate::server::{is_here, path, reported};
@@ -20,12 +21,17 @@ pub fn has_node() -> bool {
     is_here(found.is_ok_and(|status| status.success()), "Node.js 20 or later")
 }
 
+fn has_tsc() -> bool {
+    is_here(Path::new(TOOLS).join(".bin/tsc").exists(), "tsc, see `make language-toolchains`")
+}
+
 #[test]
 fn process_javascript_package_passes_its_tests() {
     if !has_node() {
         return;
     }
     let node = Node::start(3);
+    node.with_client(table_fixture::load);
     for name in ["bank", "echo"] {
         let file = node.dir.join(name);
         std::fs::write(&file, guests::component(name)).unwrap();
@@ -37,6 +43,13 @@ fn process_javascript_package_passes_its_tests() {
     let package = program.path().join("node_modules/aspen");
     let mut command = Command::new("node");
     command.args(["--test", "tests/aspen.test.js", "tests/store.test.js"]).current_dir(&package);
+    if has_tsc() {
+        // Node.js 20 cannot run TypeScript. Another test checks the types of this file.
+        let generated = package.join("tests/tables.ts");
+        let options = ["--noCheck", "--noResolve", "--module", "esnext"];
+        check_types(program.path(), &[&options[..], &[path(&generated)]].concat());
+        command.arg("tests/tables.test.js");
+    }
     command.env("ASPEN_CONNECT", &node.dir).env("ASPEN_COMPONENTS", &node.dir);
     let (code, output, errors) = reported(command.output().unwrap());
     assert_eq!(code, 0, "{output}{errors}");
@@ -78,7 +91,7 @@ fn check_types(directory: &Path, args: &[&str]) {
 
 #[test]
 fn process_javascript_package_type_checks() {
-    if !is_here(Path::new(TOOLS).join(".bin/tsc").exists(), "tsc, see `make language-toolchains`") {
+    if !has_tsc() {
         return;
     }
     let types = tempfile::tempdir().unwrap();

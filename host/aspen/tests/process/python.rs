@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use aspen_tests::guests;
+use aspen_tests::typed::table_fixture;
 
 use crate::server::{ASPEN, is_here, path, reported};
 use crate::txn::Node;
@@ -35,6 +36,7 @@ fn process_python_package_passes_its_tests() {
         return;
     }
     let node = Node::start(3);
+    node.with_client(table_fixture::load);
     for name in ["bank", "echo"] {
         let file = node.dir.join(name);
         std::fs::write(&file, guests::component(name)).unwrap();

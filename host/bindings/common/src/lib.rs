@@ -1,4 +1,4 @@
-//! Code shared by the language bindings: connections, arguments, calls, transactions and streams.
+//! Code shared by the language bindings: connections, calls, transactions, streams and tables.
 //!
 //! Out of scope: language-specific objects, threading and async support.
 
@@ -7,11 +7,13 @@ mod calls;
 mod transaction;
 mod connection;
 mod stream;
+mod tables;
 
 pub use arguments::{
     expectation, expiry, first_run, invalid, key_range, lease, milliseconds, precondition, read_at,
 };
 pub use calls::{CallKind, CallResult, Invocation};
 pub use connection::Connection;
-pub use stream::{Feed, ScanRequest, Stream};
+pub use stream::{Event, Feed, ScanRequest, Stream};
+pub use tables::{Datum, RowScan, Table, table_query};
 pub use transaction::{Attempts, Builder};

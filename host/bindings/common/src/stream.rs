@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use aspen_client::tables::{RowChange, RowWatch};
 use aspen_client::{
     ChangeSet, Client, Consumer, ConsumerOptions, Error, ErrorKind, Item, KeyRange, Scan,
     ScanOptions, ScanPage, Versions, Watch, WatchFrom, WatchOptions,
@@ -20,7 +21,7 @@ use crate::transaction::Builder;
 /// A source of pages or change sets.
 pub struct Stream<T> {
     /// `None` once the stream is closed.
-    source: Arc<Mutex<Option<T>>>,
+    pub(crate) source: Arc<Mutex<Option<T>>>,
     is_closed: watch::Sender<bool>,
     /// Keeps an embedded store open if the application holds the stream but not the client.
     connection: Arc<Connection>,
@@ -28,7 +29,7 @@ pub struct Stream<T> {
 }
 
 impl<T: Send + 'static> Stream<T> {
-    fn new(connection: Arc<Connection>, source: T) -> Stream<T> {
+    pub(crate) fn new(connection: Arc<Connection>, source: T) -> Stream<T> {
         let source = Arc::new(Mutex::new(Some(source)));
         Stream {
             source,
@@ -50,7 +51,7 @@ impl<T: Send + 'static> Stream<T> {
 
     /// Runs `step` until it completes or until the stream or the client is closed. Returns `None`
     /// if the stream is closed.
-    async fn until_closed<R>(
+    pub(crate) async fn until_closed<R>(
         &self,
         step: impl Future<Output = Result<Option<R>, Error>>,
     ) -> Result<Option<R>, Error> {
@@ -136,16 +137,23 @@ pub struct Feed {
     last: Option<Delivery>,
 }
 
-enum FeedSource {
+pub(crate) enum FeedSource {
+    Rows(Box<RowWatch>),
     Watch(Box<Watch>),
     Consumer(Box<Consumer>),
 }
 
-/// A change set and, for a watch, the token for resuming the watch after that change set.
-type Delivery = (Arc<ChangeSet>, Option<String>);
+/// An item of a [`Feed`].
+pub enum Event {
+    Keys(ChangeSet),
+    Row(RowChange),
+}
+
+/// An event and, for a watch, the token for resuming the watch after that event.
+type Delivery = (Arc<Event>, Option<String>);
 
 impl Stream<Feed> {
-    fn feed(connection: Arc<Connection>, source: FeedSource) -> Self {
+    pub(crate) fn feed(connection: Arc<Connection>, source: FeedSource) -> Self {
         Stream::new(connection, Feed { source, sent: 0, last: None })
     }
 
@@ -154,6 +162,7 @@ impl Stream<Feed> {
     pub fn start_token(&self) -> Option<String> {
         match &self.source.try_lock().ok()?.as_ref()?.source {
             FeedSource::Watch(watch) => Some(watch.token().to_string()),
+            FeedSource::Rows(watch) => Some(watch.token().to_string()),
             FeedSource::Consumer(_) => None,
         }
     }
@@ -212,12 +221,16 @@ impl Stream<Feed> {
             let mut source = self.source.lock().await;
             let Some(feed) = source.as_mut() else { return Ok(None) };
             if feed.sent == received {
-                feed.last = Some(match &mut feed.source {
-                    FeedSource::Watch(watch) => {
-                        (Arc::new(watch.recv().await?), Some(watch.token().to_string()))
+                let (event, token) = match &mut feed.source {
+                    FeedSource::Rows(watch) => {
+                        (Event::Row(watch.recv().await?), Some(watch.token()))
                     }
-                    FeedSource::Consumer(consumer) => (Arc::new(consumer.recv().await?), None),
-                });
+                    FeedSource::Watch(watch) => {
+                        (Event::Keys(watch.recv().await?), Some(watch.token()))
+                    }
+                    FeedSource::Consumer(consumer) => (Event::Keys(consumer.recv().await?), None),
+                };
+                feed.last = Some((Arc::new(event), token.map(|token| token.to_string())));
                 feed.sent += 1;
             }
             Ok(feed.last.clone())

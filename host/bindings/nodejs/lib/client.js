@@ -18,8 +18,9 @@ import {
 } from './arguments.js';
 import { FunctionError } from './errors.js';
 import { Functions, Leases } from './namespaces.js';
-import { run, unlessAborted } from './native.js';
+import { run, toError, unlessAborted } from './native.js';
 import { Consumer, Watch, paginate } from './streams.js';
+import { Table } from './tables.js';
 import { Transaction, TransactionBuilder } from './transaction.js';
 import { decodeResult } from './values.js';
 
@@ -252,6 +253,24 @@ export class Client {
       this.#inner.consumer(name, rangeOf(keys), settings, abort),
     );
     return new Consumer(inner, signal);
+  }
+
+  /**
+   * Returns a handle that reads a table's rows. Generated clients pass `schema`, the JSON of the
+   * version and fields that they expect.
+   *
+   * @param {string} name
+   * @param {{ schema?: string }} [options]
+   * @param {[]} extra
+   * @returns {Table<any, any, any, any>}
+   */
+  table(name, options = {}, ...extra) {
+    const { schema } = checkOptions('table', options, ['schema'], extra);
+    try {
+      return new Table(this.#inner.table(name, schema));
+    } catch (error) {
+      throw toError(error);
+    }
   }
 
   /**

@@ -23,6 +23,7 @@ export { Client, Component } from './client.js';
 export * from './errors.js';
 export { Functions, Leases } from './namespaces.js';
 export { Consumer, Watch } from './streams.js';
+export { Index, RowWatch, Table } from './tables.js';
 export { Transaction, TransactionBuilder } from './transaction.js';
 export * from './types.js';
 

@@ -41,7 +41,7 @@ export async function* paginate(signal, open) {
  * @template T
  * @implements {AsyncIterableIterator<T, void, void>}
  */
-class Feed {
+export class Feed {
   /** @protected @type {any} */
   inner;
   /** The number of change sets returned so far. @protected */

@@ -121,4 +121,48 @@
  * @typedef {{ [name: string]: (...args: any[]) => unknown }} Exports
  */
 
+/**
+ * Bounds on a field of a table: greater than, at least, less than, and at most.
+ *
+ * @template T
+ * @typedef {{ gt?: T, gte?: T, lt?: T, lte?: T }} Range
+ */
+
+/**
+ * Values for the leading fields `K` of a primary key or an index. They start with the tag, or with
+ * the first field of a global index. The last may be a {@link Range}, unless it is the first.
+ *
+ * @template K
+ * @typedef {K extends [infer First, ...infer Rest]
+ *   ? readonly [NonNullable<First>, ...LaterConditions<Rest>]
+ *   : readonly unknown[]} Conditions
+ */
+
+/**
+ * @template K
+ * @typedef {K extends [infer Next, ...infer Rest]
+ *   ? [] | [Range<Next>] | [Next, ...LaterConditions<Rest>]
+ *   : []} LaterConditions
+ */
+
+/**
+ * The number of rows in some groups, and the sum of a field over them (0 for a count).
+ *
+ * @typedef {{ count: number, sum: bigint }} Total
+ */
+
+/**
+ * An insert, update or delete.
+ *
+ * @template R
+ * @typedef {object} RowChange
+ * @property {Buffer} key The key under which the row is stored.
+ * @property {number} shard
+ * @property {number} revision
+ * @property {R | undefined} before The previous row, unless it was not retained or has another
+ *   version.
+ * @property {R | undefined} after The new row; `undefined` for a delete.
+ * @property {string} token The watch's token after this change.
+ */
+
 export {};

@@ -15,8 +15,9 @@ use crate::arguments::{At, ConsumerArguments, Expected, Range, ScanArguments, Ta
 use crate::records::{
     JsDryRun, JsItem, JsRecord, JsScanPage, JsSchedule, Written, dry_run, items, record, schedule,
 };
-use crate::run::{Abort, Reply, run};
+use crate::run::{Abort, Reply, run, to_error};
 use crate::streams::{Feed, Scan, Versions};
+use crate::tables::Table;
 use crate::transaction::{Attempts, Builder};
 
 /// A client for a cluster or an embedded store.
@@ -244,6 +245,12 @@ impl Client {
                 Stream::consumer(connection, &name, range, start.as_deref(), before, takeover_ms)?;
             Ok(Feed(Arc::new(consumer)))
         })
+    }
+
+    #[napi]
+    pub fn table(&self, name: String, schema: Option<String>) -> napi::Result<Table> {
+        let table = aspen_bindings::Table::new(self.0.clone(), name, schema);
+        Ok(Table(Arc::new(table.map_err(to_error)?)))
     }
 
     #[napi]

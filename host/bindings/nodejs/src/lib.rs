@@ -9,4 +9,5 @@ mod arguments;
 mod records;
 mod transaction;
 mod streams;
+mod tables;
 pub mod client;

@@ -1,10 +1,12 @@
 //! Converts records and changes to JavaScript objects. Versions and revisions are represented as
 //! JavaScript numbers, which are exact up to 2^53.
 
+use aspen_bindings::Datum;
+use aspen_client::tables::RowChange;
 use aspen_client::{ChangeSet, DryRun, Image, Item, LeaseId, Record, WriteOp};
 use aspen_core::ids::Name;
 use aspen_core::state::Schedule;
-use napi::bindgen_prelude::Buffer;
+use napi::bindgen_prelude::{BigInt, Buffer, Either8, Null};
 use napi_derive::napi;
 
 /// A value with its metadata.
@@ -84,6 +86,69 @@ pub fn change_set(set: &ChangeSet, token: Option<String>) -> JsChangeSet {
         revision: set.revision.get() as i64,
         time_ms: set.time.get() as i64,
         changes: changes.collect(),
+        token,
+    }
+}
+
+/// A row or a field, which `lib/tables.js` finishes converting.
+pub type JsDatum = Either8<Null, bool, f64, BigInt, String, Buffer, Vec<Element>, Entries>;
+
+/// An element of a list or a tuple.
+#[napi(object, object_from_js = false)]
+pub struct Element {
+    pub value: JsDatum,
+}
+
+/// A record or a map. Its names cannot be assigned as properties, because one may be `__proto__`.
+#[napi(object, object_from_js = false)]
+pub struct Entries {
+    pub entries: Vec<(String, JsDatum)>,
+}
+
+/// A change to one row.
+#[napi(object, object_from_js = false, js_name = "RowChange")]
+pub struct JsRowChange {
+    pub key: Buffer,
+    pub shard: u32,
+    pub revision: i64,
+    pub before: JsDatum,
+    pub after: JsDatum,
+    pub token: Option<String>,
+}
+
+/// Converts a row or a field.
+pub fn datum(value: Datum) -> JsDatum {
+    match value {
+        Datum::Null => JsDatum::A(Null),
+        Datum::Bool(value) => JsDatum::B(value),
+        Datum::Narrow(number) => JsDatum::C(number as f64),
+        Datum::Float(number) => JsDatum::C(number),
+        Datum::Wide(number) => JsDatum::D(number.into()),
+        Datum::Text(text) => JsDatum::E(text),
+        Datum::Bytes(bytes) => JsDatum::F(bytes.into()),
+        Datum::List(items) | Datum::Tuple(items) => {
+            JsDatum::G(items.into_iter().map(|item| Element { value: datum(item) }).collect())
+        }
+        Datum::Record(entries) => {
+            let entries = entries.into_iter().map(|(name, value)| (name, datum(value))).collect();
+            JsDatum::H(Entries { entries })
+        }
+        Datum::Case(case, payload) => {
+            let mut entries = vec![("tag".into(), Datum::Text(case))];
+            entries.extend(payload.map(|payload| ("val".into(), *payload)));
+            datum(Datum::Record(entries))
+        }
+    }
+}
+
+/// Returns a change to a row as an object.
+pub fn row_change(change: RowChange, token: Option<String>) -> JsRowChange {
+    JsRowChange {
+        key: change.key.as_bytes().into(),
+        shard: u32::from(change.shard.get()),
+        revision: change.revision.get() as i64,
+        before: datum(Datum::row(change.before)),
+        after: datum(Datum::row(change.after)),
         token,
     }
 }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use aspen_bindings::Stream;
-use napi::bindgen_prelude::Env;
+use aspen_bindings::{Event, Stream};
+use napi::bindgen_prelude::{Either, Env};
 use napi_derive::napi;
 
-use crate::records::{JsChangeSet, JsItem, change_set, items};
+use crate::records::{JsChangeSet, JsItem, JsRowChange, change_set, items, row_change};
 use crate::run::{Abort, Reply, run};
 use crate::transaction::Builder;
 
@@ -73,11 +73,18 @@ impl Feed {
 
     /// Resolves to the next change set, or null once the feed is closed.
     #[napi]
-    pub fn recv<'env>(&self, env: &'env Env, received: i64) -> Reply<'env, Option<JsChangeSet>> {
+    pub fn recv<'env>(
+        &self,
+        env: &'env Env,
+        received: i64,
+    ) -> Reply<'env, Option<Either<JsChangeSet, JsRowChange>>> {
         let feed = self.0.clone();
         run(env, None, async move {
             let next = feed.recv(received.cast_unsigned()).await?;
-            Ok(next.map(|(set, token)| change_set(&set, token)))
+            Ok(next.map(|(event, token)| match &*event {
+                Event::Keys(set) => Either::A(change_set(set, token)),
+                Event::Row(change) => Either::B(row_change(change.clone(), token)),
+            }))
         })
     }
 

@@ -156,6 +156,18 @@ export class Client {
         takeoverTimeoutMs?: number;
     }): Promise<Consumer>;
     /**
+     * Returns a handle that reads a table's rows. Generated clients pass `schema`, the JSON of the
+     * version and fields that they expect.
+     *
+     * @param {string} name
+     * @param {{ schema?: string }} [options]
+     * @param {[]} extra
+     * @returns {Table<any, any, any, any>}
+     */
+    table(name: string, options?: {
+        schema?: string;
+    }): Table<any, any, any, any>;
+    /**
      * Starts building a transaction. To use a callback instead, see {@link Client.transact}.
      *
      * Example: `await client.transaction().expect('stock', seen).put('stock', '6').commit()`
@@ -304,6 +316,7 @@ import type { ChangeSet } from './types.js';
 import type { WatchOptions } from './types.js';
 import { Watch } from './streams.js';
 import { Consumer } from './streams.js';
+import { Table } from './tables.js';
 import { TransactionBuilder } from './transaction.js';
 import { Transaction } from './transaction.js';
 import type { Exports } from './types.js';

@@ -29,4 +29,5 @@ import { Client } from './client.js';
 export { Client, Component } from "./client.js";
 export { Functions, Leases } from "./namespaces.js";
 export { Consumer, Watch } from "./streams.js";
+export { Index, RowWatch, Table } from "./tables.js";
 export { Transaction, TransactionBuilder } from "./transaction.js";

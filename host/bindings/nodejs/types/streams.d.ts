@@ -8,6 +8,33 @@
  */
 export function paginate(signal: AbortSignal | null | undefined, open: (abort: any) => Promise<any>): AsyncGenerator<any, void, void>;
 /**
+ * An iterator over change sets. It is closed when its `for await` loop exits, its signal aborts,
+ * or it is garbage collected.
+ *
+ * @template T
+ * @implements {AsyncIterableIterator<T, void, void>}
+ */
+export class Feed<T> implements AsyncIterableIterator<T, void, void> {
+    /** @param {unknown} inner @param {AbortSignal | null} [signal] */
+    constructor(inner: unknown, signal?: AbortSignal | null);
+    /** @protected @type {any} */
+    protected inner: any;
+    /** The number of change sets returned so far. @protected */
+    protected received: number;
+    /** The resume token of a watch. @protected @type {string} */
+    protected position: string;
+    /** Waits for the next change set. Concurrent calls resolve in order. */
+    next(): Promise<IteratorResult<T, void>>;
+    /** Called when a `for await` loop exits early. @returns {Promise<IteratorResult<T, void>>} */
+    return(): Promise<IteratorResult<T, void>>;
+    /** Stops the iteration, including any pending wait. A consumer also releases its lease. */
+    close(): Promise<void>;
+    [Symbol.asyncIterator](): this;
+    /** Supports `await using`. */
+    [Symbol.asyncDispose](): Promise<void>;
+    #private;
+}
+/**
  * An iterator over committed changes, without gaps or duplicates. To resume after a change set,
  * pass its `token` as the `start` of a new watch.
  *
@@ -45,33 +72,5 @@ export class Consumer extends Feed<ChangeSet> {
     commit(effects?: TransactionBuilder, options?: Abortable): Promise<number>;
 }
 import type { ChangeSet } from './types.js';
-/**
- * An iterator over change sets. It is closed when its `for await` loop exits, its signal aborts,
- * or it is garbage collected.
- *
- * @template T
- * @implements {AsyncIterableIterator<T, void, void>}
- */
-declare class Feed<T> implements AsyncIterableIterator<T, void, void> {
-    /** @param {unknown} inner @param {AbortSignal | null} [signal] */
-    constructor(inner: unknown, signal?: AbortSignal | null);
-    /** @protected @type {any} */
-    protected inner: any;
-    /** The number of change sets returned so far. @protected */
-    protected received: number;
-    /** The resume token of a watch. @protected @type {string} */
-    protected position: string;
-    /** Waits for the next change set. Concurrent calls resolve in order. */
-    next(): Promise<IteratorResult<T, void>>;
-    /** Called when a `for await` loop exits early. @returns {Promise<IteratorResult<T, void>>} */
-    return(): Promise<IteratorResult<T, void>>;
-    /** Stops the iteration, including any pending wait. A consumer also releases its lease. */
-    close(): Promise<void>;
-    [Symbol.asyncIterator](): this;
-    /** Supports `await using`. */
-    [Symbol.asyncDispose](): Promise<void>;
-    #private;
-}
 import { TransactionBuilder } from './transaction.js';
 import type { Abortable } from './types.js';
-export {};

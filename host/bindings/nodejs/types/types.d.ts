@@ -181,3 +181,49 @@ export type Schedule = {
 export type Exports = {
     [name: string]: (...args: any[]) => unknown;
 };
+/**
+ * Bounds on a field of a table: greater than, at least, less than, and at most.
+ */
+export type Range<T> = {
+    gt?: T;
+    gte?: T;
+    lt?: T;
+    lte?: T;
+};
+/**
+ * Values for the leading fields `K` of a primary key or an index. They start with the tag, or with
+ * the first field of a global index. The last may be a {@link Range}, unless it is the first.
+ */
+export type Conditions<K> = K extends [infer First, ...infer Rest] ? readonly [NonNullable<First>, ...LaterConditions<Rest>] : readonly unknown[];
+export type LaterConditions<K> = K extends [infer Next, ...infer Rest] ? [] | [Range<Next>] | [Next, ...LaterConditions<Rest>] : [];
+/**
+ * The number of rows in some groups, and the sum of a field over them (0 for a count).
+ */
+export type Total = {
+    count: number;
+    sum: bigint;
+};
+/**
+ * An insert, update or delete.
+ */
+export type RowChange<R> = {
+    /**
+     * The key under which the row is stored.
+     */
+    key: Buffer;
+    shard: number;
+    revision: number;
+    /**
+     * The previous row, unless it was not retained or has another
+     * version.
+     */
+    before: R | undefined;
+    /**
+     * The new row; `undefined` for a delete.
+     */
+    after: R | undefined;
+    /**
+     * The watch's token after this change.
+     */
+    token: string;
+};

@@ -18,8 +18,9 @@ use crate::arguments::{
     At, Data, Expected, Expiry, Range, ScanArguments, to_range, to_read_at, to_scan,
 };
 use crate::records::{dry_run, instance, items, record, schedule};
-use crate::run::{Loop, ProcessLocal, Reply, defer, exception, plain, run};
+use crate::run::{Loop, ProcessLocal, Reply, defer, exception, plain, run, shared};
 use crate::streams::{Feed, Scan, Versions};
+use crate::tables::Table;
 use crate::transaction::{Attempts, Builder};
 use crate::values::{arguments, write_optional};
 
@@ -182,6 +183,11 @@ impl Client {
         })
     }
 
+    fn table(&self, name: String, schema: Option<String>) -> PyResult<Table> {
+        let table = aspen_bindings::Table::new(self.0.get()?.clone(), name, schema);
+        Ok(Table(shared(table.map_err(exception)?)))
+    }
+
     fn transaction(&self) -> PyResult<Builder> {
         Ok(Builder(shared(aspen_bindings::Builder::new(&self.0.get()?.client()))))
     }
@@ -280,10 +286,6 @@ impl Client {
             }))
         })
     }
-}
-
-fn shared<T>(object: T) -> ProcessLocal<Arc<T>> {
-    ProcessLocal::new(Arc::new(object))
 }
 
 fn invocation((component, signature, key, args): Target<'_>) -> PyResult<Invocation> {

@@ -11,6 +11,7 @@ mod records;
 mod values;
 mod transaction;
 mod streams;
+mod tables;
 mod client;
 
 use pyo3::prelude::*;

@@ -1,14 +1,17 @@
-//! Converts records, changes and schedules to `aspen.types` objects.
+//! Converts records, rows, changes and schedules to `aspen.types` objects.
 
 use std::num::NonZero;
 
+use aspen_bindings::Datum;
+use aspen_client::tables::RowChange;
 use aspen_client::{
     Change, ChangeSet, DryRun, Image, Item, Key, LeaseId, Record, Version, WriteOp,
 };
 use aspen_core::ids::Name;
 use aspen_core::state::Schedule;
+use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyList};
+use pyo3::types::{PyBytes, PyDict, PyList, PyTuple};
 
 /// Instantiates a class from `aspen.types`.
 pub fn instance<'py, A>(py: Python<'py>, class: &str, fields: A) -> PyResult<Bound<'py, PyAny>>
@@ -58,6 +61,39 @@ pub fn change_set(py: Python<'_>, set: &ChangeSet) -> PyResult<Py<PyAny>> {
     let object =
         instance(py, "ChangeSet", (shard, revision, set.time.get(), PyList::new(py, changes)?))?;
     Ok(object.unbind())
+}
+
+/// Converts a row or a field. The Python types are those of function results.
+pub fn datum(py: Python<'_>, value: Datum) -> PyResult<Py<PyAny>> {
+    let each =
+        |all: Vec<Datum>| -> PyResult<Vec<_>> { all.into_iter().map(|it| datum(py, it)).collect() };
+    match value {
+        Datum::Null => Ok(py.None()),
+        Datum::Bool(value) => value.into_py_any(py),
+        Datum::Narrow(number) => number.into_py_any(py),
+        Datum::Wide(number) => number.into_py_any(py),
+        Datum::Float(number) => number.into_py_any(py),
+        Datum::Text(text) | Datum::Case(text, None) => text.into_py_any(py),
+        Datum::Bytes(bytes) => PyBytes::new(py, &bytes).into_py_any(py),
+        Datum::List(items) => each(items)?.into_py_any(py),
+        Datum::Tuple(items) => PyTuple::new(py, each(items)?)?.into_py_any(py),
+        Datum::Case(case, Some(payload)) => (case, datum(py, *payload)?).into_py_any(py),
+        Datum::Record(entries) => {
+            let dict = PyDict::new(py);
+            for (name, value) in entries {
+                dict.set_item(name, datum(py, value)?)?;
+            }
+            dict.into_py_any(py)
+        }
+    }
+}
+
+/// Creates a `RowChange`.
+pub fn row_change(py: Python<'_>, change: RowChange) -> PyResult<Py<PyAny>> {
+    let RowChange { key, shard, revision, before, after, .. } = change;
+    let (before, after) = (datum(py, Datum::row(before))?, datum(py, Datum::row(after))?);
+    let fields = (key.as_bytes(), shard.get(), revision.get(), before, after);
+    Ok(instance(py, "RowChange", fields)?.unbind())
 }
 
 /// Creates a `DryRun` with the function's return value.

@@ -9,7 +9,7 @@ use std::future::Future;
 use std::mem;
 use std::pin::Pin;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use aspen_client::{Error, ErrorKind};
@@ -88,6 +88,11 @@ impl<T> ProcessLocal<T> {
             "the process was forked after the client connected; reconnect in the child process";
         self.here().ok_or_else(|| exception(Error::new(ErrorKind::Closed, text)))
     }
+}
+
+/// Wraps an object that this process's operations share.
+pub fn shared<T>(object: T) -> ProcessLocal<Arc<T>> {
+    ProcessLocal::new(Arc::new(object))
 }
 
 impl<T> Drop for ProcessLocal<T> {

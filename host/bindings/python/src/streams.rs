@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use aspen_bindings::Stream;
+use aspen_bindings::{Event, Stream};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
-use crate::records::{change_set, items};
+use crate::records::{change_set, items, row_change};
 use crate::run::{Loop, ProcessLocal, Reply, defer, plain, run};
 use crate::transaction::Builder;
 
@@ -69,8 +69,12 @@ impl Feed {
         run(event_loop, async move {
             let next = feed.recv(received).await?;
             Ok(defer(move |py| {
-                let Some((set, token)) = next else { return Ok(py.None()) };
-                (change_set(py, &set)?, token).into_py_any(py)
+                let Some((event, token)) = next else { return Ok(py.None()) };
+                let event = match &*event {
+                    Event::Keys(set) => change_set(py, set)?,
+                    Event::Row(change) => row_change(py, change.clone())?,
+                };
+                (event, token).into_py_any(py)
             }))
         })
     }

@@ -15,6 +15,8 @@ use aspen_protocol::WatchToken;
 use aspen_tables::descriptor::{Descriptor, IndexDescriptor};
 use aspen_tables::layout::{self, ROWS, Selection};
 use aspen_tables::row::{self, epoch_of};
+use aspen_tables::schema::{Field, Schema};
+use aspen_tables::types::Type;
 use aspen_tables::value::Value;
 use aspen_tables::write::Total;
 use futures::TryStreamExt;
@@ -39,6 +41,8 @@ pub struct Row {
     /// The version of the row type. During a migration, it may be the previous version. It is 0 if
     /// a watch delivers a row of a version that the table no longer has.
     pub version: u32,
+    /// The type of each field, in order. It is empty if the version is 0.
+    pub types: Vec<Type>,
 }
 
 /// A range of a table's primary key or of an index.
@@ -68,14 +72,15 @@ pub struct RowPage {
 /// An insert, update or delete.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
-pub struct RowChange {
+pub struct RowChange<T = Row> {
     pub key: Key,
     pub shard: ShardId,
     pub revision: Revision,
-    /// `None` for an insert, or if the change log did not keep the previous row.
-    pub before: Option<Row>,
+    /// `None` for an insert, if the change log did not keep the previous row, or if that row does
+    /// not match the [declared](Tables::declared) schema.
+    pub before: Option<T>,
     /// `None` for a delete.
-    pub after: Option<Row>,
+    pub after: Option<T>,
 }
 
 /// The changes to a table's rows, with the guarantees of a [`Watch`]. Writes that leave a row
@@ -84,6 +89,7 @@ pub struct RowChange {
 pub struct RowWatch {
     client: Client,
     table: Descriptor,
+    declared: Option<Schema>,
     watch: Watch,
     /// A change set that is not decoded yet.
     received: Option<ChangeSet>,
@@ -115,12 +121,46 @@ impl Row {
         if epoch_of(stored) < Some(oldest)
             && let Some((_, fields)) = row::untyped(stored)
         {
-            return Ok(Row { fields: Value::Map(fields), version: 0 });
+            return Ok(Row { fields: Value::Map(fields), version: 0, types: vec![] });
         }
         let row = row::Row::decode(table, stored)?;
         let version = table.version.saturating_sub(row.needs_migration().into());
-        Ok(Row { fields: Value::Map(row.into_entries()), version })
+        let fields = table.migration_for(row.epoch).map_or(&table.fields, |it| &it.fields);
+        let types = fields.iter().map(|field| field.ty.clone()).collect();
+        Ok(Row { fields: Value::Map(row.into_entries()), version, types })
     }
+
+    /// Returns exactly the declared fields; see [`Tables::declared`].
+    fn project(mut self, declared: Option<&Schema>) -> Result<Row, Error> {
+        let (Some(schema), Value::Map(stored)) = (declared, &mut self.fields) else {
+            return Ok(self);
+        };
+        check_version(schema, self.version)?;
+        let entry = |field: &Field| {
+            let value = match stored.iter_mut().zip(&self.types).find(|(it, _)| it.0 == field.name)
+            {
+                Some(((_, value), ty)) => (*ty == field.ty).then(|| std::mem::take(value)),
+                None => field.default_value(),
+            };
+            let missing = || format!("table {} has no field `{field}`; {REGENERATE}", schema.name);
+            Ok((field.name.clone(), value.ok_or_else(|| Error::precondition(missing()))?))
+        };
+        let fields = Value::Map(schema.fields.iter().map(entry).collect::<Result<_, Error>>()?);
+        let types = schema.fields.iter().map(|field| field.ty.clone()).collect();
+        Ok(Row { fields, version: self.version, types })
+    }
+}
+
+const REGENERATE: &str = "regenerate the client with `aspen function client-gen`";
+
+fn check_version(Schema { name, version, .. }: &Schema, found: u32) -> Result<(), Error> {
+    let found = match found {
+        _ if found == *version => return Ok(()),
+        0 => "a version that the table no longer has; start the watch later".into(),
+        _ if found < *version => format!("version {found}; read after the migration has finished"),
+        _ => format!("version {found}; {REGENERATE}"),
+    };
+    Err(Error::precondition(format!("expected version {version} of table {name}, found {found}")))
 }
 
 /// A query, resolved against a descriptor.
@@ -214,6 +254,29 @@ impl Tables<'_> {
         Ok(RowPage { rows, next })
     }
 
+    /// Returns the next rows of a scan and advances `query` past them; `None` at the end.
+    /// The query's limit applies to the whole scan.
+    ///
+    /// # Errors
+    /// As for [`Self::scan`], and `InvalidArgument` for a snapshot, which would cover one page.
+    pub async fn next_rows(
+        self,
+        table: &str,
+        query: &mut Query,
+        at: ReadAt,
+    ) -> Result<Option<Vec<Row>>, Error> {
+        if matches!(at, ReadAt::Snapshot) {
+            return Err(Error::invalid("to scan one snapshot of a table, specify a timestamp"));
+        }
+        if query.limit == Some(0) {
+            return Ok(None);
+        }
+        let RowPage { rows, next } = self.scan(table, query, at).await?;
+        let remaining = query.limit.map(|limit| limit.saturating_sub(rows.len()));
+        (query.limit, query.after) = (if next.is_some() { remaining } else { Some(0) }, next);
+        Ok(Some(rows))
+    }
+
     /// Returns a count or sum over the selected groups, from one snapshot.
     ///
     /// # Errors
@@ -229,7 +292,13 @@ impl Tables<'_> {
                 total = total.plus(Total::decode(Some(item.record.value.as_bytes()))?);
             }
         }
-        resolved.validate(&self.descriptor_at(table, at).await?).map(|()| total)
+        let descriptor = self.descriptor_at(table, at).await?;
+        if let Some(schema) = self.declared {
+            // During a migration, a total covers rows of both versions.
+            let oldest = descriptor.version.saturating_sub(descriptor.migration.is_some().into());
+            check_version(schema, descriptor.version).and(check_version(schema, oldest))?;
+        }
+        resolved.validate(&descriptor).map(|()| total)
     }
 
     /// Watches the rows whose primary keys start with the values `prefix`, or all rows if it is
@@ -243,12 +312,33 @@ impl Tables<'_> {
         prefix: Vec<Value>,
         from: WatchFrom,
     ) -> Result<RowWatch, Error> {
-        let table = self.describe(table).await?;
-        let range = Resolved::new(&table, &Query::rows(prefix), false)?.range;
-        let watch =
-            self.client.watch(range, WatchOptions::default().from(from).before(true)).await?;
+        self.watch_range(table, Selection::new(prefix), from).await
+    }
+
+    /// Like [`Self::watch`], for any range of the primary key.
+    ///
+    /// # Errors
+    /// As for [`Self::watch`]. `InvalidArgument` if a token belongs to another table, or to other
+    /// rows than a non-empty selection.
+    pub async fn watch_range(
+        self,
+        table: &str,
+        selection: Selection,
+        from: WatchFrom,
+    ) -> Result<RowWatch, Error> {
+        let (table, is_all) = (self.describe(table).await?, selection.equal.is_empty());
+        let query = Query { selection, ..Query::rows([]) };
+        let Resolved { range, prefix, .. } = Resolved::new(&table, &query, false)?;
+        let options = WatchOptions::default().from(from).before(true);
+        let watch = self.client.watch(range.clone(), options).await?;
+        let KeyRange { start, end } = watch.range();
+        let is_rows = start.starts_with(&prefix) && end.iter().any(|end| end.starts_with(&prefix));
+        if *watch.range() != range && !(is_all && is_rows) {
+            return Err(Error::invalid("the token belongs to a watch on other rows"));
+        }
+        let (declared, changes) = (self.declared.cloned(), VecDeque::new());
         let (client, token) = (self.client.clone(), watch.token());
-        Ok(RowWatch { client, table, watch, received: None, changes: VecDeque::new(), token })
+        Ok(RowWatch { client, table, declared, watch, received: None, changes, token })
     }
 
     /// Like [`Row::decode`], but first reloads the descriptor if the row is newer.
@@ -260,7 +350,7 @@ impl Tables<'_> {
             let current = self.stored(&table.name, PRIMARY, ReadAt::Latest).await?.table;
             *table = current.ok_or_else(|| not_found(&table.name))?;
         }
-        Row::decode(table, stored)
+        Row::decode(table, stored)?.project(self.declared)
     }
 
     async fn descriptor_at(self, table: &str, at: ReadAt) -> Result<Descriptor, Error> {
@@ -298,7 +388,8 @@ impl RowWatch {
     /// Waits for the next change. Canceling the wait loses nothing.
     ///
     /// # Errors
-    /// The same as [`Watch::recv`], and `FailedPrecondition` for a corrupt row.
+    /// The same as [`Watch::recv`], and `FailedPrecondition` for a row that is corrupt or does not
+    /// match the declared schema. The watch does not advance past such a row.
     pub async fn recv(&mut self) -> Result<RowChange, Error> {
         loop {
             if let Some(change) = self.changes.pop_front() {
@@ -313,6 +404,9 @@ impl RowWatch {
             for change in changes {
                 let (after, before) =
                     (self.row(change.after).await?, self.row(change.before).await?);
+                let project = |row: Row| row.project(self.declared.as_ref());
+                let after = after.map(project).transpose()?;
+                let before = before.and_then(|row| project(row).ok());
                 // Compare the encodings, in which NaN equals itself.
                 let encoded =
                     |row: &Option<Row>| row.as_ref().map(|it| (it.version, it.fields.encode()));

@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use aspen_functions::ComponentError;
+use aspen_tables::TableError;
 use snafu::Snafu;
 
 /// A client could not be generated.
@@ -41,6 +42,9 @@ pub enum ClientGenError {
     /// A function uses a type that Aspen does not support.
     #[snafu(display("function {function:?} cannot be called: {why}"))]
     Unsupported { function: String, why: &'static str },
+    /// The cluster's description of a component contains an invalid table schema.
+    #[snafu(context(false), display("{source}"))]
+    Table { source: TableError },
     /// Two WIT names map to the same Rust name.
     #[snafu(display("{first} and {second} would both be named {rust} in Rust{remedy}"))]
     SameName {

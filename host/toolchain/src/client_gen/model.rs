@@ -4,8 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use aspen_core::function::{Field, FunctionSignature, Type};
+use aspen_core::function::{Field, FunctionSignature, Manifest, Type};
 use aspen_core::ids::ComponentHash;
+use aspen_tables::schema::Schema;
 
 use crate::client_gen::error::{BadNameSnafu, ClientGenError, SameNameSnafu};
 use crate::client_gen::names::{self, camel, snake};
@@ -27,6 +28,8 @@ pub(super) struct Module {
     pub(super) types: Vec<NamedType>,
     /// The functions in declared order.
     pub(super) functions: Vec<Function>,
+    /// The tables that the component declares.
+    pub(super) tables: Vec<Schema>,
     /// Maps each Rust name in use to its WIT name.
     taken: BTreeMap<String, String>,
 }
@@ -146,6 +149,13 @@ impl Module {
         snafu::ensure!(is_good, BadNameSnafu { name: component });
         let taken = BTreeMap::from([(client.clone(), format!("the client of {component}"))]);
         Ok(Module { origin, component: component.into(), client, taken, ..Module::default() })
+    }
+
+    /// Records the hash and the tables of the source component.
+    pub(super) fn set_component(&mut self, manifest: &Manifest) -> Result<(), ClientGenError> {
+        let tables = manifest.tables.iter().map(|json| Schema::parse(json.as_bytes()));
+        (self.hash, self.tables) = (Some(manifest.component), tables.collect::<Result<_, _>>()?);
+        Ok(())
     }
 
     /// Adds a type.

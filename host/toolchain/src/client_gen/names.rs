@@ -43,6 +43,25 @@ pub(super) fn camel(wit: &str) -> String {
     name
 }
 
+/// Converts a name from a table schema, which may be any string, to a WIT name: `unitPrice` becomes
+/// `unit-price`, and `2nd` becomes `x2nd`.
+pub(super) fn identifier(name: &str) -> String {
+    let (mut separated, mut previous) = (String::new(), ' ');
+    for letter in name.chars() {
+        if letter.is_ascii_uppercase() && !previous.is_ascii_uppercase() {
+            separated.push('-');
+        }
+        separated.push(letter.to_ascii_lowercase());
+        previous = letter;
+    }
+    let name = words(&separated).collect::<Vec<_>>().join("-");
+    if name.starts_with(|first: char| first.is_ascii_alphabetic()) {
+        name
+    } else {
+        format!("x{name}")
+    }
+}
+
 /// Splits a name into words. Also handles aliases, which may contain '.', '_' and '/'.
 fn words(wit: &str) -> impl Iterator<Item = &str> {
     wit.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty())

@@ -213,7 +213,7 @@ fn words(parts: &[Part]) -> String {
     words.join(", ")
 }
 
-fn snake(wit: &str, reserved: &[&str]) -> String {
+pub(super) fn snake(wit: &str, reserved: &[&str]) -> String {
     let name = wit.replace('-', "_");
     let is_taken = [KEYWORDS, TYPES, reserved].iter().any(|names| names.contains(&name.as_str()));
     if is_taken { name + "_" } else { name }

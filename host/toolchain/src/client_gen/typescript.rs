@@ -1,7 +1,7 @@
 //! Generates TypeScript types for `client.component` in the Node.js package.
 //!
 //! Names match `host/bindings/nodejs/lib/values.js`: `from-balance` becomes `fromBalance`.
-//! Guarantees that the module contains only types and no runtime code.
+//! Guarantees that a module without tables contains only types and no runtime code.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -12,7 +12,7 @@ use crate::client_gen::model::{Definition, Function, Module, NamedType, Part, Sh
 
 /// Reserved words that cannot be used as parameter names. Source: ECMAScript 2025, including the
 /// words reserved in strict mode.
-const KEYWORDS: &[&str] = &[
+pub(super) const KEYWORDS: &[&str] = &[
     "arguments",
     "await",
     "break",

@@ -13,7 +13,7 @@ use crate::client_gen::model::{Definition, Module, Part, Shape, tuple_problem};
 pub(super) fn from_manifest(manifest: &Manifest, name: &str) -> Result<Module, ClientGenError> {
     let origin = format!("the uploaded component\n`sha256:{}`", manifest.component);
     let mut module = Module::new(name, origin)?;
-    module.hash = Some(manifest.component);
+    module.set_component(manifest)?;
     let mut reader = Reader { module, seen: vec![] };
     for function in &manifest.functions {
         let mut params = vec![];

@@ -9,6 +9,7 @@ use std::path::Path;
 use aspen_core::function::{Manifest, Type};
 use aspen_core::limits::VAL_DEPTH_MAX;
 use aspen_functions::unsupported::{self, TYPE_PARTS_MAX};
+use aspen_tables::schema::MIGRATION_EXPORT;
 use snafu::{OptionExt, ensure};
 use wit_component::{DecodedWasm, decode};
 use wit_parser::{
@@ -61,7 +62,7 @@ pub(super) fn from_component(
         Err(error) => return WitSnafu { message: format!("{error:#}") }.fail(),
     };
     let mut module = Module::new(&name, format!("the component\n`sha256:{}`", manifest.component))?;
-    module.hash = Some(manifest.component);
+    module.set_component(manifest)?;
     read(&resolve, &resolve.worlds[world], module)
 }
 
@@ -73,6 +74,7 @@ fn read(resolve: &Resolve, world: &World, module: Module) -> Result<Module, Clie
     let mut reader = Reader { resolve, module, seen: BTreeMap::new(), function: String::new() };
     for (key, item) in &world.exports {
         match item {
+            WorldItem::Function(function) if function.name.starts_with(MIGRATION_EXPORT) => {}
             WorldItem::Function(function) => reader.function(function)?,
             WorldItem::Interface { .. } => {
                 let interface = resolve.name_world_key(key);

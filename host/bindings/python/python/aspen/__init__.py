@@ -15,7 +15,7 @@ import asyncio
 import atexit
 
 from . import _arguments, _aspen, errors
-from ._arguments import ReadAt, StrPath
+from ._arguments import ReadAt, StrPath, WatchFrom
 from ._async import (
     AsyncClient,
     AsyncComponent,
@@ -26,6 +26,7 @@ from ._async import (
     AsyncTransactionBuilder,
     AsyncWatch,
 )
+from ._async_tables import AsyncRowWatch, AsyncTable
 from ._client import (
     Client,
     Component,
@@ -36,21 +37,27 @@ from ._client import (
     TransactionBuilder,
     Watch,
 )
+from ._tables import RowWatch, Table
 from .types import (
     Change,
     ChangeSet,
+    Condition,
     DryRun,
     Duration,
     Err,
     Item,
     KeyRange,
     Ok,
+    Omitted,
+    Range,
     Record,
     Revision,
+    RowChange,
     ScanPage,
     Schedule,
     Some,
     Stale,
+    Total,
     TypedDict,
     Written,
 )
@@ -61,6 +68,8 @@ __all__ = [
     "AsyncConsumer",
     "AsyncFunctions",
     "AsyncLeases",
+    "AsyncRowWatch",
+    "AsyncTable",
     "AsyncTransaction",
     "AsyncTransactionBuilder",
     "AsyncWatch",
@@ -68,6 +77,7 @@ __all__ = [
     "ChangeSet",
     "Client",
     "Component",
+    "Condition",
     "Consumer",
     "DryRun",
     "Duration",
@@ -77,17 +87,24 @@ __all__ = [
     "KeyRange",
     "Leases",
     "Ok",
+    "Omitted",
+    "Range",
     "ReadAt",
     "Record",
     "Revision",
+    "RowChange",
+    "RowWatch",
     "ScanPage",
     "Schedule",
     "Some",
     "Stale",
+    "Table",
+    "Total",
     "Transaction",
     "TransactionBuilder",
     "TypedDict",
     "Watch",
+    "WatchFrom",
     "Written",
     "connect",
     "connect_async",

@@ -13,7 +13,7 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any, Literal, NoReturn, SupportsIndex
 
-from .types import Data, KeyRange, Record, Revision, Stale
+from .types import Data, KeyRange, Range, Record, Revision, Stale
 
 #: A key prefix or a range.
 Keys = Data | KeyRange
@@ -111,6 +111,18 @@ def resumed_scan(token: object, count: object, keys_only: bool, at: object) -> o
     if not isinstance(token, str):
         _type_error("token", token, "str")
     return key_range(""), token, limit(count), False, keys_only, read_at(at)
+
+
+def selection(index: str | None, conditions: Iterable[object]) -> object:
+    """Returns an index, the values of its leading fields, and the bounds on the next field."""
+    equal, bounds = list(conditions), []
+    while equal and equal[-1] is ...:
+        equal.pop()
+    if equal and isinstance(last := equal[-1], Range):
+        equal, bounds = equal[:-1], [last.gt, last.gte, last.lt, last.lte]
+    if any(value is ... or isinstance(value, Range) for value in equal):
+        raise TypeError("a condition requires one value for each preceding field")
+    return index, equal, bounds
 
 
 def expectation(key: Data, expected: Expected) -> tuple[Data, int | None, int | None]:

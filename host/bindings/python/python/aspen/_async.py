@@ -9,6 +9,8 @@ from typing import Any, AsyncGenerator, Awaitable, Callable, TypeVar, cast
 
 from . import _arguments, _aspen
 from ._arguments import Expected, Keys, ReadAt, WatchFrom
+from ._async_feed import _AsyncFeed, _AsyncWatch
+from ._async_tables import AsyncTable
 from .errors import Closed, InvalidArgument, NotFound
 from .types import ChangeSet, Data, DryRun, Duration, Item, Record, ScanPage, Schedule, Written
 
@@ -159,6 +161,13 @@ class AsyncClient:
         options = (_arguments.watch_start(start), before, takeover_ms)
         inner = await self._inner.consumer(name, _arguments.key_range(keys), options, self._loop)
         return AsyncConsumer(inner, self._loop)
+
+    def table(self, name: str, *, schema: str | None = None) -> AsyncTable[Any]:
+        """Returns a handle that reads a table's rows as dictionaries.
+
+        Generated clients pass ``schema``, the JSON of the version and fields that they expect.
+        """
+        return AsyncTable(self._inner.table(name, schema), self._loop)
 
     def transaction(self) -> AsyncTransactionBuilder:
         """Starts building a transaction.
@@ -390,56 +399,14 @@ class AsyncTransactionBuilder:
         return cast(int, await self._inner.commit(self._loop))
 
 
-class _AsyncFeed:
-    """An iterator over change sets. Interrupting a wait never loses a change."""
-
-    def __init__(self, inner: Any, loop: _aspen.EventLoop | None) -> None:
-        self._inner = inner
-        self._loop = loop
-        self._received = 0
-        self._token: str = inner.start_token() or ""
-
-    def __aiter__(self: T) -> T:
-        return self
-
-    async def __anext__(self) -> ChangeSet:
-        while True:
-            received = self._received
-            found = await self._inner.recv(received, self._loop)
-            if found is None:
-                raise StopAsyncIteration
-            # Skip the change set if a concurrent caller has already received it.
-            if self._received == received:
-                self._received += 1
-                changes, self._token = found
-                return cast(ChangeSet, changes)
-
-    async def __aenter__(self: T) -> T:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
-
-    async def close(self) -> None:
-        """Stops the iteration, including any pending wait."""
-        self._inner.close()
-
-    aclose = close
-
-
-class AsyncWatch(_AsyncFeed):
+class AsyncWatch(_AsyncWatch[ChangeSet]):
     """An iterator over committed changes, without gaps or duplicates.
 
     The watch is closed when its ``async with`` block exits or when it is garbage collected.
     """
 
-    @property
-    def token(self) -> str:
-        """The position after the changes received so far. Pass it as ``start`` to resume."""
-        return self._token
 
-
-class AsyncConsumer(_AsyncFeed):
+class AsyncConsumer(_AsyncFeed[ChangeSet]):
     """An iterator over changes, with a durable cursor for exactly-once processing.
 
     Among workers with the same name, one receives changes while the others stand by.

@@ -9,6 +9,8 @@ from typing import Any, Callable, Generator, TypeVar, cast
 
 from . import _arguments, _aspen
 from ._arguments import Expected, Keys, ReadAt, WatchFrom
+from ._feed import _Feed, _Watch
+from ._tables import Table
 from .errors import Closed, InvalidArgument, NotFound
 from .types import ChangeSet, Data, DryRun, Duration, Item, Record, ScanPage, Schedule, Written
 
@@ -159,6 +161,13 @@ class Client:
         options = (_arguments.watch_start(start), before, takeover_ms)
         inner = self._inner.consumer(name, _arguments.key_range(keys), options, self._loop)
         return Consumer(inner, self._loop)
+
+    def table(self, name: str, *, schema: str | None = None) -> Table[Any]:
+        """Returns a handle that reads a table's rows as dictionaries.
+
+        Generated clients pass ``schema``, the JSON of the version and fields that they expect.
+        """
+        return Table(self._inner.table(name, schema), self._loop)
 
     def transaction(self) -> TransactionBuilder:
         """Starts building a transaction.
@@ -390,54 +399,14 @@ class TransactionBuilder:
         return cast(int, self._inner.commit(self._loop))
 
 
-class _Feed:
-    """An iterator over change sets. Interrupting a wait never loses a change."""
-
-    def __init__(self, inner: Any, loop: _aspen.EventLoop | None) -> None:
-        self._inner = inner
-        self._loop = loop
-        self._received = 0
-        self._token: str = inner.start_token() or ""
-
-    def __iter__(self: T) -> T:
-        return self
-
-    def __next__(self) -> ChangeSet:
-        while True:
-            received = self._received
-            found = self._inner.recv(received, self._loop)
-            if found is None:
-                raise StopIteration
-            # Skip the change set if a concurrent caller has already received it.
-            if self._received == received:
-                self._received += 1
-                changes, self._token = found
-                return cast(ChangeSet, changes)
-
-    def __enter__(self: T) -> T:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-    def close(self) -> None:
-        """Stops the iteration, including any pending wait."""
-        self._inner.close()
-
-
-class Watch(_Feed):
+class Watch(_Watch[ChangeSet]):
     """An iterator over committed changes, without gaps or duplicates.
 
     The watch is closed when its ``with`` block exits or when it is garbage collected.
     """
 
-    @property
-    def token(self) -> str:
-        """The position after the changes received so far. Pass it as ``start`` to resume."""
-        return self._token
 
-
-class Consumer(_Feed):
+class Consumer(_Feed[ChangeSet]):
     """An iterator over changes, with a durable cursor for exactly-once processing.
 
     Among workers with the same name, one receives changes while the others stand by.

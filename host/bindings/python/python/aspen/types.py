@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, NamedTuple
+from types import EllipsisType
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar, Union
 
 if TYPE_CHECKING:
     from typing import TypedDict as TypedDict
@@ -14,6 +16,7 @@ else:
     except ImportError:
         from typing import TypedDict
 
+T = TypeVar("T")
 
 #: A key or a value. A ``str`` is encoded as UTF-8.
 Data = str | bytes | bytearray | memoryview
@@ -113,6 +116,44 @@ class ChangeSet(NamedTuple):
     #: The commit time, in Unix milliseconds.
     time_ms: int
     changes: list[Change]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Range(Generic[T]):
+    """Bounds on a field of a table: greater than, at least, less than, and at most."""
+
+    gt: T | None = None
+    gte: T | None = None
+    lt: T | None = None
+    lte: T | None = None
+
+
+#: The type of ``...``, which stands for a field without a condition. ``None`` selects nulls.
+Omitted = EllipsisType
+#: A condition on a field of a table.
+Condition = Union[T, Range[T], Omitted]
+
+
+@dataclass(frozen=True)
+class Total:
+    """The number of rows in some groups, and the sum of a field over them (0 for a count)."""
+
+    count: int
+    sum: int
+
+
+@dataclass(frozen=True)
+class RowChange(Generic[T]):
+    """An insert, update or delete."""
+
+    #: The key under which the row is stored.
+    key: bytes
+    shard: int
+    revision: int
+    #: The previous row; ``None`` for an insert, or if it was not retained or has another version.
+    before: T | None
+    #: The new row; ``None`` for a delete.
+    after: T | None
 
 
 class DryRun(NamedTuple):

@@ -1,0 +1,167 @@
+/**
+ * Table reads. Out of scope: keys, indexes and schema checks, which the native module handles.
+ *
+ * @module
+ */
+import { binary, checkNoMore, checkOptions, isObject, limitOf } from './arguments.js';
+import { readAtOf, startOf, typeError } from './arguments.js';
+import { run } from './native.js';
+import { Feed, paginate } from './streams.js';
+
+/** @import { Abortable, Conditions, ReadAt, RowChange, Total, WatchOptions } from './types.js' */
+
+/**
+ * The rows of a table, in the order of an index or of the primary key.
+ *
+ * @template R The row type.
+ * @template K The types of the fields that it selects by, as a tuple.
+ */
+export class Index {
+  /** @protected @type {any} */
+  inner;
+  #name;
+
+  /** Use {@link Table.index}. @param {unknown} inner @param {string} [name] */
+  constructor(inner, name) {
+    this.inner = inner;
+    this.#name = name;
+  }
+
+  /**
+   * Iterates over the selected rows.
+   *
+   * @param {Conditions<K> | []} [conditions]
+   * @param {Abortable & { limit?: number, reverse?: boolean, at?: ReadAt }} [options]
+   * @param {[]} extra
+   * @returns {AsyncGenerator<R, void, void>}
+   */
+  async *scan(conditions = [], options = {}, ...extra) {
+    checkOptions('scan', options, ['limit', 'reverse', 'at', 'signal'], extra);
+    const { limit, reverse, at, signal } = options;
+    const selection = { ...selectionOf(conditions, this.#name), limit: limitOf(limit), reverse };
+    for await (const row of paginate(signal, () => this.inner.scan(selection, readAtOf(at)))) {
+      yield fromNative(row.value);
+    }
+  }
+}
+
+/**
+ * Reads and watches the rows of a table. Use `client.table(name)` or a generated client.
+ *
+ * @template [R=any] The row type.
+ * @template [K=unknown[]] The types of the primary key, as a tuple.
+ * @template [I={ [name: string]: unknown[] }] The same for each index.
+ * @template [T={ [name: string]: unknown[] }] The same for each count and sum.
+ * @extends {Index<R, K>}
+ */
+export class Table extends Index {
+  /**
+   * Returns the row with a primary key, or `undefined` if there is none.
+   *
+   * @param {Readonly<K>} key
+   * @param {Abortable & { at?: ReadAt }} [options]
+   * @param {[]} extra
+   * @returns {Promise<R | undefined>}
+   */
+  async get(key, options = {}, ...extra) {
+    const { at, signal } = checkOptions('get', options, ['at', 'signal'], extra);
+    const values = Array.isArray(key) ? key.map(scalar) : typeError(key, 'an array', 'key');
+    return fromNative(await run(signal, (abort) => this.inner.get(values, readAtOf(at), abort)));
+  }
+
+  /**
+   * Returns a secondary index.
+   *
+   * @template {keyof I & string} N
+   * @param {N} name
+   * @param {[]} extra
+   * @returns {Index<R, I[N]>}
+   */
+  index(name, ...extra) {
+    checkNoMore('index', extra);
+    if (typeof name !== 'string') typeError(name, 'string', 'name');
+    return new Index(this.inner, name);
+  }
+
+  /**
+   * Returns the count or sum `name` over the selected groups.
+   *
+   * @template {keyof T & string} N
+   * @param {N} name
+   * @param {Conditions<T[N]> | []} [conditions]
+   * @param {Abortable & { at?: ReadAt }} [options]
+   * @param {[]} extra
+   * @returns {Promise<Total>}
+   */
+  async total(name, conditions = [], options = {}, ...extra) {
+    const { at, signal } = checkOptions('total', options, ['at', 'signal'], extra);
+    const [count, sum] = await run(signal, (abort) =>
+      this.inner.total(selectionOf(conditions, name), readAtOf(at), abort),
+    );
+    return { count, sum };
+  }
+
+  /**
+   * Watches a range of the primary key.
+   *
+   * @param {Conditions<K> | []} [conditions]
+   * @param {Omit<WatchOptions, 'before'>} [options]
+   * @param {[]} extra
+   * @returns {Promise<RowWatch<R>>}
+   */
+  async watch(conditions = [], options = {}, ...extra) {
+    const { start, signal } = checkOptions('watch', options, ['start', 'signal'], extra);
+    const inner = await run(signal, (abort) =>
+      this.inner.watch(selectionOf(conditions), startOf(start), abort),
+    );
+    return new RowWatch(inner, signal);
+  }
+}
+
+/**
+ * An iterator over inserts, updates and deletes.
+ *
+ * @template R
+ * @extends {Feed<RowChange<R>>}
+ */
+export class RowWatch extends Feed {
+  /** Pass this as `start` to resume. A revision that was received in part is delivered again. */
+  get token() {
+    return this.position;
+  }
+
+  /** Waits for the next change. @returns {Promise<IteratorResult<RowChange<R>, void>>} */
+  async next() {
+    const next = await super.next();
+    if (!next.done) {
+      next.value.before = fromNative(next.value.before);
+      next.value.after = fromNative(next.value.after);
+    }
+    return next;
+  }
+}
+
+/** @param {unknown} conditions @param {string} [index] */
+function selectionOf(conditions, index) {
+  if (!Array.isArray(conditions)) return typeError(conditions, 'an array', 'conditions');
+  const [equal, names] = [[...conditions], ['gt', 'gte', 'lt', 'lte']];
+  const range = isObject(equal.at(-1)) ? checkOptions('range', equal.pop(), names, []) : {};
+  return { index, equal: equal.map(scalar), bounds: names.map((name) => scalar(range[name])) };
+}
+
+/** Checks the value of a key or index field. @param {unknown} value */
+function scalar(value) {
+  if (value === undefined || value === null) return null;
+  if (typeof value === 'string' && !value.isWellFormed())
+    throw new TypeError('string contains an unpaired surrogate');
+  if (['string', 'number', 'bigint', 'boolean'].includes(typeof value)) return value;
+  return binary(value) ?? typeError(value, 'string, number, bigint, boolean or Uint8Array');
+}
+
+/** Converts a `JsDatum` of `src/records.rs`. @param {any} datum @returns {any} */
+function fromNative(datum) {
+  if (Array.isArray(datum)) return datum.map(({ value }) => fromNative(value));
+  if (!isObject(datum)) return datum ?? undefined;
+  const entries = /** @type {[string, unknown][]} */ (datum.entries);
+  return Object.fromEntries(entries.map(([name, value]) => [name, fromNative(value)]));
+}

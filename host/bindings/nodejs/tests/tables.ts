@@ -1,0 +1,136 @@
+/**
+ * Types for `client.component('tables')`, generated from the component
+ * `sha256:de47b9c9e22cae5373947dda9676b99f3c53aed3cd8135b2fd67834971695171`.
+ *
+ * Do not edit. Regenerate with `aspen function client-gen --lang typescript`.
+ */
+
+export type ClassRow =
+  | 'first'
+  | 'second';
+
+export type Tables = {
+  run(row: ClassRow): void;
+};
+
+export type ClassAt =
+  | '2nd'
+  | 'Self'
+  | 'it\'s "x"'
+  | 'self';
+
+export type ClassUnitPrice = {
+  '__proto__': (bigint | undefined)[];
+};
+
+export type SampleStatus =
+  | 'Held'
+  | 'Waiting';
+
+export type SamplePlace = {
+  x: number;
+  y: number;
+};
+
+export type SamplePayment =
+  | { tag: 'Card'; val: bigint }
+  | { tag: 'Cash' };
+
+export type ClassRow_ = {
+  self: bigint;
+  from: number;
+  unregistered: number;
+  at: ClassAt;
+  unitPrice: number;
+  unit_price: ClassUnitPrice | undefined;
+};
+
+export type ClassTable = import('aspen').Table<
+  ClassRow_,
+  [self: bigint, from: number],
+  {
+    get: [self: bigint, at: ClassAt];
+  },
+  {
+    aspen: [self: bigint, unitPrice: number];
+  }
+>;
+
+/** Returns a handle that reads and watches the table `class`. */
+export function classTable(client: import('aspen').Client): ClassTable {
+  const schema =
+    '{"name":"class","version":1,"fields":[{"name":"self","type":"s64"},' +
+    '{"name":"from","type":"u32"},{"name":"unregistered","type":"u8","default":9},' +
+    '{"name":"at","type":{"enum":["2nd","Self","it\'s \\"x\\"","self"]}},' +
+    '{"name":"unitPrice","type":"u8"},{"name":"unit_price",' +
+    '"type":{"option":{"record":{"__proto__":{"list":{"option":"u64"}}}}}}],' +
+    '"key":["self","from"],"indexes":[]}';
+  return client.table('class', { schema });
+}
+
+export type MovingRow = {
+  id: number;
+  price: number;
+};
+
+export type MovingTable = import('aspen').Table<
+  MovingRow,
+  [id: number],
+  {},
+  {
+    prices: [id: number];
+  }
+>;
+
+/** Returns a handle that reads and watches the table `moving`. */
+export function movingTable(client: import('aspen').Client): MovingTable {
+  const schema =
+    '{"name":"moving","version":2,"fields":[{"name":"id","type":"u8"},' +
+    '{"name":"price","type":"u32"}],"key":["id"],"indexes":[]}';
+  return client.table('moving', { schema });
+}
+
+export type SampleRow = {
+  group: string;
+  id: bigint;
+  delta: bigint;
+  small: number;
+  ratio: number;
+  flag: boolean;
+  note: string | undefined;
+  blob: Uint8Array;
+  status: SampleStatus;
+  labels: string[];
+  scores: { [key: string]: number };
+  pair: [number, string];
+  place: SamplePlace;
+  payment: SamplePayment;
+};
+
+export type SampleTable = import('aspen').Table<
+  SampleRow,
+  [group: string, id: bigint],
+  {
+    by_ratio: [group: string, status: SampleStatus, ratio: number];
+    by_note: [note: string | undefined];
+  },
+  {
+    deltas: [group: string, flag: boolean];
+  }
+>;
+
+/** Returns a handle that reads and watches the table `sample`. */
+export function sampleTable(client: import('aspen').Client): SampleTable {
+  const schema =
+    '{"name":"sample","version":1,"fields":[{"name":"group","type":"string"},' +
+    '{"name":"id","type":"u64"},{"name":"delta","type":"s64"},{"name":"small",' +
+    '"type":"u32","default":7},{"name":"ratio","type":"f64"},{"name":"flag",' +
+    '"type":"bool"},{"name":"note","type":{"option":"string"}},{"name":"blob",' +
+    '"type":"bytes"},{"name":"status","type":{"enum":["Held","Waiting"]}},' +
+    '{"name":"labels","type":{"list":"string"}},{"name":"scores",' +
+    '"type":{"map":"s32"}},{"name":"pair","type":{"tuple":["u8","string"]}},' +
+    '{"name":"place","type":{"record":{"x":"s16","y":"f32"}}},{"name":"payment",' +
+    '"type":{"variant":{"Card":"u64","Cash":null}}}],"key":["group","id"],' +
+    '"indexes":[]}';
+  return client.table('sample', { schema });
+}

@@ -1,0 +1,61 @@
+"""The asyncio client's table reads."""
+
+from __future__ import annotations
+
+from typing import Any, AsyncGenerator, Generic, TypeVar, cast
+
+from . import _arguments, _aspen
+from ._arguments import ReadAt, WatchFrom
+from ._async_feed import _AsyncWatch
+from .types import RowChange, Total
+
+R = TypeVar("R")
+
+
+class AsyncTable(Generic[R]):
+    """Reads and watches the rows of a table. Use ``client.table(name)`` to create one.
+
+    ``conditions`` are values for the leading fields of the primary key or the index. They start
+    with the tag, or with the first field of a global index. The last may be a :class:`Range`,
+    unless it is the first. No conditions select everything.
+    """
+
+    def __init__(self, inner: Any, loop: _aspen.EventLoop | None) -> None:
+        self._inner = inner
+        self._loop = loop
+
+    async def get(self, *key: object, at: ReadAt = None) -> R | None:
+        """Returns the row with a primary key, or ``None`` if there is none."""
+        return cast("R | None", await self._inner.get(key, _arguments.read_at(at), self._loop))
+
+    async def scan(
+        self,
+        *conditions: object,
+        index: str | None = None,
+        limit: int | None = None,
+        reverse: bool = False,
+        at: ReadAt = None,
+    ) -> AsyncGenerator[R, None]:
+        """Iterates over rows in the order of an index, or of the primary key."""
+        options = _arguments.limit(limit), reverse, _arguments.read_at(at)
+        scan = await self._inner.scan(_arguments.selection(index, conditions), *options, self._loop)
+        while (page := await scan.next_page(self._loop)) is not None:
+            for row in page:
+                yield row
+
+    async def total(self, *conditions: object, index: str, at: ReadAt = None) -> Total:
+        """Returns the count or sum ``index`` over the selected groups."""
+        selection = _arguments.selection(index, conditions)
+        return cast(Total, await self._inner.total(selection, _arguments.read_at(at), self._loop))
+
+    async def watch(self, *conditions: object, start: WatchFrom = None) -> AsyncRowWatch[R]:
+        """Watches a range of the primary key. For ``start``, see :meth:`AsyncClient.watch`."""
+        selection, position = _arguments.selection(None, conditions), _arguments.watch_start(start)
+        return AsyncRowWatch(await self._inner.watch(selection, position, self._loop), self._loop)
+
+
+class AsyncRowWatch(_AsyncWatch[RowChange[R]]):
+    """An iterator over inserts, updates and deletes.
+
+    If a revision was received only in part, resuming from ``token`` delivers all of it again.
+    """

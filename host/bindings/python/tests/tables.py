@@ -1,0 +1,442 @@
+"""A typed client for `tables`, generated from the component
+`sha256:de47b9c9e22cae5373947dda9676b99f3c53aed3cd8135b2fd67834971695171`.
+
+Do not edit. Regenerate with `aspen function client-gen --lang python`.
+"""
+
+from __future__ import annotations
+
+import typing
+
+import aspen
+
+
+ClassRow = typing.Literal["first", "second"]
+
+
+class Tables(aspen.Component):
+    """The component's functions."""
+
+    def __init__(self, client: aspen.Client, name: str = "tables") -> None:
+        super().__init__(client, name)
+
+    def run(self, row: ClassRow, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> None:
+        self._run("run", (row,), key, cross_shard, query)
+
+
+class AsyncTables(aspen.AsyncComponent):
+    """The component's functions."""
+
+    def __init__(self, client: aspen.AsyncClient, name: str = "tables") -> None:
+        super().__init__(client, name)
+
+    async def run(self, row: ClassRow, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> None:
+        await self._run("run", (row,), key, cross_shard, query)
+
+
+ClassAt = typing.Literal["2nd", "Self", "it's \"x\"", "self"]
+
+
+ClassUnitPrice = aspen.TypedDict("ClassUnitPrice", {"__proto__": list[typing.Optional[int]]})
+
+
+SampleStatus = typing.Literal["Held", "Waiting"]
+
+
+SamplePlace = aspen.TypedDict("SamplePlace", {"x": int, "y": float})
+
+
+SamplePayment = typing.Union[tuple[typing.Literal["Card"], int], typing.Literal["Cash"]]
+
+
+ClassRow_ = aspen.TypedDict("ClassRow_", {
+    "self": int,
+    "from": int,
+    "unregistered": int,
+    "at": ClassAt,
+    "unitPrice": int,
+    "unit_price": typing.Optional[ClassUnitPrice],
+})
+
+_SCHEMA_class = (
+    '{"name":"class","version":1,"fields":[{"name":"self","type":"s64"},'
+    '{"name":"from","type":"u32"},{"name":"unregistered","type":"u8","default":9},'
+    '{"name":"at","type":{"enum":["2nd","Self","it\'s \\"x\\"","self"]}},'
+    '{"name":"unitPrice","type":"u8"},{"name":"unit_price",'
+    '"type":{"option":{"record":{"__proto__":{"list":{"option":"u64"}}}}}}],'
+    '"key":["self","from"],"indexes":[]}'
+)
+
+
+class ClassTable:
+    """Reads and watches the table `class`. See `aspen.Table`."""
+
+    def __init__(self, client: aspen.Client) -> None:
+        self._table: aspen.Table[ClassRow_] = client.table("class", schema=_SCHEMA_class)
+
+    def get(self, self_: int, from_: int, *, at: aspen.ReadAt = None) -> ClassRow_ | None:
+        """Returns the row with this primary key."""
+        return self._table.get(self_, from_, at=at)
+
+    def scan(
+        self,
+        self_: int | aspen.Omitted = ...,
+        from_: aspen.Condition[int] = ...,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        at: aspen.ReadAt = None,
+    ) -> typing.Iterator[ClassRow_]:
+        """Selects rows by (self, from)."""
+        return self._table.scan(self_, from_, limit=limit, reverse=reverse, at=at)
+
+    def watch(
+        self,
+        self_: int | aspen.Omitted = ...,
+        from_: aspen.Condition[int] = ...,
+        *,
+        start: aspen.WatchFrom = None,
+    ) -> aspen.RowWatch[ClassRow_]:
+        """Watches the rows that `scan` would select."""
+        return self._table.watch(self_, from_, start=start)
+
+    def get_(
+        self,
+        self_: int | aspen.Omitted = ...,
+        at_: aspen.Condition[ClassAt] = ...,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        at: aspen.ReadAt = None,
+    ) -> typing.Iterator[ClassRow_]:
+        """Selects rows by (self, at)."""
+        return self._table.scan(self_, at_, index="get", limit=limit, reverse=reverse, at=at)
+
+    def aspen_(
+        self,
+        self_: int | aspen.Omitted = ...,
+        unit_price: aspen.Condition[int] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> aspen.Total:
+        """Selects a total by (self, unitPrice)."""
+        return self._table.total(self_, unit_price, index="aspen", at=at)
+
+
+class AsyncClassTable:
+    """Reads and watches the table `class`. See `aspen.AsyncTable`."""
+
+    def __init__(self, client: aspen.AsyncClient) -> None:
+        self._table: aspen.AsyncTable[ClassRow_] = client.table("class", schema=_SCHEMA_class)
+
+    async def get(self, self_: int, from_: int, *, at: aspen.ReadAt = None) -> ClassRow_ | None:
+        """Returns the row with this primary key."""
+        return await self._table.get(self_, from_, at=at)
+
+    def scan(
+        self,
+        self_: int | aspen.Omitted = ...,
+        from_: aspen.Condition[int] = ...,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        at: aspen.ReadAt = None,
+    ) -> typing.AsyncIterator[ClassRow_]:
+        """Selects rows by (self, from)."""
+        return self._table.scan(self_, from_, limit=limit, reverse=reverse, at=at)
+
+    async def watch(
+        self,
+        self_: int | aspen.Omitted = ...,
+        from_: aspen.Condition[int] = ...,
+        *,
+        start: aspen.WatchFrom = None,
+    ) -> aspen.AsyncRowWatch[ClassRow_]:
+        """Watches the rows that `scan` would select."""
+        return await self._table.watch(self_, from_, start=start)
+
+    def get_(
+        self,
+        self_: int | aspen.Omitted = ...,
+        at_: aspen.Condition[ClassAt] = ...,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        at: aspen.ReadAt = None,
+    ) -> typing.AsyncIterator[ClassRow_]:
+        """Selects rows by (self, at)."""
+        return self._table.scan(self_, at_, index="get", limit=limit, reverse=reverse, at=at)
+
+    async def aspen_(
+        self,
+        self_: int | aspen.Omitted = ...,
+        unit_price: aspen.Condition[int] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> aspen.Total:
+        """Selects a total by (self, unitPrice)."""
+        return await self._table.total(self_, unit_price, index="aspen", at=at)
+
+
+MovingRow = aspen.TypedDict("MovingRow", {"id": int, "price": int})
+
+_SCHEMA_moving = (
+    '{"name":"moving","version":2,"fields":[{"name":"id","type":"u8"},'
+    '{"name":"price","type":"u32"}],"key":["id"],"indexes":[]}'
+)
+
+
+class MovingTable:
+    """Reads and watches the table `moving`. See `aspen.Table`."""
+
+    def __init__(self, client: aspen.Client) -> None:
+        self._table: aspen.Table[MovingRow] = client.table("moving", schema=_SCHEMA_moving)
+
+    def get(self, id: int, *, at: aspen.ReadAt = None) -> MovingRow | None:
+        """Returns the row with this primary key."""
+        return self._table.get(id, at=at)
+
+    def scan(
+        self,
+        id: int | aspen.Omitted = ...,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        at: aspen.ReadAt = None,
+    ) -> typing.Iterator[MovingRow]:
+        """Selects rows by (id)."""
+        return self._table.scan(id, limit=limit, reverse=reverse, at=at)
+
+    def watch(
+        self,
+        id: int | aspen.Omitted = ...,
+        *,
+        start: aspen.WatchFrom = None,
+    ) -> aspen.RowWatch[MovingRow]:
+        """Watches the rows that `scan` would select."""
+        return self._table.watch(id, start=start)
+
+    def prices(self, id: int | aspen.Omitted = ..., *, at: aspen.ReadAt = None) -> aspen.Total:
+        """Selects a total by (id)."""
+        return self._table.total(id, index="prices", at=at)
+
+
+class AsyncMovingTable:
+    """Reads and watches the table `moving`. See `aspen.AsyncTable`."""
+
+    def __init__(self, client: aspen.AsyncClient) -> None:
+        self._table: aspen.AsyncTable[MovingRow] = client.table("moving", schema=_SCHEMA_moving)
+
+    async def get(self, id: int, *, at: aspen.ReadAt = None) -> MovingRow | None:
+        """Returns the row with this primary key."""
+        return await self._table.get(id, at=at)
+
+    def scan(
+        self,
+        id: int | aspen.Omitted = ...,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        at: aspen.ReadAt = None,
+    ) -> typing.AsyncIterator[MovingRow]:
+        """Selects rows by (id)."""
+        return self._table.scan(id, limit=limit, reverse=reverse, at=at)
+
+    async def watch(
+        self,
+        id: int | aspen.Omitted = ...,
+        *,
+        start: aspen.WatchFrom = None,
+    ) -> aspen.AsyncRowWatch[MovingRow]:
+        """Watches the rows that `scan` would select."""
+        return await self._table.watch(id, start=start)
+
+    async def prices(
+        self,
+        id: int | aspen.Omitted = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> aspen.Total:
+        """Selects a total by (id)."""
+        return await self._table.total(id, index="prices", at=at)
+
+
+SampleRow = aspen.TypedDict("SampleRow", {
+    "group": str,
+    "id": int,
+    "delta": int,
+    "small": int,
+    "ratio": float,
+    "flag": bool,
+    "note": typing.Optional[str],
+    "blob": bytes,
+    "status": SampleStatus,
+    "labels": list[str],
+    "scores": dict[str, int],
+    "pair": tuple[int, str],
+    "place": SamplePlace,
+    "payment": SamplePayment,
+})
+
+_SCHEMA_sample = (
+    '{"name":"sample","version":1,"fields":[{"name":"group","type":"string"},'
+    '{"name":"id","type":"u64"},{"name":"delta","type":"s64"},{"name":"small",'
+    '"type":"u32","default":7},{"name":"ratio","type":"f64"},{"name":"flag",'
+    '"type":"bool"},{"name":"note","type":{"option":"string"}},{"name":"blob",'
+    '"type":"bytes"},{"name":"status","type":{"enum":["Held","Waiting"]}},'
+    '{"name":"labels","type":{"list":"string"}},{"name":"scores",'
+    '"type":{"map":"s32"}},{"name":"pair","type":{"tuple":["u8","string"]}},'
+    '{"name":"place","type":{"record":{"x":"s16","y":"f32"}}},{"name":"payment",'
+    '"type":{"variant":{"Card":"u64","Cash":null}}}],"key":["group","id"],'
+    '"indexes":[]}'
+)
+
+
+class SampleTable:
+    """Reads and watches the table `sample`. See `aspen.Table`."""
+
+    def __init__(self, client: aspen.Client) -> None:
+        self._table: aspen.Table[SampleRow] = client.table("sample", schema=_SCHEMA_sample)
+
+    def get(self, group: str, id: int, *, at: aspen.ReadAt = None) -> SampleRow | None:
+        """Returns the row with this primary key."""
+        return self._table.get(group, id, at=at)
+
+    def scan(
+        self,
+        group: str | aspen.Omitted = ...,
+        id: aspen.Condition[int] = ...,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        at: aspen.ReadAt = None,
+    ) -> typing.Iterator[SampleRow]:
+        """Selects rows by (group, id)."""
+        return self._table.scan(group, id, limit=limit, reverse=reverse, at=at)
+
+    def watch(
+        self,
+        group: str | aspen.Omitted = ...,
+        id: aspen.Condition[int] = ...,
+        *,
+        start: aspen.WatchFrom = None,
+    ) -> aspen.RowWatch[SampleRow]:
+        """Watches the rows that `scan` would select."""
+        return self._table.watch(group, id, start=start)
+
+    def by_ratio(
+        self,
+        group: str | aspen.Omitted = ...,
+        status: aspen.Condition[SampleStatus] = ...,
+        ratio: aspen.Condition[float] = ...,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        at: aspen.ReadAt = None,
+    ) -> typing.Iterator[SampleRow]:
+        """Selects rows by (group, status, ratio)."""
+        return self._table.scan(
+            group,
+            status,
+            ratio,
+            index="by_ratio",
+            limit=limit,
+            reverse=reverse,
+            at=at,
+        )
+
+    def by_note(
+        self,
+        note: str | aspen.Omitted = ...,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        at: aspen.ReadAt = None,
+    ) -> typing.Iterator[SampleRow]:
+        """Selects rows by (note)."""
+        return self._table.scan(note, index="by_note", limit=limit, reverse=reverse, at=at)
+
+    def deltas(
+        self,
+        group: str | aspen.Omitted = ...,
+        flag: aspen.Condition[bool] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> aspen.Total:
+        """Selects a total by (group, flag)."""
+        return self._table.total(group, flag, index="deltas", at=at)
+
+
+class AsyncSampleTable:
+    """Reads and watches the table `sample`. See `aspen.AsyncTable`."""
+
+    def __init__(self, client: aspen.AsyncClient) -> None:
+        self._table: aspen.AsyncTable[SampleRow] = client.table("sample", schema=_SCHEMA_sample)
+
+    async def get(self, group: str, id: int, *, at: aspen.ReadAt = None) -> SampleRow | None:
+        """Returns the row with this primary key."""
+        return await self._table.get(group, id, at=at)
+
+    def scan(
+        self,
+        group: str | aspen.Omitted = ...,
+        id: aspen.Condition[int] = ...,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        at: aspen.ReadAt = None,
+    ) -> typing.AsyncIterator[SampleRow]:
+        """Selects rows by (group, id)."""
+        return self._table.scan(group, id, limit=limit, reverse=reverse, at=at)
+
+    async def watch(
+        self,
+        group: str | aspen.Omitted = ...,
+        id: aspen.Condition[int] = ...,
+        *,
+        start: aspen.WatchFrom = None,
+    ) -> aspen.AsyncRowWatch[SampleRow]:
+        """Watches the rows that `scan` would select."""
+        return await self._table.watch(group, id, start=start)
+
+    def by_ratio(
+        self,
+        group: str | aspen.Omitted = ...,
+        status: aspen.Condition[SampleStatus] = ...,
+        ratio: aspen.Condition[float] = ...,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        at: aspen.ReadAt = None,
+    ) -> typing.AsyncIterator[SampleRow]:
+        """Selects rows by (group, status, ratio)."""
+        return self._table.scan(
+            group,
+            status,
+            ratio,
+            index="by_ratio",
+            limit=limit,
+            reverse=reverse,
+            at=at,
+        )
+
+    def by_note(
+        self,
+        note: str | aspen.Omitted = ...,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        at: aspen.ReadAt = None,
+    ) -> typing.AsyncIterator[SampleRow]:
+        """Selects rows by (note)."""
+        return self._table.scan(note, index="by_note", limit=limit, reverse=reverse, at=at)
+
+    async def deltas(
+        self,
+        group: str | aspen.Omitted = ...,
+        flag: aspen.Condition[bool] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> aspen.Total:
+        """Selects a total by (group, flag)."""
+        return await self._table.total(group, flag, index="deltas", at=at)

@@ -1,0 +1,161 @@
+//! Generates Python row types, and a blocking and an asyncio class per table.
+//!
+//! Rows are dictionaries whose keys are the schema's field names, unchanged.
+
+use aspen_tables::schema::Index;
+use aspen_tables::types::Type;
+
+use super::model::{Members, Model, Scope, Table, members, quoted, wrapped};
+use crate::client_gen::names::identifier;
+use crate::client_gen::python::snake;
+
+const AT: &str = "at: aspen.ReadAt = None";
+
+pub(super) fn write(model: &Model<'_>) -> String {
+    let mut out = String::new();
+    for (name, ty) in &model.types {
+        out += "\n\n";
+        out += &definition(model, name, ty);
+    }
+    for table in &model.tables {
+        let lines = table.declaration().into_iter();
+        let lines: String = lines.map(|line| format!("    {}\n", quoted(&line, '\''))).collect();
+        let row = record(model, &table.row, table.members());
+        out += &format!("\n\n{row}\n_SCHEMA_{} = (\n{lines})\n", table.schema.name);
+        for is_async in [false, true] {
+            out += &Class { model, table, is_async }.write();
+        }
+    }
+    out
+}
+
+fn definition(model: &Model<'_>, name: &str, ty: &Type) -> String {
+    let is_enum = matches!(ty, Type::Enum(_));
+    let case = |(name, payload): (&str, Option<&Type>)| match (quoted(name, '"'), payload) {
+        (name, Some(ty)) => format!("tuple[typing.Literal[{name}], {}]", reference(model, ty)),
+        (name, None) if is_enum => name,
+        (name, None) => format!("typing.Literal[{name}]"),
+    };
+    if let Type::Record(_) = ty {
+        return record(model, name, members(ty));
+    }
+    match &members(ty).into_iter().map(case).collect::<Vec<_>>()[..] {
+        [] => format!("{name} = typing.NoReturn\n"),
+        cases if is_enum => wrapped(&format!("{name} = typing.Literal["), cases, "]"),
+        [case] => format!("{name} = {case}\n"),
+        cases => wrapped(&format!("{name} = typing.Union["), cases, "]"),
+    }
+}
+
+/// Uses the functional `TypedDict` syntax, which allows any field name.
+fn record(model: &Model<'_>, name: &str, fields: Members<'_>) -> String {
+    let fields = fields
+        .into_iter()
+        .filter_map(|(name, ty)| Some(format!("{}: {}", quoted(name, '"'), reference(model, ty?))));
+    wrapped(&format!("{name} = aspen.TypedDict(\"{name}\", {{"), &Vec::from_iter(fields), "})")
+}
+
+struct Class<'a> {
+    model: &'a Model<'a>,
+    table: &'a Table<'a>,
+    is_async: bool,
+}
+
+/// The method of `aspen.Table` that a generated method calls.
+#[derive(Clone, Copy, PartialEq)]
+enum Verb {
+    Get,
+    Scan,
+    Total,
+    Watch,
+}
+
+impl Class<'_> {
+    fn prefix(&self) -> &'static str {
+        if self.is_async { "Async" } else { "" }
+    }
+
+    fn write(&self) -> String {
+        let Table { schema, row, client, async_client } = self.table;
+        let class = if self.is_async { async_client } else { client };
+        let (name, prefix) = (&schema.name, self.prefix());
+        let mut out = format!(
+            r#"
+
+class {class}:
+    """Reads and watches the table `{name}`. See `aspen.{prefix}Table`."""
+
+    def __init__(self, client: aspen.{prefix}Client) -> None:
+"#
+        );
+        let open = format!("        self._table: aspen.{prefix}Table[{row}] = client.table(");
+        out += &wrapped(&open, &[quoted(name, '"'), format!("schema=_SCHEMA_{name}")], ")");
+        // A method that is named after a module would shadow it in annotations.
+        let mut scope = Scope::new(&["aspen", "typing"]);
+        for (name, verb) in [("get", Verb::Get), ("scan", Verb::Scan), ("watch", Verb::Watch)] {
+            out += &self.method(&scope.take(name.into()), verb, None);
+        }
+        for index in &schema.indexes {
+            let verb = if index.is_aggregate() { Verb::Total } else { Verb::Scan };
+            let name = scope.take(snake(&identifier(&index.name), &[]));
+            out += &self.method(&name, verb, Some(index));
+        }
+        out
+    }
+
+    fn method(&self, name: &str, verb: Verb, index: Option<&Index>) -> String {
+        let (row, prefix) = (&self.table.row, self.prefix());
+        let scan = ["limit: int | None = None", "reverse: bool = False", AT];
+        let watch = ["start: aspen.WatchFrom = None"];
+        let (target, options, returns): (_, &[&str], _) = match verb {
+            Verb::Get => ("get", &[AT], format!("{row} | None")),
+            Verb::Scan => ("scan", &scan, format!("typing.{prefix}Iterator[{row}]")),
+            Verb::Total => ("total", &[AT], "aspen.Total".into()),
+            Verb::Watch => ("watch", &watch, format!("aspen.{prefix}RowWatch[{row}]")),
+        };
+        let docs = match verb {
+            Verb::Get => "Returns the row with this primary key.".into(),
+            Verb::Watch => "Watches the rows that `scan` would select.".into(),
+            Verb::Scan | Verb::Total => self.table.summary(index),
+        };
+        let names: Vec<&str> = options.iter().filter_map(|it| it.split(':').next()).collect();
+        let (mut scope, mut params, mut args) = (Scope::new(&names), vec!["self".into()], vec![]);
+        for (at, field) in self.table.ordering(index).into_iter().enumerate() {
+            let name = scope.take(snake(&identifier(&field.name), &["self"]));
+            let ty = reference(self.model, field.ty.required());
+            let null = if matches!(field.ty, Type::Option(_)) { " | None" } else { "" };
+            params.push(match (verb, at) {
+                (Verb::Get, _) => format!("{name}: {ty}"),
+                (_, 0) => format!("{name}: {ty} | aspen.Omitted = ..."),
+                _ => format!("{name}: aspen.Condition[{ty}]{null} = ..."),
+            });
+            args.push(name);
+        }
+        params.extend(["*"].iter().chain(options).map(|option| option.to_string()));
+        args.extend(index.map(|index| format!("index=\"{}\"", index.name)));
+        args.extend(names.iter().map(|name| format!("{name}={name}")));
+        let waits = self.is_async && verb != Verb::Scan;
+        let (define, wait) = if waits { ("async def", "await ") } else { ("def", "") };
+        let signature =
+            wrapped(&format!("    {define} {name}("), &params, &format!(") -> {returns}:"));
+        let body = wrapped(&format!("        return {wait}self._table.{target}("), &args, ")");
+        format!("\n{signature}        \"\"\"{docs}\"\"\"\n{body}")
+    }
+}
+
+fn reference(model: &Model<'_>, ty: &Type) -> String {
+    let inner = |ty| reference(model, ty);
+    match ty {
+        Type::Bool | Type::Bytes => ty.to_string(),
+        Type::F32 | Type::F64 => "float".into(),
+        Type::String => "str".into(),
+        Type::Option(ty) => format!("typing.Optional[{}]", inner(ty)),
+        Type::List(ty) => format!("list[{}]", inner(ty)),
+        Type::Map(ty) => format!("dict[str, {}]", inner(ty)),
+        Type::Tuple(types) if types.is_empty() => "tuple[()]".into(),
+        Type::Tuple(types) => {
+            format!("tuple[{}]", Vec::from_iter(types.iter().map(inner)).join(", "))
+        }
+        _ => model.name(ty).unwrap_or_else(|| "int".into()),
+    }
+}

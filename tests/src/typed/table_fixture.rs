@@ -1,0 +1,101 @@
+//! The tables and rows that the generated clients of all languages are tested against.
+//!
+//! | table | purpose |
+//! |---|---|
+//! | `sample` | every type, with the rows of `guest-sdk/table-vectors.json` |
+//! | `class` | reserved and colliding names, several pages, and fields that only one side knows |
+//! | `moving` | a pending migration: row 1 has version 1, and row 2 was rewritten in version 2 |
+//!
+//! The key `tables/time` holds a timestamp from before the migration started. After it, row 0 of
+//! `class` was updated and row 300 was deleted.
+
+use aspen_client::tables::{FieldValue, ImportMode};
+use aspen_client::{Client, KeyRange, Timestamp};
+use aspen_tables::component::append_schemas;
+use aspen_tables::layout::{ROWS, primary_key};
+use aspen_tables::schema::{Schema, field};
+use serde_json::{Value, json};
+
+/// A component whose WIT type collides with a row type, and whose migration function fails.
+const COMPONENT: &str = r#"(component
+  (type $cases (enum "first" "second"))
+  (import "class-row" (type $row (eq $cases)))
+  (core module $m (func (export "run") (param i32)))
+  (core instance $i (instantiate $m))
+  (func (export "run") (param "row" $row) (canon lift (core func $i "run")))
+  (func (export "aspen-migrate") (param "row" u32) (canon lift (core func $i "run"))))"#;
+
+/// Returns the component that the clients are generated from.
+pub fn source() -> Vec<u8> {
+    component("unregistered", 2)
+}
+
+/// Registers the tables and writes their rows. Returns the value of `tables/time`.
+pub async fn load(client: &Client) -> Timestamp {
+    client.functions().upload("tables", component("undeclared", 1)).await.unwrap();
+    let class = |id: u32, case| json!({"self": -1, "from": id, "at": case, "unitPrice": id % 3});
+    import(client, "sample", vectors()["rows"].as_array().unwrap().clone()).await;
+    import(client, "class", (0..=300).map(|id| class(id, "2nd")).collect()).await;
+    import(client, "moving", [1, 2].map(|id| json!({"id": id, "price": 5})).into()).await;
+    let time = client.watermark(KeyRange::all()).await.unwrap().time;
+    client.put("tables/time", time.get().to_string()).await.unwrap();
+
+    let mut updated = class(0, "it's \"x\"");
+    updated["unit_price"] = json!({"__proto__": [7, null]});
+    import(client, "class", vec![updated]).await;
+    let last = primary_key("class", ROWS, &[-1, 300].map(FieldValue::from)).unwrap();
+    client.forced().delete(last).await.unwrap();
+    client.tables().check("class", true).await.unwrap();
+    let failed = client.functions().upload("tables", component("undeclared", 2)).await;
+    assert!(client.tables().describe("moving").await.unwrap().migration.is_some(), "{failed:?}");
+    import(client, "moving", vec![json!({"id": 2, "price": 500})]).await;
+    time
+}
+
+fn vectors() -> Value {
+    serde_json::from_str(include_str!("../../../guest-sdk/table-vectors.json")).unwrap()
+}
+
+/// Returns a component in which `class` has the field `extra`, and `moving` has this version.
+fn component(extra: &str, version: u32) -> Vec<u8> {
+    let nested = json!({"record": {"__proto__": {"list": {"option": "u64"}}}});
+    let class = json!({
+        "name": "class", "version": 1, "key": ["self", "from"],
+        "fields": [
+            {"name": "self", "type": "s64"},
+            {"name": "from", "type": "u32"},
+            {"name": extra, "type": "u8", "default": 9},
+            {"name": "at", "type": {"enum": ["2nd", "Self", "self", "it's \"x\""]}},
+            {"name": "unitPrice", "type": "u8"},
+            {"name": "unit_price", "type": {"option": nested}},
+        ],
+        "indexes": [
+            {"name": "get", "kind": "index", "fields": ["at"]},
+            {"name": "aspen", "kind": "count", "fields": ["unitPrice"]},
+        ],
+    });
+    // Both versions have the same fields, so only the version distinguishes their rows.
+    let fields = json!([{"name": "id", "type": "u8"}, {"name": "price", "type": "u32"}]);
+    let moving = json!({
+        "name": "moving", "version": version, "key": ["id"], "fields": fields,
+        "indexes": [{"name": "prices", "kind": {"sum": "price"}, "fields": []}],
+        "previous": (version > 1).then(|| json!({"export": "aspen-migrate", "fields": fields})),
+    });
+    let mut component = wat::parse_str(COMPONENT).unwrap();
+    for schema in [&vectors()["schema"], &class, &moving] {
+        // Normalize the JSON, because the clients contain the component's hash.
+        let schema = Schema::parse(schema.to_string().as_bytes()).unwrap();
+        append_schemas(&mut component, &schema.to_json());
+    }
+    component
+}
+
+async fn import(client: &Client, table: &str, rows: Vec<Value>) {
+    let fields = client.tables().describe(table).await.unwrap().fields;
+    let entry = |(name, json): (&String, &Value)| {
+        (name.clone(), field(&fields, name).unwrap().ty.parse_json(json).unwrap())
+    };
+    let rows = rows.iter().map(|row| row.as_object().unwrap().iter().map(entry).collect());
+    let rejected = client.tables().import(table, rows.collect(), ImportMode::Upsert).await;
+    assert_eq!(rejected.unwrap(), []);
+}
