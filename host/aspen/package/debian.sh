@@ -19,7 +19,7 @@ install -D -m 644 "$here/../../../LICENSE" "$root/usr/share/doc/aspen/copyright"
 gzip -9n "$root"/usr/share/man/man1/*
 complete() {
   mkdir -p "$(dirname "$root/usr/share/$2")"
-  "$program" completions "$1" > "$root/usr/share/$2"
+  "$program" debug completions "$1" > "$root/usr/share/$2"
 }
 complete bash bash-completion/completions/aspen
 complete zsh zsh/vendor-completions/_aspen

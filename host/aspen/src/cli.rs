@@ -20,16 +20,19 @@ use crate::commands::values::timeout;
 use crate::commands::{
     audit, auth, backup, build, calls, changes, client_gen, cluster, components, dev, doctor,
     from_node, import, keys, leases, logs, node, replay, replay_call, restore, schedules, sign,
-    status, test, top, txn,
+    status, table, test, top, txn,
 };
 use crate::failure::{EXIT_CODES, Failure};
 
 /// The headings of the top-level help, and the commands listed under each.
 pub const GROUPS: [(&str, &[&str]); 4] = [
-    ("Keys and values", &["put", "get", "delete", "scan", "txn", "watch", "lease", "data"]),
+    (
+        "Keys and values",
+        &["put", "get", "delete", "scan", "txn", "watch", "lease", "table", "data"],
+    ),
     ("Functions", &["new", "build", "test", "upload", "call", "query", "function"]),
     ("Operations", &["dev", "node", "status", "top", "cluster", "backup", "auth"]),
-    ("Tools", &["debug", "completions"]),
+    ("Tools", &["debug"]),
 ];
 
 /// The man page section on argument syntax.
@@ -101,6 +104,9 @@ pub enum Command {
     /// Grant, renew and revoke leases.
     #[command(subcommand)]
     Lease(leases::Lease),
+    /// Scan, import, export, check and drop tables.
+    #[command(subcommand)]
+    Table(table::TableCommand),
     /// Export and import data, or show a key's history.
     #[command(subcommand)]
     Data(DataCommand),
@@ -110,7 +116,7 @@ pub enum Command {
     Build(build::Build),
     /// Build a project and run its tests against the component.
     Test(test::Test),
-    /// Upload a component and point an alias to it.
+    /// Upload a component, update its tables and point an alias to it.
     Upload(components::Upload),
     /// Call a function as a transaction, exactly once.
     Call(calls::Call),
@@ -134,15 +140,9 @@ pub enum Command {
     Backup(Backup),
     /// Manage access control and quotas, and read the audit log.
     Auth(Auth),
-    /// Inspect key routing and log entries, or generate man pages.
+    /// Inspect key routing and log entries, or generate shell completions and man pages.
     #[command(subcommand)]
     Debug(DebugCommand),
-    /// Print a shell completion script.
-    #[command(after_help = "Example:\n  source <(aspen completions bash)")]
-    Completions {
-        /// The shell to generate the script for.
-        shell: Shell,
-    },
     /// Compile a component from standard input under resource limits. Nodes run this on upload.
     #[command(hide = true)]
     CompileCheck {
@@ -173,7 +173,7 @@ pub enum DataCommand {
 pub enum FunctionCommand {
     /// List components by alias.
     List(components::Functions),
-    /// Show the functions of a component with their types.
+    /// Show the functions and tables of a component with their types.
     Describe(components::Describe),
     /// Show an alias's current and previous components, newest first.
     History(components::History),
@@ -210,6 +210,12 @@ pub enum DebugCommand {
     Route(keys::Route),
     /// Replay an entry from a stopped node's log and show its reads, writes, log lines and result.
     Replay(replay::Replay),
+    /// Print a shell completion script.
+    #[command(after_help = "Example:\n  source <(aspen debug completions bash)")]
+    Completions {
+        /// The shell to generate the script for.
+        shell: Shell,
+    },
     /// Generate a man page for each command.
     Manual {
         /// Output directory; created if it does not exist.
@@ -280,7 +286,7 @@ impl Cli {
             Command::CompileCheck { level, seconds, mib, output } => {
                 Some(aspen_functions::compile_check(level, *seconds, *mib, output.as_deref()))
             }
-            Command::Completions { shell } => {
+            Command::Debug(DebugCommand::Completions { shell }) => {
                 let mut text = vec![];
                 clap_complete::generate(*shell, &mut Cli::command(), "aspen", &mut text);
                 Some(done(std::io::Write::write_all(&mut std::io::stdout(), &text)))
@@ -304,6 +310,8 @@ impl Cli {
             Command::Scan(options) => self.read(keys::scan, options).await,
             Command::Txn(options) => self.write(txn::run, options).await,
             Command::Lease(options) => self.write(leases::run, options).await,
+            Command::Table(command) if command.writes() => self.write(table::run, command).await,
+            Command::Table(command) => self.read(table::run, command).await,
             Command::Upload(options) => self.write(components::upload, options).await,
             Command::Call(options) => self.write(calls::call, options).await,
             Command::Query(options) => self.read(calls::query, options).await,
@@ -311,14 +319,7 @@ impl Cli {
                 self.connected(async |client| changes::watch(client, options, self.timeout).await)
                     .await
             }
-            Command::Data(command) => match command {
-                DataCommand::Import(options @ Import { data: Some(data), .. }) => {
-                    import::found(data, options).await
-                }
-                DataCommand::Import(options) => self.write(import::run, options).await,
-                DataCommand::Versions(options) => self.read(changes::versions, options).await,
-                DataCommand::Export(options) => self.read(keys::export, options).await,
-            },
+            Command::Data(command) => self.data(command).await,
             Command::New(options) => build::new(options),
             Command::Build(options) => build::run(options),
             Command::Test(options) => test::run(options).await,
@@ -361,9 +362,19 @@ impl Cli {
             Command::Auth(options) => self.write(auth::run, options).await,
             Command::Debug(DebugCommand::Route(options)) => self.read(keys::route, options).await,
             Command::Debug(DebugCommand::Replay(options)) => replay::run(options),
-            Command::Debug(DebugCommand::Manual { .. })
-            | Command::Completions { .. }
+            Command::Debug(DebugCommand::Manual { .. } | DebugCommand::Completions { .. })
             | Command::CompileCheck { .. } => Err(Failure::usage("this command runs offline")),
+        }
+    }
+
+    async fn data(&self, command: &DataCommand) -> Result<(), Failure> {
+        match command {
+            DataCommand::Import(options @ Import { data: Some(data), .. }) => {
+                import::found(data, options).await
+            }
+            DataCommand::Import(options) => self.write(import::run, options).await,
+            DataCommand::Versions(options) => self.read(changes::versions, options).await,
+            DataCommand::Export(options) => self.read(keys::export, options).await,
         }
     }
 

@@ -12,6 +12,7 @@ mod dry_run;
 mod full_disk;
 mod names;
 mod replace;
+mod schema_progress;
 mod serving;
 
 pub mod auth;
@@ -40,6 +41,7 @@ pub mod replay;
 pub mod restore;
 pub mod schedules;
 pub mod status;
+pub mod table;
 pub mod test;
 pub mod top;
 pub mod txn;

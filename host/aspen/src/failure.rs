@@ -10,6 +10,7 @@ use aspen_client::{Error, ErrorKind};
 use aspen_core::refusal::Refusal;
 use aspen_protocol::ErrorReply;
 use aspen_server::server::ServerError;
+use aspen_tables::TableError;
 use aspen_toolchain::client_gen::error::ClientGenError;
 use aspen_toolchain::scaffold::ScaffoldError;
 
@@ -88,9 +89,16 @@ impl From<Error> for Failure {
                 " (is the node running a different version of Aspen?)"
             }
             (_, Some(Refusal::WrongShard { .. })) => "; all keys must be on the same shard",
+            _ if error.to_string().ends_with("force the write") => " with --force",
             _ => "",
         };
         Failure::new(error.kind(), format!("{error}{hint}"))
+    }
+}
+
+impl From<TableError> for Failure {
+    fn from(error: TableError) -> Self {
+        Error::from(error).into()
     }
 }
 

@@ -4,11 +4,11 @@
 
 use aspen_core::entry::Outcome;
 use aspen_core::ids::LeaseId;
-use aspen_core::key::Key;
+use aspen_core::key::{Key, Value};
 use aspen_core::transaction::{ConflictError, Operation, OperationResult, Transact, WriteOp};
 use aspen_core::view::Record;
 
-use crate::print::time;
+use crate::print::{row_text, time};
 use crate::txn_words::{quoted, word};
 
 /// Formats milliseconds as a single word, such as `1h30m`.
@@ -108,7 +108,7 @@ pub fn print_record(key: &Key, record: &Record) -> String {
     format!(
         "{} = {} version {} create {} mod {}{lease}",
         word(key.as_bytes()),
-        quoted(value.as_bytes()),
+        print_value(key, value),
         version.get(),
         create_revision.get(),
         mod_revision.get()
@@ -118,9 +118,13 @@ pub fn print_record(key: &Key, record: &Record) -> String {
 /// Formats a conflicting read with the current value.
 pub fn print_conflict(conflict: &ConflictError) -> String {
     match &conflict.record {
-        Some(record) => format!("{conflict}, value {}", quoted(record.value.as_bytes())),
+        Some(record) => format!("{conflict}, value {}", print_value(&conflict.key, &record.value)),
         None => conflict.to_string(),
     }
+}
+
+fn print_value(key: &Key, value: &Value) -> String {
+    row_text(key, value).unwrap_or_else(|| quoted(value.as_bytes()))
 }
 
 /// Formats a key as one word.

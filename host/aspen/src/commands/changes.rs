@@ -7,14 +7,16 @@ use aspen_client::{
     Cause, Change, ChangeBatch, ChangeLogStatus, ChangeSet, Client, Error, ErrorKind, Image, Key,
     KeyRange, LeaseId, OrderedWatch, ReadAt, Retention, WatchFrom, WatchOptions, WatchToken,
 };
-use aspen_core::key::escape;
 use clap::Args;
 use serde_json::{Value as Json, json};
 
 use crate::commands::serving::stop_signal;
 use crate::commands::values::{at, bytes, duration, key, millis, prefix};
 use crate::failure::Failure;
-use crate::print::{bytes_json, exact_time, print_json, print_line, size, time, try_print, vals};
+use crate::print::{
+    bytes_json, exact_time, print_json, print_line, size, time, try_print, vals, value_text,
+    with_value,
+};
 use crate::txn_print::print_ms;
 
 const WATCH_HELP: &str = "\
@@ -277,19 +279,19 @@ pub async fn retention(client: &Client, options: &Retain) -> Result<(), Failure>
 
 fn set_text(set: &ChangeSet, keys_only: bool) -> String {
     let begin = format!("{} {} {}", exact_time(set.time), set.shard, set.revision);
-    let value = |image: &Option<Image>| match image.as_ref().and_then(|image| image.value.as_ref())
-    {
-        Some(value) if !keys_only => format!("\t{}", escape(value.as_bytes())),
+    let value = |key: &Key, image: Option<&Image>| match image.and_then(|it| it.value.as_ref()) {
+        Some(value) if !keys_only => format!("\t{}", value_text(key, value)),
         _ => String::new(),
     };
     let line = |Change { key, before, after }: &Change| {
-        let was = before.as_ref().map(|_| format!(" (was{})", value(before).replace('\t', " ")));
+        let was =
+            before.as_ref().map(|it| format!(" (was{})", value(key, Some(it)).replace('\t', " ")));
         let what = match after {
             Some(Image { value: None, .. }) if !keys_only => "renew",
             Some(_) => "put",
             None => "delete",
         };
-        format!("{begin} {what} {key}{}{}\n", value(after), was.unwrap_or_default())
+        format!("{begin} {what} {key}{}{}\n", value(key, after.as_ref()), was.unwrap_or_default())
     };
     set.changes.iter().map(line).collect()
 }
@@ -305,7 +307,7 @@ fn version_text(change: &Change) -> String {
     match &change.after {
         None => "removed".into(),
         Some(Image { value: Some(value), version, .. }) => {
-            format!("version {}: {}", version.get(), escape(value.as_bytes()))
+            format!("version {}: {}", version.get(), value_text(&change.key, value))
         }
         Some(Image { version, lease, .. }) if *lease == LeaseId::NONE => {
             format!("version {}: value unchanged, TTL removed", version.get())
@@ -356,10 +358,10 @@ fn set_json(set: &ChangeSet, has_before: bool) -> Json {
         }
     };
     let change = |Change { key, before, after }: &Change| {
-        let after = after.as_ref().map(image_json);
+        let after = after.as_ref().map(|image| image_json(key, image));
         let mut change = json!({ "key": bytes_json(key.as_bytes()), "after": after });
         if has_before {
-            change["before"] = json!(before.as_ref().map(image_json));
+            change["before"] = json!(before.as_ref().map(|image| image_json(key, image)));
         }
         change
     };
@@ -369,11 +371,14 @@ fn set_json(set: &ChangeSet, has_before: bool) -> Json {
     })
 }
 
-fn image_json(image: &Image) -> Json {
-    let value = image.value.as_ref().map(|value| bytes_json(value.as_bytes()));
-    json!({
-        "value": value, "version": image.version.get(),
+fn image_json(key: &Key, image: &Image) -> Json {
+    let object = json!({
+        "value": null, "version": image.version.get(),
         "create_revision": image.create_revision.get(), "mod_revision": image.mod_revision.get(),
         "lease": (image.lease != LeaseId::NONE).then(|| image.lease.to_string()),
-    })
+    });
+    match &image.value {
+        Some(value) => with_value(object, key, value),
+        None => object,
+    }
 }

@@ -2,19 +2,18 @@
 
 use std::path::PathBuf;
 
-use aspen_client::{AliasTarget, Client, ComponentHash, ComponentRef};
+use aspen_client::{AliasTarget, Client, ComponentHash, ComponentRef, UploadProgress};
 use aspen_functions::check;
 use clap::Args;
 use serde_json::{Value as Json, json};
 
 use crate::commands::compatibility::{Compatibility, interface};
 use crate::commands::names;
+use crate::commands::schema_progress::{REPEAT, SchemaProgress, declared, print_plan, schema_text};
 use crate::commands::sign::SignatureOption;
 use crate::commands::values::read_file;
 use crate::failure::Failure;
-use crate::print::{
-    Table, emit, print_json, print_line, progress_bar, size, time as print_time, warn,
-};
+use crate::print::{Table, emit, print_json, print_line, size, time as print_time, warn};
 
 /// `aspen upload`
 #[derive(Debug, Args)]
@@ -24,6 +23,9 @@ pub struct Upload {
     /// The alias by which clients call the component.
     #[arg(long)]
     pub name: String,
+    /// Print the schema changes that the upload would make, without changing anything.
+    #[arg(long)]
+    pub plan: bool,
     #[command(flatten)]
     pub compatibility: Compatibility,
     #[command(flatten)]
@@ -126,25 +128,27 @@ pub struct Describe {
 
 /// Uploads a component.
 pub async fn upload(client: &Client, options: &Upload) -> Result<(), Failure> {
-    let Upload { file, name, compatibility, signature, json } = options;
+    let Upload { file, name, plan, compatibility, signature, json } = options;
     let bytes = read_file(file)?;
     // The nodes also validate the component, but checking here avoids uploading an invalid one.
     let manifest =
         check(&bytes).map_err(|error| Failure::usage(format!("{}: {error}", file.display())))?;
     warn(&bytes, &manifest);
     compatibility.check(client, name, &manifest, Some(&bytes)).await?;
+    if *plan {
+        return print_plan(client, &manifest, *json).await;
+    }
     signature.send(client, name, manifest.component).await?;
-    let size = bytes.len();
-    let bar = progress_bar("{bar:40} {bytes} of {total_bytes}");
-    let show = |progress: aspen_client::UploadProgress| {
-        bar.set_length(progress.total);
-        bar.set_position(progress.sent);
+    let (progress, functions) = (SchemaProgress::new(*json), client.functions());
+    let sent = |UploadProgress { sent, total, .. }| {
+        progress.show(format!("{} of {} uploaded", size(sent), size(total)));
     };
-    let hash = client.functions().upload_with(name, bytes, show).await;
-    bar.finish_and_clear();
-    let hash = hash?;
+    let size = bytes.len();
+    let hash = progress
+        .run(REPEAT, async |show| functions.observed(show).upload_with(name, bytes, sent).await)
+        .await?;
     let text = format!("{name} is now {} ({size} bytes)", sha256(hash));
-    emit(*json, &text, &json!({ "name": name, "component": hash.to_string(), "bytes": size }))
+    progress.emit(&text, json!({ "name": name, "component": hash.to_string(), "bytes": size }))
 }
 
 /// Formats a hash in the syntax that every command accepts.
@@ -214,12 +218,18 @@ pub async fn alias(client: &Client, options: &Alias) -> Result<(), Failure> {
     let manifest = client.functions().describe(&sha256(hash)).await?;
     compatibility.check(client, name, &manifest, None).await?;
     signature.send(client, name, manifest.component).await?;
-    match names::component(client, component).await?.name() {
-        Some(source) => client.functions().promote(name, source.as_str(), hash, None).await?,
-        None => client.functions().set_alias(name, hash).await?,
-    }
+    let (source, progress) =
+        (names::component(client, component).await?, SchemaProgress::new(*json));
+    let deployed = progress.run(REPEAT, async |show| {
+        let functions = client.functions().observed(show);
+        match source.name() {
+            Some(source) => functions.promote(name, source.as_str(), hash, None).await,
+            None => functions.set_alias(name, hash).await,
+        }
+    });
+    deployed.await?;
     let text = format!("{name} is now {}", sha256(hash));
-    emit(*json, &text, &json!({ "name": name, "component": hash.to_string() }))
+    progress.emit(&text, json!({ "name": name, "component": hash.to_string() }))
 }
 
 /// Points an alias to an earlier component in its history.
@@ -242,15 +252,21 @@ pub async fn rollback(client: &Client, options: &Rollback) -> Result<(), Failure
         };
         return Err(Failure::not_found(message));
     };
-    client.functions().set_alias(name, component).await?;
+    // Repeating a rollback without --to could undo it.
+    let remedy = format!("resume with `aspen function rollback {name} --to {}`", short(component));
+    let (progress, functions) = (SchemaProgress::new(*json), client.functions());
+    progress
+        .run(&remedy, async |show| functions.observed(show).set_alias(name, component).await)
+        .await?;
     let text = format!("{name} is now {} (was {})", sha256(component), sha256(now));
     let (component, before) = (component.to_string(), now.to_string());
-    emit(*json, &text, &json!({ "name": name, "component": component, "before": before }))
+    progress.emit(&text, json!({ "name": name, "component": component, "before": before }))
 }
 
 /// Starts, stops or shows a canary.
 pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
     let Canary { name, to, percent, off, compatibility, signature, json } = options;
+    let progress = SchemaProgress::new(*json);
     if let Some((to, percent)) = to.as_ref().zip(*percent) {
         let source = names::component(client, to).await?;
         let to = names::hash_of(client, to).await?;
@@ -260,12 +276,14 @@ pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
         let manifest = client.functions().describe(&sha256(to)).await?;
         compatibility.check(client, name, &manifest, None).await?;
         signature.send(client, name, manifest.component).await?;
-        match source.name() {
-            Some(source) => {
-                client.functions().promote(name, source.as_str(), to, Some(percent)).await?
+        let deployed = progress.run(REPEAT, async |show| {
+            let functions = client.functions().observed(show);
+            match source.name() {
+                Some(source) => functions.promote(name, source.as_str(), to, Some(percent)).await,
+                None => functions.canary(name, Some((to, percent))).await,
             }
-            None => client.functions().canary(name, Some((to, percent))).await?,
-        }
+        });
+        deployed.await?;
     } else if *off {
         client.functions().canary(name, None).await?;
     }
@@ -280,7 +298,7 @@ pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
             (text, Some(json!({ "component": to.to_string(), "percent": percent })))
         }
     };
-    emit(*json, &text, &json!({ "name": name, "component": now.to_string(), "canary": canary }))
+    progress.emit(&text, json!({ "name": name, "component": now.to_string(), "canary": canary }))
 }
 
 /// Removes an alias.
@@ -293,10 +311,11 @@ pub async fn remove(client: &Client, options: &Remove) -> Result<(), Failure> {
     emit(*json, &format!("removed alias {name}"), &json!({ "name": name }))
 }
 
-/// Shows the functions of a component.
+/// Shows the functions and tables of a component.
 pub async fn describe(client: &Client, options: &Describe) -> Result<(), Failure> {
     let Describe { name, json: as_json } = options;
     let manifest = names::describe(client, name).await?;
+    let tables = declared(&manifest)?;
     if *as_json {
         let functions: Vec<Json> = manifest
             .functions
@@ -314,8 +333,10 @@ pub async fn describe(client: &Client, options: &Describe) -> Result<(), Failure
         let component = manifest.component.to_string();
         return print_json(&json!({
             "name": name, "component": component, "bytes": manifest.bytes, "functions": functions,
+            "tables": tables,
         }));
     }
     print_line(&format!("component {} ({} bytes)", sha256(manifest.component), manifest.bytes))?;
-    print_line(&interface(client, &manifest, None).await?.lines().join("\n"))
+    print_line(&interface(client, &manifest, None).await?.lines().join("\n"))?;
+    tables.iter().try_for_each(|table| print_line(&schema_text(table)))
 }

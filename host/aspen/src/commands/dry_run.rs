@@ -1,11 +1,10 @@
 //! Formats a dry run's reads, writes and log lines as text or JSON.
 
 use aspen_client::{DryRun, WriteOp};
-use aspen_core::key::escape;
 use serde_json::{Value as Json, json};
 
 use crate::failure::Failure;
-use crate::print::{bytes_json, print_line};
+use crate::print::{bytes_json, print_line, value_text, with_value};
 
 /// Prints the reads, writes and log lines, one per line.
 pub fn print_effects(did: &DryRun) -> Result<(), Failure> {
@@ -22,7 +21,7 @@ pub fn print_effects(did: &DryRun) -> Result<(), Failure> {
     for write in writes {
         print_line(&match write {
             WriteOp::Set { key, value, .. } => {
-                format!("set     {key} to {}", escape(value.as_bytes()))
+                format!("set     {key} to {}", value_text(key, value))
             }
             WriteOp::Delete { key } => format!("delete  {key}"),
             WriteOp::Expire { key, .. } => format!("expire  {key}"),
@@ -44,7 +43,7 @@ pub fn effects_json(did: &DryRun) -> Json {
 fn write_json(write: &WriteOp) -> Json {
     let key = bytes_json(write.key().as_bytes());
     match write {
-        WriteOp::Set { value, .. } => json!({ "set": key, "value": bytes_json(value.as_bytes()) }),
+        WriteOp::Set { value, .. } => with_value(json!({ "set": key }), write.key(), value),
         WriteOp::Delete { .. } => json!({ "delete": key }),
         WriteOp::Expire { .. } => json!({ "expire": key }),
     }

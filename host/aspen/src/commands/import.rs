@@ -22,7 +22,7 @@ use clap::Args;
 use futures::future::join_all;
 use serde_json::{Value as Json, json};
 
-use crate::commands::keys::INCOMPLETE_EXPORT;
+use crate::commands::keys::{Force, INCOMPLETE_EXPORT};
 use crate::commands::serving::keep_files_private;
 use crate::failure::Failure;
 use crate::print::{emit, progress_bar};
@@ -53,6 +53,8 @@ pub struct Import {
     /// Skip keys that already exist. Use this to resume an interrupted import.
     #[arg(long)]
     pub if_absent: bool,
+    #[command(flatten)]
+    pub force: Force,
     /// Create a new cluster with its first node in this directory. The node cannot start unless the
     /// import completes.
     #[arg(long)]
@@ -132,6 +134,7 @@ async fn import(
     mut entries: impl Iterator<Item = ParsedLine>,
     options: &Import,
 ) -> Result<(u64, u64), Failure> {
+    let client = &options.force.client(client);
     let bar = progress_bar("{spinner} {human_pos} keys, {per_sec}");
     let (mut written, mut continues) = (0, Ok(true));
     while let Ok(true) = continues {
@@ -158,6 +161,10 @@ async fn import(
     continues.inspect_err(|_| {
         eprintln!("aspen: {written} keys were written before the import failed")
     })?;
+    if options.force.is_set {
+        // The export may come from a cluster with fewer shards.
+        client.tables().distribute_schemas().await?;
+    }
     Ok((written, if options.if_absent { lines - written } else { 0 }))
 }
 
@@ -192,7 +199,8 @@ fn entries<'a>(
     })
 }
 
-fn open(file: &Path) -> Result<BufReader<Box<dyn Read + Send>>, Failure> {
+/// Opens a file, or standard input for `-`.
+pub fn open(file: &Path) -> Result<BufReader<Box<dyn Read + Send>>, Failure> {
     if file == Path::new("-") {
         return Ok(BufReader::new(Box::new(std::io::stdin())));
     }

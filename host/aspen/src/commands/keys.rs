@@ -16,8 +16,25 @@ use crate::commands::serving::interruptible;
 use crate::commands::values::{at, duration, key, prefix};
 use crate::failure::Failure;
 use crate::print::{
-    bytes_json, emit, print_bytes, print_json, print_line, progress_bar, record_json, try_print,
+    bytes_json, emit, print_bytes, print_json, print_line, progress_bar, record_json, row_text,
+    try_print, value_text,
 };
+
+/// The option shared by commands that write keys directly.
+#[derive(Debug, Args)]
+pub struct Force {
+    /// Allow writes to keys under @table/, bypassing schemas and indexes. Run `aspen table check`
+    /// afterwards.
+    #[arg(long = "force")]
+    pub is_set: bool,
+}
+
+impl Force {
+    /// Returns the client to write with.
+    pub fn client(&self, client: &Client) -> Client {
+        if self.is_set { client.forced() } else { client.clone() }
+    }
+}
 
 /// `aspen put`
 #[derive(Debug, Args)]
@@ -34,6 +51,8 @@ pub struct Put {
     /// Attach the key to a lease on the same shard, such as 7:2 (lease 2 on shard 7).
     #[arg(long, conflicts_with = "ttl")]
     pub lease: Option<LeaseId>,
+    #[command(flatten)]
+    pub force: Force,
     /// Print the key's version and the commit revision as JSON.
     #[arg(long)]
     pub json: bool,
@@ -54,7 +73,7 @@ pub struct Get {
     #[arg(allow_negative_numbers = true, value_parser = key)]
     pub key: Key,
     /// Print only the raw value, which is the default when output is piped. On a terminal, a
-    /// newline is appended.
+    /// newline is appended. Without this option, a row of a table is always printed as JSON.
     #[arg(long, conflicts_with = "json")]
     pub raw: bool,
     /// Accept data that is stale by at most this duration (such as 5s), so that any replica can
@@ -86,6 +105,8 @@ pub struct Delete {
     /// With --prefix or --all: report the key count and size without deleting anything.
     #[arg(long, conflicts_with = "key")]
     pub dry_run: bool,
+    #[command(flatten)]
+    pub force: Force,
     /// Print the key's version and the commit revision as JSON; with --prefix, print the number of
     /// keys.
     #[arg(long)]
@@ -163,7 +184,7 @@ const COLUMNS: [&str; 6] = ["key", "value", "version", "create_revision", "mod_r
 
 /// Writes a key.
 pub async fn put(client: &Client, options: &Put) -> Result<(), Failure> {
-    let Put { key, value, ttl, lease, json } = options;
+    let Put { key, value, ttl, lease, force, json } = options;
     let mut bytes = value.as_bytes().to_vec();
     if value == "-" {
         bytes.clear();
@@ -173,7 +194,7 @@ pub async fn put(client: &Client, options: &Put) -> Result<(), Failure> {
         read.map_err(|error| Failure::usage(format!("cannot read the value: {error}")))?;
     }
     let expiry = ttl.map(aspen_client::ttl).or(lease.map(Expiry::Lease)).unwrap_or_default();
-    let written = client.put_expiring(key.as_bytes(), bytes, expiry).await?;
+    let written = force.client(client).put_expiring(key.as_bytes(), bytes, expiry).await?;
     report_written(*json, "", key, &written)
 }
 
@@ -200,6 +221,9 @@ pub async fn get(client: &Client, options: &Get) -> Result<(), Failure> {
     if *json {
         return print_json(&record_json(key, &record));
     }
+    if !raw && let Some(row) = row_text(key, &record.value) {
+        return print_line(&row);
+    }
     let is_raw = *raw || !std::io::stdout().is_terminal();
     let end: &[u8] = if is_raw { b"" } else { b"\n" };
     print_bytes(&[record.value.as_bytes(), end].concat())
@@ -207,7 +231,8 @@ pub async fn get(client: &Client, options: &Get) -> Result<(), Failure> {
 
 /// Deletes a key or all keys with a prefix.
 pub async fn delete(client: &Client, options: &Delete) -> Result<(), Failure> {
-    let Delete { key, prefix, all, dry_run, json } = options;
+    let Delete { key, prefix, all, dry_run, force, json } = options;
+    let client = &force.client(client);
     if let Some(range) = prefix.clone().or_else(|| all.then(KeyRange::all)) {
         return if *dry_run {
             count_range(client, range, *json).await
@@ -334,7 +359,7 @@ fn line(options: &Scan, Item { key, record }: &Item) -> Result<Vec<u8>, Failure>
         _ if options.csv => return table_row(key, record),
         (true, _) => record_json(key, record).to_string(),
         (false, true) => key.to_string(),
-        (false, false) => format!("{key}\t{}", escape(record.value.as_bytes())),
+        (false, false) => format!("{key}\t{}", value_text(key, &record.value)),
     };
     Ok((line + "\n").into_bytes())
 }

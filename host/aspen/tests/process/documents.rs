@@ -43,6 +43,8 @@ pages! {
     audit: "docs/operations/audit.md", CLUSTER;
     export_import: "docs/operations/export-import.md", CLUSTER;
     quotas: "docs/operations/quotas.md", CLUSTER;
+    managing_tables: "docs/operations/tables.md", &users();
+    tables: "docs/guides/table-migrations.md", &seats();
     canaries: "docs/guides/canaries.md", &counter();
     debugging_functions: "docs/guides/debugging-functions.md", &counter();
     deploying_functions: "docs/guides/deploying-functions.md", &counter();
@@ -60,6 +62,18 @@ pages! {
 fn counter() -> String {
     let page = read("docs/guides/calling-functions.md");
     CLUSTER.to_string() + &script(page.split("\n## ").next().unwrap())
+}
+
+/// Returns a script that starts a cluster and provides `examples/users` as `users.wasm`.
+fn users() -> String {
+    let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/users.wasm");
+    std::fs::write(file, aspen_tests::guests::component("users")).unwrap();
+    format!("{CLUSTER}cp '{file}' users.wasm\n")
+}
+
+/// Returns a script that starts a cluster, then uploads and calls `seats`.
+fn seats() -> String {
+    CLUSTER.to_string() + &script(&read("docs/guides/tables.md"))
 }
 
 pub fn root() -> PathBuf {

@@ -36,6 +36,7 @@ mod server;
 mod service;
 mod session;
 mod status;
+mod tables;
 mod testing;
 mod text;
 mod top;

@@ -153,7 +153,7 @@ fn process_log_is_json_on_request() {
 
 #[test]
 fn process_completions_include_the_commands() {
-    let (code, script, _) = run(Path::new("."), &["completions", "bash"]);
+    let (code, script, _) = run(Path::new("."), &["debug", "completions", "bash"]);
     assert!(code == 0 && script.contains("from-node") && script.contains("--watch"), "{code}");
     let mut bash = Command::new("bash").arg("-n").stdin(Stdio::piped()).spawn().unwrap();
     bash.stdin.take().unwrap().write_all(script.as_bytes()).unwrap();

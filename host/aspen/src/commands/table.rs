@@ -1,0 +1,197 @@
+//! `aspen table`: inspects, checks and drops tables.
+//!
+//! Out of scope: creating and altering tables, which an upload does (`components.rs`).
+
+mod format;
+mod read;
+mod import;
+
+use aspen_client::tables::{
+    CheckReport, Descriptor, IndexState, Problem, ProblemKind, Schema, TableState,
+};
+use aspen_client::{Client, ReadAt};
+use clap::{Args, Subcommand};
+use serde_json::{Value as Json, json};
+
+use crate::commands::schema_progress::{REPEAT, SchemaProgress, schema_text};
+use crate::failure::Failure;
+use crate::print::{Table, bytes_json, emit, print_json, print_line};
+
+/// `aspen table`
+#[derive(Debug, Subcommand)]
+pub enum TableCommand {
+    /// List tables with their versions and any unfinished schema changes.
+    List {
+        /// Print one JSON object per table.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Show a table's fields, primary key and indexes.
+    Describe(Target),
+    /// Print rows by primary key or index, or print a count or sum.
+    Scan(read::Scan),
+    /// Write rows from JSON lines or CSV, and report each rejected line.
+    Import(import::Import),
+    /// Print a consistent snapshot of all rows as JSON lines or CSV.
+    Export(read::Export),
+    /// Verify that indexes, counts and sums match the rows; exit with 1 if problems remain.
+    Check {
+        #[command(flatten)]
+        target: Target,
+        /// Correct the indexes, counts and sums. Rows are never changed.
+        #[arg(long)]
+        repair: bool,
+    },
+    /// Finish an interrupted index build, migration or drop.
+    Resume(Target),
+    /// Delete a table with all of its rows and indexes.
+    Drop {
+        #[command(flatten)]
+        target: Target,
+        /// Confirm the deletion. Without this option, nothing is deleted.
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Delete an index, count or sum. Calls that read it fail until an upload builds it again.
+    DropIndex {
+        #[command(flatten)]
+        target: Target,
+        /// The name of the index.
+        index: String,
+    },
+}
+
+/// The arguments that most table commands share.
+#[derive(Debug, Args)]
+pub struct Target {
+    /// The name of the table.
+    pub table: String,
+    /// Print as JSON.
+    #[arg(long)]
+    pub json: bool,
+}
+
+impl TableCommand {
+    /// Returns true if the command may write.
+    pub fn writes(&self) -> bool {
+        match self {
+            Self::List { .. } | Self::Describe(_) | Self::Scan(_) | Self::Export(_) => false,
+            Self::Import(_) | Self::Resume(_) | Self::Drop { .. } | Self::DropIndex { .. } => true,
+            Self::Check { repair, .. } => *repair,
+        }
+    }
+}
+
+/// Runs a table command.
+pub async fn run(client: &Client, command: &TableCommand) -> Result<(), Failure> {
+    let tables = client.tables();
+    match command {
+        TableCommand::List { json } => list(client, *json).await,
+        TableCommand::Describe(target) => describe(client, target).await,
+        TableCommand::Scan(options) => read::scan(client, options).await,
+        TableCommand::Import(options) => import::run(client, options).await,
+        TableCommand::Export(options) => read::export(client, options).await,
+        TableCommand::Check { target, repair } => check(client, target, *repair).await,
+        TableCommand::Resume(Target { table, json }) => {
+            let progress = SchemaProgress::new(*json);
+            progress.run(REPEAT, async |show| tables.observed(show).resume(table).await).await?;
+            let text = format!("all schema changes of {table} are complete");
+            progress.emit(&text, json!({ "table": table }))
+        }
+        TableCommand::Drop { target: Target { table, .. }, yes: false } => Err(Failure::usage(
+            format!("dropping {table} deletes all of its rows; pass --yes to confirm"),
+        )),
+        TableCommand::Drop { target: Target { table, json }, yes: true } => {
+            let progress = SchemaProgress::new(*json);
+            progress
+                .run(REPEAT, async |show| tables.observed(show).drop_table(table).await)
+                .await?;
+            progress.emit(&format!("dropped table {table}"), json!({ "table": table }))
+        }
+        TableCommand::DropIndex { target: Target { table, json }, index } => {
+            let progress = SchemaProgress::new(*json);
+            progress
+                .run(REPEAT, async |show| tables.observed(show).drop_index(table, index).await)
+                .await?;
+            let text = format!("dropped index {index} of {table}");
+            progress.emit(&text, json!({ "table": table, "index": index }))
+        }
+    }
+}
+
+async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
+    let tables = client.tables().list().await?;
+    if as_json {
+        return tables.iter().try_for_each(|table| print_json(&json!(table)));
+    }
+    let mut listing = Table::new("table, >version, primary key, >indexes, state");
+    for table in &tables {
+        let state = unfinished(table).unwrap_or_else(|| "ready".into());
+        let Descriptor { name, version, key, indexes, .. } = table;
+        listing.row(&[name, version, &key.join(", "), &indexes.len(), &state]);
+    }
+    listing.print()
+}
+
+async fn describe(client: &Client, Target { table, json }: &Target) -> Result<(), Failure> {
+    let descriptor = read::descriptor(client, table, ReadAt::Latest).await?;
+    let Descriptor { name, version, fields, key, indexes, .. } = descriptor.clone();
+    let indexes = indexes.into_iter().map(|it| it.index).collect();
+    let mut text = schema_text(&Schema { name, version, fields, key, indexes, previous: None });
+    if let Some(changes) = unfinished(&descriptor) {
+        text += &format!("\n{changes}; if this was interrupted, run `aspen table resume {table}`");
+    }
+    emit(*json, &text, &json!(descriptor))
+}
+
+/// Describes the schema changes in progress, if there are any.
+fn unfinished(table: &Descriptor) -> Option<String> {
+    let indexes = table.indexes.iter().filter_map(|it| match it.state {
+        IndexState::Readable => None,
+        IndexState::Building => Some(format!("building {}", it.index.name)),
+        IndexState::Retiring | IndexState::Deleting => Some(format!("dropping {}", it.index.name)),
+    });
+    let migration = table.migration.as_ref().map(|_| "migrating rows".into());
+    let dropping = (table.state == TableState::Dropping).then(|| "dropping the table".into());
+    indexes.chain(migration).chain(dropping).reduce(|all, next| format!("{all}, {next}"))
+}
+
+async fn check(client: &Client, target: &Target, repair: bool) -> Result<(), Failure> {
+    let (Target { table, json }, tables) = (target, client.tables());
+    let CheckReport { rows, entries, problems, .. } = SchemaProgress::new(*json)
+        .run("run the check again", async |show| tables.observed(show).check(table, repair).await)
+        .await?;
+    let remaining: Vec<_> = problems.iter().filter(|it| !it.is_repaired).collect();
+    if *json {
+        let problems: Json = problems.iter().map(problem_json).collect();
+        print_json(&json!({ "rows": rows, "entries": entries, "problems": problems }))?;
+    } else {
+        for Problem { kind, key, is_repaired, .. } in &problems {
+            print_line(&format!("{key}: {kind}{}", if *is_repaired { " (repaired)" } else { "" }))?;
+        }
+        let found = match problems.len() {
+            0 => "no problems".into(),
+            found => format!("{found} problems, {} repaired", found - remaining.len()),
+        };
+        print_line(&format!("{rows} rows, {entries} index entries, {found}"))?;
+    }
+    if remaining.is_empty() {
+        return Ok(());
+    }
+    let has_bad_rows = remaining
+        .iter()
+        .any(|it| matches!(it.kind, ProblemKind::CorruptRow(_) | ProblemKind::DuplicateRow(_)));
+    let first = if has_bad_rows {
+        "remove the invalid rows with `aspen delete --force`, then "
+    } else {
+        ""
+    };
+    Err(Failure::other(format!(
+        "table {table} is inconsistent; {first}run `aspen table check {table} --repair`"
+    )))
+}
+
+fn problem_json(Problem { kind, key, is_repaired, .. }: &Problem) -> Json {
+    let key = bytes_json(key.as_bytes());
+    json!({ "key": key, "problem": kind.to_string(), "repaired": is_repaired })
+}

@@ -1,0 +1,165 @@
+//! `aspen table import`: writes rows from a file, in bounded memory.
+//!
+//! Guarantees that each row is either written with its index entries or reported with its line
+//! number. Out of scope: atomicity across rows.
+
+use std::io::BufRead;
+use std::path::PathBuf;
+
+use aspen_client::tables::ImportMode;
+use aspen_client::{Client, ReadAt};
+use clap::Args;
+use indicatif::ProgressBar;
+use serde_json::json;
+use tokio_real::sync::mpsc;
+
+use super::format::{Entry, Reader};
+use super::read::descriptor;
+use crate::commands::import::open;
+use crate::commands::serving::interruptible;
+use crate::failure::Failure;
+use crate::print::{emit, print_json, progress_bar};
+
+const IMPORT_HELP: &str = "\
+Each JSON line is an object with the fields of one row. A CSV file names the fields in its header
+row; an empty cell is null, and \"\" is an empty string. Omitted fields get their defaults.
+All valid rows are written. If any line is rejected, the exit code is 2.
+
+Examples:
+  aspen table import booking bookings.csv
+  echo '{\"flight\": \"UA1545\", \"id\": 7}' | aspen table import booking - --upsert";
+
+/// `aspen table import`
+#[derive(Debug, Args)]
+#[command(after_help = IMPORT_HELP)]
+pub struct Import {
+    /// The name of the table.
+    pub table: String,
+    /// A JSON lines file, or CSV if the name ends in .csv; `-` reads standard input.
+    pub file: PathBuf,
+    /// Read CSV regardless of the file's name.
+    #[arg(long)]
+    pub csv: bool,
+    /// Replace rows that have the same primary key. Use this to resume an interrupted import.
+    #[arg(long)]
+    pub upsert: bool,
+    /// Print one JSON object per rejected line, followed by the totals.
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Maximum number of rows per batch: enough for several full transactions on each shard.
+const BATCH_ROWS: usize = 4096;
+
+/// Size of the input at which a batch is full, which bounds the memory used.
+const BATCH_BYTES: usize = 4 << 20;
+
+/// Rows of the input, or the error that ended it.
+type Batch = Result<Vec<Entry>, String>;
+
+/// The totals so far. Reports them if an error, a timeout or Ctrl-C stops the import.
+struct Progress {
+    bar: ProgressBar,
+    written: usize,
+    rejected: usize,
+    is_partial: bool,
+}
+
+/// Writes the valid rows and reports the others.
+pub async fn run(client: &Client, options: &Import) -> Result<(), Failure> {
+    let Import { table, file, csv, json, .. } = options;
+    let (input, table) = (open(file)?, descriptor(client, table, ReadAt::Latest).await?);
+    let is_csv = *csv || file.extension().is_some_and(|it| it.eq_ignore_ascii_case("csv"));
+    let (sender, mut batches) = mpsc::channel(1);
+    // A read from standard input may block indefinitely, and must not delay Ctrl-C.
+    let reader = std::thread::spawn(move || {
+        let read = Reader::new(input, table.fields, is_csv).and_then(|it| send_all(it, &sender));
+        // If the receiver is gone, the import has already failed.
+        let _ = read.map_err(|reason| sender.blocking_send(Err(reason)));
+    });
+    let bar = progress_bar("{spinner} {human_pos} rows, {per_sec}");
+    let mut progress = Progress { bar, written: 0, rejected: 0, is_partial: false };
+    let import = async {
+        while let Some(batch) = batches.recv().await {
+            let invalid = |reason| Failure::usage(format!("{}: {reason}", file.display()));
+            write(client, options, batch.map_err(invalid)?, &mut progress).await?;
+        }
+        reader.join().map_err(|_| Failure::at(file, "the reader failed"))
+    };
+    interruptible(import, "interrupted").await??;
+    progress.is_partial = false;
+    let Progress { written, rejected, .. } = progress;
+    drop(progress);
+    let text = format!("{written} rows written, {rejected} rejected");
+    emit(*json, &text, &json!({ "written": written, "rejected": rejected }))?;
+    if rejected > 0 {
+        return Err(Failure::usage(
+            "correct the rejected lines and import them again; --upsert replaces existing rows",
+        ));
+    }
+    Ok(())
+}
+
+/// Sends all rows that precede the end of the input or an error.
+fn send_all(mut reader: Reader<impl BufRead>, sender: &mpsc::Sender<Batch>) -> Result<(), String> {
+    let send = |batch| sender.blocking_send(Ok(batch)).map_err(|error| error.to_string());
+    let (mut batch, mut bytes) = (vec![], 0);
+    loop {
+        let entry = match reader.read() {
+            Ok(Some(entry)) => entry,
+            end => return send(batch).and(end.map(drop)),
+        };
+        bytes += entry.bytes;
+        batch.push(entry);
+        if batch.len() == BATCH_ROWS || bytes >= BATCH_BYTES {
+            send(std::mem::take(&mut batch))?;
+            bytes = 0;
+        }
+    }
+}
+
+async fn write(
+    client: &Client,
+    options: &Import,
+    batch: Vec<Entry>,
+    progress: &mut Progress,
+) -> Result<(), Failure> {
+    let (mut lines, mut rows, mut rejections) = (vec![], vec![], vec![]);
+    for Entry { line, row, .. } in batch {
+        match row {
+            Ok(row) => {
+                lines.push(line);
+                rows.push(row);
+            }
+            Err(reason) => rejections.push((line, reason)),
+        }
+    }
+    progress.is_partial |= !rows.is_empty();
+    let mode = if options.upsert { ImportMode::Upsert } else { ImportMode::Insert };
+    let refused = client.tables().import(&options.table, rows, mode).await?;
+    progress.written += lines.len() - refused.len();
+    rejections.extend(refused.into_iter().map(|(at, error)| (lines[at], error.to_string())));
+    rejections.sort();
+    progress.rejected += rejections.len();
+    progress.bar.set_position(progress.written as u64);
+    progress.bar.suspend(|| {
+        for (line, reason) in rejections {
+            if options.json {
+                print_json(&json!({ "line": line, "error": reason }))?;
+            } else {
+                eprintln!("line {line}: {reason}");
+            }
+        }
+        Ok(())
+    })
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        self.bar.finish_and_clear();
+        if self.is_partial {
+            let written = self.written;
+            eprintln!("aspen: at least {written} rows were written; to resume, use --upsert");
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! `aspen table scan` and `aspen table export`.
+//!
+//! Guarantees that an export is one snapshot in which all rows have the same fields, and that a
+//! failed export ends with a line that an import rejects. A scan reads each page separately.
+
+use std::ops::Bound;
+
+use aspen_client::tables::{Descriptor, IndexKind, Query, Row, TableState, Total};
+use aspen_client::{Client, KeyRange, ReadAt, ScanOptions, ShardId};
+use aspen_core::placement::descriptor_key;
+use aspen_tables::layout::{self, ROWS};
+use aspen_tables::schema::{check_name, field};
+use clap::Args;
+
+use super::format::{csv_header, csv_row};
+use crate::commands::keys::INCOMPLETE_EXPORT;
+use crate::commands::names::suggestion;
+use crate::commands::serving::interruptible;
+use crate::commands::values::at;
+use crate::failure::Failure;
+use crate::print::{print_bytes, print_line, progress_bar, try_print};
+
+const SCAN_HELP: &str = "\
+Examples:
+  # List the bookings of one flight
+  aspen table scan booking UA1545
+  # Use an index on (status, until), with a bound on `until`
+  aspen table scan booking UA1545 Waiting --index by_status --from 1700
+  # Print a sum over all flights
+  aspen table scan booking --index revenue";
+
+/// `aspen table scan`
+#[derive(Debug, Args)]
+#[command(after_help = SCAN_HELP)]
+pub struct Scan {
+    /// The name of the table.
+    pub table: String,
+    /// Values for the leading fields of the primary key or index. The tag comes first, except in a
+    /// global index. In an optional field, an empty argument is null.
+    #[arg(value_name = "VALUE", allow_negative_numbers = true)]
+    pub values: Vec<String>,
+    /// Read this index instead of the primary key. For a count or sum, print the total.
+    #[arg(long, value_name = "NAME")]
+    pub index: Option<String>,
+    /// Include only rows in which the next field is at least this value.
+    #[arg(long, value_name = "VALUE", allow_negative_numbers = true, requires = "values")]
+    pub from: Option<String>,
+    /// Include only rows in which the next field is less than this value.
+    #[arg(long, value_name = "VALUE", allow_negative_numbers = true, requires = "values")]
+    pub to: Option<String>,
+    /// Scan in reverse order.
+    #[arg(long)]
+    pub reverse: bool,
+    /// Maximum number of rows; 0 means no limit.
+    #[arg(long, default_value_t = 100)]
+    pub limit: usize,
+    /// Read as of a past time: 10m (ago) or 2030-01-31T08:00:00Z.
+    #[arg(long, value_name = "TIME", value_parser = at)]
+    pub at: Option<ReadAt>,
+    /// Print JSON lines (the default).
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// `aspen table export`
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  aspen table export booking --csv > bookings.csv")]
+pub struct Export {
+    /// The name of the table.
+    pub table: String,
+    /// Export as of this time: 10m (ago) or 2030-01-31T08:00:00Z [default: now]
+    #[arg(long, value_name = "TIME", value_parser = at)]
+    pub at: Option<ReadAt>,
+    /// Print CSV (RFC 4180) with a header row. An empty cell is null, and "" is an empty string.
+    #[arg(long)]
+    pub csv: bool,
+    /// Print JSON lines (the default).
+    #[arg(long, conflicts_with = "csv")]
+    pub json: bool,
+}
+
+/// Returns a table's descriptor as of `at`. The error for an unknown table suggests another name.
+pub async fn descriptor(client: &Client, name: &str, at: ReadAt) -> Result<Descriptor, Failure> {
+    check_name(name)?;
+    let key = descriptor_key(name, ShardId::new(0)).map_err(Failure::usage)?;
+    let record = client.get_at(key, at).await?;
+    let table = record.map(|it| Descriptor::decode(name, it.value.as_bytes())).transpose()?;
+    let reason = match table {
+        Some(table) if table.state == TableState::Live => return Ok(table),
+        _ if at != ReadAt::Latest => "did not exist at that point in time".into(),
+        Some(table) if table.state == TableState::Dropping => {
+            format!("is being dropped; to finish, run `aspen table resume {name}`")
+        }
+        _ => match client.tables().list().await.unwrap_or_default().as_slice() {
+            [] => "does not exist; upload a component that declares it".into(),
+            all => format!("does not exist{}", suggestion(name, all.iter().map(|it| &*it.name))),
+        },
+    };
+    Err(Failure::not_found(format!("table {name} {reason}")))
+}
+
+/// Streams rows until the limit is reached, the range ends or the output is closed.
+pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
+    let (name, limit, at) = (&options.table, options.limit, options.at.unwrap_or_default());
+    let table = descriptor(client, name, at).await?;
+    let mut query = query(&table, options)?;
+    let index = options.index.as_ref().and_then(|name| table.index(name));
+    if let Some(index) = index.map(|it| &it.index).filter(|index| index.is_aggregate()) {
+        let Total { count, sum } = client.tables().total(name, &query, at).await?;
+        // A sum may exceed the 64 bits that `serde_json` supports.
+        return print_line(&match index.kind {
+            IndexKind::Count => format!(r#"{{"count":{count}}}"#),
+            _ => format!(r#"{{"count":{count},"sum":{sum}}}"#),
+        });
+    }
+    let mut left = if limit == 0 { usize::MAX } else { limit };
+    loop {
+        // One extra row shows whether the limit omits any.
+        query.limit = left.checked_add(1);
+        let page = client.tables().scan(name, &query, at).await?;
+        let lines = page.rows.iter().take(left).map(|row| format!("{}\n", row.fields));
+        if !try_print(lines.collect::<String>().as_bytes())? {
+            return Ok(());
+        }
+        if page.rows.len() > left {
+            eprintln!("(showing the first {limit}; use --limit 0 for all)");
+            return Ok(());
+        }
+        let Some(cursor) = page.next else { return Ok(()) };
+        (left, query.after) = (left - page.rows.len(), Some(cursor));
+    }
+}
+
+/// Parses the arguments with the types of the fields that they refer to.
+fn query(table: &Descriptor, options: &Scan) -> Result<Query, Failure> {
+    let Scan { values, index, from, to, .. } = options;
+    if let Some(name) = index.as_ref().filter(|name| table.index(name).is_none()) {
+        let known = suggestion(name, table.indexes.iter().map(|it| &*it.index.name));
+        return Err(Failure::not_found(format!("{} has no index {name}{known}", table.name)));
+    }
+    let index = index.as_ref().map(|name| table.readable(name)).transpose()?;
+    let names: Vec<_> = layout::ordering(&table.key, index.map(|it| &it.index)).cloned().collect();
+    let parse = |(at, text): (usize, &String)| -> Result<_, Failure> {
+        let name = names.get(at).ok_or_else(|| {
+            Failure::usage(format!("too many values: the fields are ({})", names.join(", ")))
+        })?;
+        let ty = &field(&table.fields, name)?.ty;
+        // A bound cannot be null.
+        let ty = if at < values.len() { ty } else { ty.required() };
+        Ok(ty.parse_text(text).map_err(|error| error.within(name))?)
+    };
+    let bound = |text: &Option<String>| text.as_ref().map(|text| parse((values.len(), text)));
+    let equal: Result<Vec<_>, _> = values.iter().enumerate().map(parse).collect();
+    let mut query = Query::rows(equal?);
+    query.selection.lower = bound(from).transpose()?.map_or(Bound::Unbounded, Bound::Included);
+    query.selection.upper = bound(to).transpose()?.map_or(Bound::Unbounded, Bound::Excluded);
+    (query.index, query.reverse) = (options.index.clone(), options.reverse);
+    Ok(query)
+}
+
+/// Prints a snapshot of all rows.
+pub async fn export(client: &Client, options: &Export) -> Result<(), Failure> {
+    let incomplete = IncompleteNotice;
+    interruptible(print_snapshot(client, options), "interrupted; run the export again").await??;
+    std::mem::forget(incomplete);
+    Ok(())
+}
+
+/// Ends the output of an export that is stopped by an error, a timeout or Ctrl-C.
+struct IncompleteNotice;
+
+impl Drop for IncompleteNotice {
+    fn drop(&mut self) {
+        // The command is already failing.
+        let _ = print_line(INCOMPLETE_EXPORT);
+    }
+}
+
+async fn print_snapshot(client: &Client, options: &Export) -> Result<(), Failure> {
+    let Export { table: name, at, csv, .. } = options;
+    // The snapshot is taken between two reads of the descriptor. They reveal any migration that it
+    // overlaps, and the second has every field that its rows have.
+    let before = descriptor(client, name, at.unwrap_or_default()).await?;
+    let snapshot = ScanOptions::default().at(at.unwrap_or(ReadAt::Snapshot));
+    let mut scan = client.scan(KeyRange::prefix(layout::prefix(name, ROWS)), snapshot).await?;
+    let table = descriptor(client, name, at.unwrap_or_default()).await?;
+    if before.migration.is_some() || before.since != table.since {
+        scan.close().await;
+        return Err(Failure::other(format!(
+            "cannot export {name} during a migration; finish it with `aspen table resume {name}`, \
+             or choose an earlier time with --at"
+        )));
+    }
+    if *csv {
+        print_bytes(csv_header(&table.fields).as_bytes())?;
+    }
+    let bar = progress_bar("{spinner} {human_pos} rows, {per_sec}");
+    while let Some(items) = scan.next_page().await? {
+        let mut lines = String::new();
+        for item in &items {
+            let row = Row::decode(&table, item.record.value.as_bytes()).map_err(|error| {
+                Failure::other(format!("{}: {error}; run `aspen table check {name}`", item.key))
+            })?;
+            let row = row.fields;
+            lines += &if *csv { csv_row(&table.fields, &row) } else { format!("{row}\n") };
+        }
+        if !bar.suspend(|| try_print(lines.as_bytes()))? {
+            break;
+        }
+        bar.inc(items.len() as u64);
+    }
+    scan.close().await;
+    Ok(())
+}
