@@ -1,98 +1,114 @@
-//! Scans the cluster's data and compares it with totals computed directly from the file.
+//! Compares the table's rows and the results of index queries with the file.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use aspen_client::{Client, KeyRange, ScanOptions};
+use aspen_client::tables::{CheckReport, FieldValue, Query, Row};
+use aspen_client::{Client, ReadAt, Val};
 
 use crate::failure::Failure;
 use crate::purchases::Purchase;
 
-/// Purchases, CDs and cents.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Sum {
-    purchases: u64,
-    cds: u64,
-    cents: u64,
-}
+const TABLE: &str = "purchase";
 
-impl Sum {
-    fn add(&mut self, other: Sum) {
-        self.purchases += other.purchases;
-        self.cds += other.cds;
-        self.cents += other.cents;
-    }
+/// The number of top customers whose purchases are queried through the index.
+const QUERIED_CUSTOMERS: usize = 100;
 
-    /// Parses the function's text format: `purchases cds cents`.
-    fn parse(text: &[u8]) -> Option<Sum> {
-        let mut numbers = std::str::from_utf8(text).ok()?.split(' ').map(|word| word.parse().ok());
-        let mut next = || numbers.next().flatten();
-        Some(Sum { purchases: next()?, cds: next()?, cents: next()? })
-    }
-}
-
-/// `{customer}/total` and `{customer}/YYYY-MM`, as the function keeps them.
-type Sums = BTreeMap<String, Sum>;
+/// The number of purchases that each query returns.
+const LARGEST: u8 = 10;
 
 /// Reads everything back, compares and prints. The error names the difference.
 pub async fn check(client: &Client, purchases: &[Purchase]) -> Result<(), Failure> {
-    let mut expected = Sums::new();
-    for Purchase { customer, date, cds, cents } in purchases {
-        let one = Sum { purchases: 1, cds: u64::from(*cds), cents: *cents };
-        for part in ["total", &date[..7]] {
-            expected.entry(format!("{{{customer}}}/{part}")).or_default().add(one);
-        }
-    }
-    let items = client.scan_all(KeyRange::prefix("{"), ScanOptions::default()).await?;
-    let mut found = Sums::new();
-    for item in items {
-        let sum = Sum::parse(item.record.value.as_bytes());
-        let sum = sum.ok_or_else(|| format!("{}: malformed totals", item.key))?;
-        // Each call writes the key once, so its version also equals the purchase count.
-        if item.record.version.get() != sum.purchases {
-            return Err(format!("{}: version {}, {sum:?}", item.key, item.record.version).into());
-        }
-        found.insert(item.key.to_string(), sum);
-    }
-    if let Some((key, sum)) = expected.iter().find(|(key, sum)| found.get(*key) != Some(*sum)) {
-        return Err(format!("{key}: expected {sum:?}, found {:?}", found.get(key)).into());
+    let (mut expected, mut found) = (purchases.to_vec(), scan(client).await?);
+    expected.sort();
+    found.sort();
+    if let Some((expected, found)) = expected.iter().zip(&found).find(|(a, b)| a != b) {
+        return Err(format!("expected {expected:?}, found {found:?}").into());
     }
     if found.len() != expected.len() {
-        return Err(format!("{} keys expected, {} found", expected.len(), found.len()).into());
+        return Err(format!("{} rows expected, {} found", expected.len(), found.len()).into());
     }
-    print(&found);
+    let mut customers = group(purchases, |it| &it.customer);
+    customers.sort_by_cached_key(|(_, purchases)| Reverse(totals(purchases).1));
+    print("top customers", &customers[..customers.len().min(10)]);
+    print("revenue by month", &group(purchases, |it| &it.date[..7]));
+    let (rows, (cds, cents)) = (found.len(), totals(&Vec::from_iter(&found)));
+    println!("\nrows      {rows} match the file: {cds} CDs, {} dollars", dollars(cents));
+
+    customers.truncate(QUERIED_CUSTOMERS);
+    for (customer, purchases) in &mut customers {
+        check_largest(client, customer, purchases).await?;
+    }
+    println!("index     the largest purchases of {} top customers match the file", customers.len());
+
+    let CheckReport { rows, entries, problems, .. } = client.tables().check(TABLE, false).await?;
+    let summary = format!("{rows} rows, {entries} index entries, {} problems", problems.len());
+    if !problems.is_empty() || entries != rows {
+        return Err(format!("{summary}; the first is {:?}", problems.first()).into());
+    }
+    println!("check     {summary}");
     Ok(())
+}
+
+async fn scan(client: &Client) -> Result<Vec<Purchase>, Failure> {
+    let (mut query, mut purchases) = (Query::rows([]), vec![]);
+    loop {
+        let page = client.tables().scan(TABLE, &query, ReadAt::Latest).await?;
+        for row in &page.rows {
+            purchases.push(purchase(row).ok_or_else(|| format!("malformed row {}", row.fields))?);
+        }
+        let Some(cursor) = page.next else { return Ok(purchases) };
+        query.after = Some(cursor);
+    }
+}
+
+fn purchase(row: &Row) -> Option<Purchase> {
+    use FieldValue::{Integer, Text};
+    let [Some(Text(customer)), Some(Text(date)), Some(&Integer(cds)), Some(&Integer(cents))] =
+        ["customer", "date", "cds", "cents"].map(|name| row.fields.get(name))
+    else {
+        return None;
+    };
+    let (cds, cents) = (cds.try_into().ok()?, cents.try_into().ok()?);
+    Some(Purchase { customer: customer.clone(), date: date.clone(), cds, cents })
+}
+
+/// Compares a query of the index with the customer's purchases in the file.
+async fn check_largest(
+    client: &Client,
+    customer: &str,
+    purchases: &mut [&Purchase],
+) -> Result<(), Failure> {
+    purchases.sort_by_key(|&it| (Reverse(it.cents), &it.date));
+    let pair = |it: &&Purchase| Val::Tuple(vec![it.date.as_str().into(), it.cents.into()]);
+    let expected = Some(Val::List(purchases.iter().take(LARGEST.into()).map(pair).collect()));
+    let (key, args) = (format!("{{{customer}}}"), [customer.into(), Val::U8(LARGEST)]);
+    let found = client.query("sales-report", "largest", key, &args, ReadAt::Latest).await?.value;
+    if found != expected {
+        return Err(format!("customer {customer}: expected {expected:?}, found {found:?}").into());
+    }
+    Ok(())
+}
+
+fn group(purchases: &[Purchase], key: fn(&Purchase) -> &str) -> Vec<(&str, Vec<&Purchase>)> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    purchases.iter().for_each(|it| groups.entry(key(it)).or_default().push(it));
+    groups.into_iter().collect()
+}
+
+/// Returns the number of CDs and the amount in cents.
+fn totals(purchases: &[&Purchase]) -> (u64, u64) {
+    purchases.iter().fold((0, 0), |(cds, cents), it| (cds + u64::from(it.cds), cents + it.cents))
 }
 
 fn dollars(cents: u64) -> String {
     format!("{}.{:02}", cents / 100, cents % 100)
 }
 
-fn print(found: &Sums) {
-    let (totals, months): (Vec<_>, Vec<_>) =
-        found.iter().partition(|(key, _)| key.ends_with("/total"));
-    let mut best = totals.clone();
-    best.sort_by_key(|(_, sum)| std::cmp::Reverse(sum.cents));
-    println!("\ntop customers    purchases    CDs      dollars");
-    for (key, sum) in best.iter().take(10) {
-        let customer = key.trim_start_matches('{').split('}').next().unwrap_or_default();
-        println!("  {customer:<15} {:>8} {:>6} {:>12}", sum.purchases, sum.cds, dollars(sum.cents));
+fn print(heading: &str, groups: &[(&str, Vec<&Purchase>)]) {
+    println!("\n{heading:<16} purchases    CDs      dollars");
+    for (name, purchases) in groups {
+        let (cds, cents) = totals(purchases);
+        println!("  {name:<15} {:>8} {cds:>6} {:>12}", purchases.len(), dollars(cents));
     }
-    let mut by_month: BTreeMap<&str, Sum> = BTreeMap::new();
-    for (key, sum) in months {
-        let month = key.rsplit('/').next().unwrap_or_default();
-        by_month.entry(month).or_default().add(*sum);
-    }
-    println!("\nrevenue by month purchases    CDs      dollars");
-    for (month, sum) in by_month {
-        println!("  {month:<15} {:>8} {:>6} {:>12}", sum.purchases, sum.cds, dollars(sum.cents));
-    }
-    let mut all = Sum::default();
-    totals.iter().for_each(|(_, sum)| all.add(**sum));
-    println!(
-        "\nchecked   {} keys match the totals in the input file: {} purchases, {} CDs, {} dollars",
-        found.len(),
-        all.purchases,
-        all.cds,
-        dollars(all.cents)
-    );
 }

@@ -1,9 +1,9 @@
 //! An end-to-end demo on real data: `make demo`.
 //!
-//! Starts three local `aspen node` processes, builds and uploads `examples/purchases`, and replays
-//! 69,659 real purchases as function calls. Kills and restarts the leader halfway through. Finally,
-//! compares the cluster's data with totals computed from the file, and fails if they differ by even
-//! a cent.
+//! Starts three local `aspen node` processes and loads 69,659 real purchases into a table through
+//! calls to `examples/sales`. Meanwhile, uploads `examples/sales-report`, which adds an index, and
+//! kills the leader during the index build. Finally, compares the rows and index queries with the
+//! file, and fails if they differ by even a cent.
 
 mod check;
 mod cluster;
@@ -11,10 +11,11 @@ mod failure;
 mod purchases;
 mod replay;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use aspen_client::Client;
+use aspen_toolchain::build::BuildOptions;
 use clap::Parser;
 use tokio_real as tokio;
 
@@ -26,10 +27,10 @@ struct Options {
     /// The aspen binary [default: next to this binary]
     #[arg(long)]
     aspen: Option<PathBuf>,
-    /// The function's crate.
-    #[arg(long, default_value = "examples/purchases")]
-    function: PathBuf,
-    /// The CSV file with the purchases to count.
+    /// The directory that contains the crates `sales` and `sales-report`.
+    #[arg(long, default_value = "examples")]
+    examples: PathBuf,
+    /// The CSV file with the purchases to load.
     #[arg(long, default_value = "examples/purchases/purchases.csv")]
     input: PathBuf,
     /// Number of concurrent calls.
@@ -51,30 +52,36 @@ fn main() -> ExitCode {
 }
 
 async fn run(options: Options) -> Result<(), Failure> {
-    let Options { aspen, function, input, in_flight } = options;
+    let Options { aspen, examples, input, in_flight } = options;
     let next_to_this = || Ok::<_, Failure>(std::env::current_exe()?.with_file_name("aspen"));
     let aspen = aspen.map_or_else(next_to_this, Ok)?;
     let purchases = purchases::read(&input)?;
     println!("input     {} purchases from {}", purchases.len(), input.display());
 
-    let built =
-        aspen_toolchain::build::build(&function, &aspen_toolchain::build::BuildOptions::default())?;
-    println!("function  {} bytes, built from {}", built.component.len(), function.display());
+    let (sales, reports) =
+        (build(&examples.join("sales"))?, build(&examples.join("sales-report"))?);
 
     let directory = tempfile::tempdir()?;
     let mut cluster = cluster::Cluster::start(&aspen, directory.path(), 3).await?;
     let client = Client::connect(&cluster.ticket()?).await?;
     cluster::wait_for_nodes(&client, 3).await?;
     println!("cluster   3 nodes, 3 processes, in {}", directory.path().display());
-    let hash = client.functions().upload("purchases", built.component).await?;
-    println!("upload    purchases is {}", &hash.to_string()[..16]);
+    let hash = client.functions().upload("sales", sales).await?;
+    println!("upload    sales is {}, with the table purchase", &hash.to_string()[..16]);
 
-    let report = replay::replay(&client, &mut cluster, purchases.clone(), in_flight).await?;
+    let report =
+        replay::replay(&client, &mut cluster, purchases.clone(), reports, in_flight).await?;
     check::check(&client, &purchases).await?;
     let digest = cluster::wait_for_equal_replicas(&client, 3).await?;
-    println!("\nreplicas  3 of 3 have digest {digest}");
+    println!("replicas  3 of 3 have digest {digest}");
     report.print(purchases.len());
-    println!("\nEvery purchase was counted exactly once. Done.");
+    println!("\nEvery purchase was stored exactly once. Done.");
     client.close().await;
     cluster.stop().await
+}
+
+fn build(function: &Path) -> Result<Vec<u8>, Failure> {
+    let built = aspen_toolchain::build::build(function, &BuildOptions::default())?;
+    println!("function  {} bytes, built from {}", built.component.len(), function.display());
+    Ok(built.component)
 }

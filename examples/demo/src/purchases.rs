@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::failure::Failure;
 
 /// One purchase.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Purchase {
     /// Five digits.
     pub customer: String,

@@ -1,11 +1,13 @@
-//! Replays purchases as concurrent calls and kills the leader halfway through.
+//! Replays purchases as concurrent calls, adds an index, and kills the leader during its build.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use aspen_client::tables::SchemaEvent;
 use aspen_client::{Client, Val};
 use indicatif::{ProgressBar, ProgressStyle};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio_real as tokio;
 
@@ -22,15 +24,16 @@ pub struct Report {
     longest: Duration,
 }
 
-/// Replays `purchases`; kills the leader after half of them and starts it again a little later.
+/// Replays `purchases`, and meanwhile uploads the component `reports` and kills the leader.
 pub async fn replay(
     client: &Client,
     cluster: &mut Cluster,
     purchases: Arc<[Purchase]>,
+    reports: Vec<u8>,
     in_flight: usize,
 ) -> Result<Report, Failure> {
     let bar = ProgressBar::new(purchases.len() as u64);
-    let style = "replay    {bar:40} {pos}/{len} {per_sec} {msg}";
+    let style = "replay    {bar:40} {pos}/{len} {per_sec}";
     bar.set_style(ProgressStyle::with_template(style)?);
     let next = Arc::new(AtomicUsize::new(0));
     let start = Instant::now();
@@ -39,17 +42,25 @@ pub async fn replay(
         let (client, purchases) = (client.clone(), purchases.clone());
         workers.spawn(work(client, purchases, next.clone(), bar.clone()));
     }
-    stop_and_start_leader(client, cluster, &next, purchases.len(), &bar).await?;
     let (mut latencies, mut fuel) = (Vec::with_capacity(purchases.len()), 0);
-    while let Some(worker) = workers.join_next().await {
-        let done = worker??;
-        latencies.extend(done.iter().map(|(latency, _)| *latency));
-        fuel += done.iter().map(|(_, fuel)| fuel).sum::<u64>();
-    }
+    let calls = async {
+        while let Some(worker) = workers.join_next().await {
+            let done = worker??;
+            latencies.extend(done.iter().map(|(latency, _)| *latency));
+            fuel += done.iter().map(|(_, fuel)| fuel).sum::<u64>();
+        }
+        Ok(start.elapsed())
+    };
+    let building = Notify::new();
+    let (elapsed, (), ()) = tokio::try_join!(
+        calls,
+        add_index(client, reports, &building, &bar),
+        stop_and_start_leader(client, cluster, &building, &bar),
+    )?;
     bar.finish();
     latencies.sort();
     let longest = latencies.last().copied().unwrap_or_default();
-    Ok(Report { elapsed: start.elapsed(), in_flight, fuel, latencies, longest })
+    Ok(Report { elapsed, in_flight, fuel, latencies, longest })
 }
 
 async fn work(
@@ -65,34 +76,62 @@ async fn work(
         let args: [Val; 4] =
             [customer.as_str().into(), date.as_str().into(), (*cds).into(), (*cents).into()];
         let key = format!("{{{customer}}}");
-        let reply = client.call("purchases", "record-purchase", key, &args).await?;
+        let reply = client.call("sales", "record-purchase", key, &args).await?;
         done.push((start.elapsed(), reply.fuel.get()));
         bar.inc(1);
     }
     Ok(done)
 }
 
+/// Uploads the component that declares the index. Notifies `building` once some rows are indexed.
+async fn add_index(
+    client: &Client,
+    reports: Vec<u8>,
+    building: &Notify,
+    bar: &ProgressBar,
+) -> Result<(), Failure> {
+    reach(bar, 10).await;
+    let observer = |event: SchemaEvent<'_>| match event {
+        SchemaEvent::Planned { table, change } => log(bar, &format!("table {table}: {change}")),
+        SchemaEvent::Rewritten { .. } => building.notify_one(),
+        _ => {}
+    };
+    client.functions().observed(&observer).upload("sales-report", reports).await?;
+    log(bar, "the index is complete, and sales-report is active");
+    Ok(())
+}
+
 async fn stop_and_start_leader(
     client: &Client,
     cluster: &mut Cluster,
-    next: &AtomicUsize,
-    purchases: usize,
+    building: &Notify,
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
-    let reached = async |part: usize| {
-        while next.load(Ordering::Relaxed) < part {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    reached(purchases / 2).await;
+    building.notified().await;
     let leader = client.admin().cluster().await?.leaders[0]
         .ok_or("no leader in the middle of the replay")?;
     cluster.kill(leader.get()).await?;
-    bar.set_message(format!("(leader {leader} killed)"));
-    reached(purchases * 3 / 4).await;
+    log(bar, &format!("killed the leader, {leader}"));
+    reach(bar, (percent(bar) + 25).min(100)).await;
     cluster.restart(leader.get()).await?;
-    bar.set_message(format!("(leader {leader} killed at 50%, restarted at 75%)"));
+    log(bar, &format!("restarted {leader}"));
     Ok(())
+}
+
+/// Returns the percentage of the calls that have completed.
+fn percent(bar: &ProgressBar) -> u64 {
+    bar.length().and_then(|calls| (100 * bar.position()).checked_div(calls)).unwrap_or(100)
+}
+
+async fn reach(bar: &ProgressBar, wanted: u64) {
+    while percent(bar) < wanted {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+fn log(bar: &ProgressBar, event: &str) {
+    let percent = percent(bar);
+    bar.suspend(|| println!("at {percent:>3}%   {event}"));
 }
 
 impl Report {
