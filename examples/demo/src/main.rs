@@ -34,7 +34,7 @@ struct Options {
     #[arg(long, default_value = "examples/purchases/purchases.csv")]
     input: PathBuf,
     /// Number of concurrent calls.
-    #[arg(long, default_value_t = 256)]
+    #[arg(long, default_value_t = 128)]
     in_flight: usize,
 }
 
@@ -69,12 +69,11 @@ async fn run(options: Options) -> Result<(), Failure> {
     let hash = client.functions().upload("sales", sales).await?;
     println!("upload    sales is {}, with the table purchase", &hash.to_string()[..16]);
 
-    let report =
-        replay::replay(&client, &mut cluster, purchases.clone(), reports, in_flight).await?;
+    let report = replay::replay(&client, &mut cluster, &purchases, reports, in_flight).await?;
     check::check(&client, &purchases).await?;
     let digest = cluster::wait_for_equal_replicas(&client, 3).await?;
     println!("replicas  3 of 3 have digest {digest}");
-    report.print(purchases.len());
+    report.print();
     println!("\nEvery purchase was stored exactly once. Done.");
     client.close().await;
     cluster.stop().await

@@ -1,4 +1,4 @@
-//! Replays purchases as concurrent calls, adds an index, and kills the leader during its build.
+//! Loads purchases with one call per customer, while an index is built and the leader is killed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -28,21 +28,22 @@ pub struct Report {
 pub async fn replay(
     client: &Client,
     cluster: &mut Cluster,
-    purchases: Arc<[Purchase]>,
+    purchases: &[Purchase],
     reports: Vec<u8>,
     in_flight: usize,
 ) -> Result<Report, Failure> {
-    let bar = ProgressBar::new(purchases.len() as u64);
+    let customers = purchases.chunk_by(|a, b| a.customer == b.customer);
+    let customers: Arc<[_]> = customers.map(Vec::from).collect();
+    let bar = ProgressBar::new(customers.len() as u64);
     let style = "replay    {bar:40} {pos}/{len} {per_sec}";
     bar.set_style(ProgressStyle::with_template(style)?);
     let next = Arc::new(AtomicUsize::new(0));
     let start = Instant::now();
     let mut workers = JoinSet::new();
     for _ in 0..in_flight {
-        let (client, purchases) = (client.clone(), purchases.clone());
-        workers.spawn(work(client, purchases, next.clone(), bar.clone()));
+        workers.spawn(work(client.clone(), customers.clone(), next.clone(), bar.clone()));
     }
-    let (mut latencies, mut fuel) = (Vec::with_capacity(purchases.len()), 0);
+    let (mut latencies, mut fuel) = (Vec::with_capacity(customers.len()), 0);
     let calls = async {
         while let Some(worker) = workers.join_next().await {
             let done = worker??;
@@ -65,18 +66,20 @@ pub async fn replay(
 
 async fn work(
     client: Client,
-    purchases: Arc<[Purchase]>,
+    customers: Arc<[Vec<Purchase>]>,
     next: Arc<AtomicUsize>,
     bar: ProgressBar,
 ) -> Result<Vec<(Duration, u64)>, Failure> {
     let mut done = vec![];
-    while let Some(purchase) = purchases.get(next.fetch_add(1, Ordering::Relaxed)) {
+    while let Some(purchases) = customers.get(next.fetch_add(1, Ordering::Relaxed)) {
         let start = Instant::now();
-        let Purchase { customer, date, cds, cents } = purchase;
-        let args: [Val; 4] =
-            [customer.as_str().into(), date.as_str().into(), (*cds).into(), (*cents).into()];
+        let customer = purchases[0].customer.as_str();
+        let tuple = |it: &Purchase| {
+            Val::Tuple(vec![it.date.as_str().into(), it.cds.into(), it.cents.into()])
+        };
+        let args = [customer.into(), Val::List(purchases.iter().map(tuple).collect())];
         let key = format!("{{{customer}}}");
-        let reply = client.call("sales", "record-purchase", key, &args).await?;
+        let reply = client.call("sales", "record-purchases", key, &args).await?;
         done.push((start.elapsed(), reply.fuel.get()));
         bar.inc(1);
     }
@@ -136,7 +139,8 @@ fn log(bar: &ProgressBar, event: &str) {
 
 impl Report {
     /// Prints rates and latencies.
-    pub fn print(&self, calls: usize) {
+    pub fn print(&self) {
+        let calls = self.latencies.len();
         let at =
             |part: usize| self.latencies[(calls * part / 1000).min(calls - 1)].as_secs_f64() * 1e3;
         let rate = calls as f64 / self.elapsed.as_secs_f64();
@@ -146,7 +150,7 @@ impl Report {
             self.in_flight
         );
         println!(
-            "latency   p50 {:.1} ms, p99 {:.1} ms, max {:.0} ms (during the election)",
+            "latency   p50 {:.1} ms, p99 {:.1} ms, max {:.0} ms",
             at(500),
             at(990),
             self.longest.as_secs_f64() * 1e3

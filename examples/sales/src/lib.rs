@@ -1,6 +1,6 @@
 //! Records purchases in a table, for `make demo`.
 //!
-//! Guarantees that each call adds one row, even if an identical purchase exists. The host also
+//! Guarantees that each purchase adds one row, even if an identical one exists. The host also
 //! maintains the indexes that other components declare, such as that of `examples/sales-report`.
 
 use aspen_guest::Table;
@@ -20,15 +20,12 @@ struct Purchase {
 struct Sales;
 
 impl Guest for Sales {
-    fn record_purchase(
-        customer: String,
-        date: String,
-        cds: u32,
-        cents: u64,
-    ) -> Result<u64, String> {
-        let id = Purchase::next_id(&customer)?;
-        Purchase { customer, id, date, cds, cents }.insert()?;
-        Ok(id)
+    fn record_purchases(customer: String, bought: Vec<(String, u32, u64)>) -> Result<(), String> {
+        for (date, cds, cents) in bought {
+            let id = Purchase::next_id(&customer)?;
+            Purchase { customer: customer.clone(), id, date, cds, cents }.insert()?;
+        }
+        Ok(())
     }
 }
 
