@@ -3,8 +3,8 @@
 //! The tests themselves are in `tests/tests`, one file or directory for each area.
 //!
 //! Modules in dependency order; each may import only earlier ones:
-//! - `fuzz`, `guests`, `serialized`, `share`, `small_disk`, `sweep`, `typed`: standalone inputs and
-//!   tools
+//! - `fuzz`, `guests`, `serialized`, `share`, `small_disk`, `sweep`, `tables`, `typed`: standalone
+//!   inputs and tools
 //! - `history`: recording the reads and writes of clients, and checking them for strict
 //!   serializability
 //! - `hostile`: arbitrary well-formed requests from an authenticated client
@@ -25,6 +25,7 @@ pub mod share;
 pub mod small_disk;
 #[cfg(madsim)]
 pub mod sweep;
+pub mod tables;
 #[cfg(not(madsim))]
 pub mod typed;
 

@@ -41,6 +41,9 @@ const POINTS_IN_TIME: &str = "--workload pointintime --shards 3";
 /// The arguments for the workload in which calls use their context values as keys.
 const STAMPS: &str = "--workload stamps --shards 3";
 
+/// The arguments for the workload that changes the schema of a table.
+const TABLES: &str = "--workload tables --nodes 3 --shards 2 --loss 0.002";
+
 /// The arguments for the scenario in which one tenant attacks the others.
 const HOSTILE: &str = "--scenario hostile";
 
@@ -266,6 +269,11 @@ fn simulation_revision_time_and_seed_are_safe_as_keys() {
 }
 
 #[test]
+fn simulation_indexes_match_their_table_through_schema_changes() {
+    Simulator::build().must_pass(&[TABLES], SCENARIO_SEEDS);
+}
+
+#[test]
 fn simulation_finds_every_injected_bug() {
     let simulator = Simulator::build();
     println!("bugs ({}):", simulator.share.variable());
@@ -289,6 +297,7 @@ fn conditions(bug: Bug) -> &'static str {
         // another.
         Bug::OpenGate => "--workload branches --shards 5",
         Bug::GuessedRevision | Bug::EarlyCallTime => STAMPS,
+        Bug::EarlyBackfill | Bug::BlindBackfill | Bug::DeclaredIndexes => TABLES,
         Bug::ForgetLostReply => "--workload counters",
         Bug::UnsyncedRoll => "--fault powerfailure --fault blackout",
         Bug::MixedBatch => "--workload batches",

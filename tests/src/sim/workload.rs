@@ -1,8 +1,8 @@
 //! The kinds of client workloads.
 //!
 //! Reordering the kinds changes what a seed does, because the plan picks from [`Workload::ALL`] in
-//! order. The last nine kinds are added to some plans separately. Out of scope: the implementations
-//! (`workloads.rs`).
+//! order. The last ten kinds are added to plans separately or on request. Out of scope: the
+//! implementations (`workloads.rs`).
 
 /// A kind of workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,11 +52,13 @@ pub enum Workload {
     Batches,
     /// Calls, including cross-shard calls, use their revision, time and seed as keys.
     Stamps,
+    /// Functions write a table during index builds, canaries, drops and a migration.
+    Tables,
 }
 
 impl Workload {
     /// All workloads.
-    pub const ALL: [Workload; 22] = [
+    pub const ALL: [Workload; 23] = [
         Workload::Registers,
         Workload::Transactions,
         Workload::Bank,
@@ -79,5 +81,6 @@ impl Workload {
         Workload::Crowd,
         Workload::Batches,
         Workload::Stamps,
+        Workload::Tables,
     ];
 }

@@ -20,6 +20,7 @@ mod restores;
 mod schedules;
 mod stale;
 mod stamps;
+mod tables;
 mod uploads;
 mod versions;
 mod watches;
@@ -42,6 +43,7 @@ impl Workload {
             Workload::Quotas => quotas::prepare(client).await,
             Workload::Batches => batches::prepare(client, site).await,
             Workload::Stamps => stamps::prepare(client, site).await,
+            Workload::Tables => tables::prepare(client).await,
             _ => {}
         }
     }
@@ -68,6 +70,7 @@ impl Workload {
             Workload::Crowd => crowd::start(site),
             Workload::Batches => batches::start(site),
             Workload::Stamps => stamps::start(site),
+            Workload::Tables => tables::start(site),
             Workload::Large => large::start(site),
             Workload::Watches => watches::start(site),
             Workload::Consumers => consumers::start(site),

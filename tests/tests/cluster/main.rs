@@ -30,6 +30,7 @@ mod sharding;
 mod shutdown;
 mod storage;
 mod streams;
+mod tables;
 mod tenants;
 mod time;
 mod transactions;

@@ -38,6 +38,11 @@ impl Batch {
         Some(self.records.get(key)?.as_ref()?.value.as_bytes())
     }
 
+    /// Discards a fetched key, so that the commit does not validate it.
+    pub fn forget(&mut self, key: &[u8]) {
+        self.records.remove(key);
+    }
+
     /// Returns the size of the fetched values.
     pub fn bytes(&self) -> usize {
         self.records.values().flatten().map(|record| record.value.as_bytes().len()).sum()

@@ -99,7 +99,7 @@ impl Tables<'_> {
     pub(super) async fn synchronize(self, name: &str) -> Result<Stored, Error> {
         let primary = self.stored(name, PRIMARY, ReadAt::Latest).await?;
         if let Some(table) = &primary.table
-            && !(is_injected(Bug::EarlyBackfill) && table.backfill_epoch().is_some())
+            && !(is_injected(Bug::EarlyBackfill) && table.backfill_epoch() > Some(table.since))
         {
             let shards = self.client.router().all().skip(1);
             try_join_all(shards.map(|shard| self.copy_to(shard, table))).await?;

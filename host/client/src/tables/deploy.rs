@@ -10,11 +10,11 @@
 
 use aspen_core::key::KeyRange;
 use aspen_protocol::ErrorReply;
-use aspen_tables::descriptor::{Descriptor, IndexState};
+use aspen_tables::descriptor::{Descriptor, IndexState, Migration};
 use aspen_tables::evolve::{self, Change, Work};
 use aspen_tables::layout::{self, ROWS};
 use aspen_tables::row::{Row, epoch_of};
-use aspen_tables::schema::Schema;
+use aspen_tables::schema::{Previous, Schema};
 use futures::TryStreamExt;
 
 use super::catalog::{PRIMARY, not_found};
@@ -56,6 +56,7 @@ impl Tables<'_> {
             match work {
                 Work::Delete(prefixes) => self.delete_keys(current, prefixes).await?,
                 Work::Backfill(epoch) => {
+                    self.check_migration(current).await?;
                     if let Some(error) = self.backfill(current, epoch).await? {
                         let undo = current.drop_indexes(|it| it.state == IndexState::Building);
                         next = undo.filter(|_| current.migration.is_none()).ok_or(error.clone())?;
@@ -129,6 +130,14 @@ impl Tables<'_> {
             }
             // Rewriting the descriptor unchanged checks the permission to write it.
             self.swap(&stored, table).await?;
+            // A query without arguments cannot run, but its permission is checked first.
+            if let Some(Previous { export, .. }) = &schema.previous
+                && let Err(error) =
+                    self.client.query(alias, export, &schema.name, &[], ReadAt::Latest).await
+                && error.kind() == ErrorKind::PermissionDenied
+            {
+                return Err(error);
+            }
         }
         Ok(migrating)
     }
@@ -183,6 +192,28 @@ impl Tables<'_> {
             self.swap(&stored, &next).await?;
             has_changed = true;
         }
+    }
+
+    /// Fails if a migration's alias has changed without a registration, as after an interrupted
+    /// upload. Rows are passed by position, so another function could swap their fields.
+    async fn check_migration(self, table: &Descriptor) -> Result<(), Error> {
+        let Some(Migration { alias, function, output, .. }) = &table.migration else {
+            return Ok(());
+        };
+        let is_registered = |schema: Schema| {
+            (&schema.name, schema.version) == (&table.name, table.version)
+                && schema.previous.as_ref() == Some(function)
+                && schema.fields.iter().map(|field| &field.name).eq(output)
+        };
+        let manifest = self.client.functions().describe(alias).await;
+        let manifest = manifest.map_err(|error| error.context(&format!("migration in {alias}")))?;
+        if manifest.tables.iter().flat_map(|it| Schema::parse(it.as_bytes())).any(is_registered) {
+            return Ok(());
+        }
+        Err(Error::precondition(format!(
+            "{alias} no longer has the migration function registered for {}; upload it again",
+            table.name
+        )))
     }
 
     /// Rewrites the rows that are older than `epoch`. Returns the error for any rejected rows.

@@ -12,7 +12,7 @@ use aspen_core::val::Val;
 use aspen_net::Backoff;
 use aspen_tables::TableError;
 use aspen_tables::TableErrorKind::{Corrupt, Duplicate, Invalid};
-use aspen_tables::descriptor::{Descriptor, Migration};
+use aspen_tables::descriptor::{Descriptor, Migration, TableState};
 use aspen_tables::guest::{decode_id, id_of};
 use aspen_tables::layout::{self, SEQUENCES};
 use aspen_tables::row::{Row, epoch_of};
@@ -189,6 +189,10 @@ impl ShardWriter<'_> {
             Action::Delete => table.ok_or_else(|| not_found(name))??,
             _ => live(name, table.transpose()?)?,
         };
+        // Another client has finished the drop. Any keys here are in a new table's global indexes.
+        if table.state == TableState::Dropped {
+            return Ok(Some(vec![]));
+        }
         // This also keeps a slow drop from deleting the rows of a table that was created again.
         if table.since != self.table.since {
             return Err(Error::precondition(format!(
@@ -200,6 +204,13 @@ impl ShardWriter<'_> {
                 Some(migration) => self.migrate(table, migration, &batch, tasks).await?,
                 None => BTreeMap::new(),
             };
+        // A row that a function has rewritten stays up to date. Validating it would let a
+        // frequently written row starve the backfill.
+        let is_old = |stored| epoch_of(stored) < table.backfill_epoch();
+        let (tasks, done): (Vec<_>, Vec<_>) = tasks.iter().partition(|task| {
+            !matches!(task.action, Action::Refresh) || batch.stored(&task.key).is_some_and(is_old)
+        });
+        done.iter().for_each(|task| batch.forget(&task.key));
         let work = |batch: &mut Batch| {
             let rejection = |Task { position, key, action }: &Task| {
                 let written = match action {
@@ -209,7 +220,7 @@ impl ShardWriter<'_> {
                 };
                 Some((*position, written.err()?))
             };
-            tasks.iter().filter_map(rejection).collect()
+            tasks.iter().copied().filter_map(rejection).collect()
         };
         batch.commit(self.tables, work).await
     }
@@ -267,15 +278,14 @@ fn import_row(
     Ok(())
 }
 
-/// Rewrites a row at the current epoch, unless a function has already done so.
+/// Rewrites a row at the current epoch.
 fn refresh_row(
     batch: &mut Batch,
     table: &Descriptor,
     key: &[u8],
     migrated: Option<&Fields>,
 ) -> Result<(), TableError> {
-    let stored = batch.get(key)?.filter(|stored| epoch_of(stored) < table.backfill_epoch());
-    let Some(stored) = stored else { return Ok(()) };
+    let Some(stored) = batch.get(key)? else { return Ok(()) };
     let before = Row::decode(table, &stored)?;
     let fields = match migrated {
         Some(fields) => fields.clone(),

@@ -33,6 +33,7 @@ mod instructions;
 mod memory;
 mod operators;
 mod programs;
+mod tables;
 mod values;
 
 use std::collections::BTreeMap;
@@ -98,6 +99,8 @@ fn cases() -> Vec<Case> {
     memory::add(&mut cases);
     boundaries::add(&mut cases);
     programs::add(&mut cases);
+    // These come last, so that the scans of other cases do not see the table.
+    tables::add(&mut cases);
     cases
 }
 
@@ -186,11 +189,15 @@ fn answer(shard: &Shard, component: ComponentHash, case: &Case) -> String {
 /// Runs every case on one engine and returns the results by name.
 fn run(level: Level, fresh_instances: bool) -> BTreeMap<String, String> {
     let mut shard = shard(Options { level, fresh_instances, ..Options::default() });
-    let mut answers = BTreeMap::new();
+    let (mut answers, mut has_table) = (BTreeMap::new(), false);
     for case in cases() {
         let component = shard.upload(&case.component);
         shard.router = ShardRouter::new(case.shards).unwrap();
         shard.shard = shard.router.shard(b"a");
+        if !has_table && case.name.starts_with(tables::PREFIX) {
+            tables::populate(&mut shard);
+            has_table = true;
+        }
         let answer = answer(&shard, component, &case);
         assert!(
             answers.insert(case.name.clone(), answer).is_none(),

@@ -1,0 +1,288 @@
+//! Tables in combination with shards, history, watches, access control and forced writes.
+
+mod changes;
+
+use aspen_client::tables::{ImportMode, ProblemKind, Query, Row, Schema};
+use aspen_client::{
+    AccessChange, Client, ComponentHash, Error, ErrorKind, GuestFault, Item, KeyRange, QuotaLimit,
+    ReadAt, ScanOptions, TransactionBuilder, WatchFrom,
+};
+use aspen_core::placement::descriptor_key;
+use aspen_node::Timing;
+use aspen_tables::guest::Operation::{Delete, Get, Insert, NextId, Scan, Upsert};
+use aspen_tables::value::Value;
+use aspen_tests::cluster::Cluster;
+use aspen_tests::tables::{
+    INDEXES, ITEM, args, audit, component, execute, key, output, row, scan, schema, shop,
+};
+
+use crate::tenants::tenant;
+
+/// Starts three shards with red rows, each of which has its id as its code and price.
+async fn start(indexes: &[&str], rows: u32) -> (Cluster, Client) {
+    let cluster = Cluster::with_shards(1, 3, Timing::default()).await;
+    let client = cluster.client().await;
+    upload(&client, &schema(1, indexes)).await.unwrap();
+    let rows = (0..rows).map(|id| named(row(id, "red", (id < 32).then_some(id), id))).collect();
+    assert_eq!(client.tables().import(ITEM, rows, ImportMode::Insert).await.unwrap(), []);
+    (cluster, client)
+}
+
+fn named(row: Vec<Value>) -> Vec<(String, Value)> {
+    ["shop", "id", "color", "code", "price"].map(String::from).into_iter().zip(row).collect()
+}
+
+async fn upload(client: &Client, schema: &Schema) -> Result<ComponentHash, Error> {
+    client.functions().upload(ITEM, component(schema)).await
+}
+
+async fn stored(client: &Client, part: &str) -> Vec<Item> {
+    let range = KeyRange::prefix(format!("@table/item/{part}"));
+    client.scan_all(range, ScanOptions::default()).await.unwrap()
+}
+
+#[track_caller]
+fn assert_fails<T: std::fmt::Debug>(result: Result<T, Error>, kind: ErrorKind, text: &str) {
+    let error = result.unwrap_err();
+    assert!(error.kind() == kind && error.to_string().contains(text), "{:?} {error}", error.kind());
+}
+
+#[tokio::test]
+async fn global_unique_index_admits_one_of_many_concurrent_calls() {
+    let (cluster, client) = start(&["by_code"], 0).await;
+    let insert = |id| execute(&client, id, Insert, row(id, "red", Some(7), 1));
+    for result in futures::future::join_all((0..8).map(insert)).await {
+        if result.is_err() {
+            assert_fails(result, ErrorKind::FunctionError, "unique index by_code");
+        }
+    }
+    let rows: Vec<_> = audit(&client).await.unwrap().into_iter().collect();
+    let [(winner, values)] = &rows[..] else { panic!("{rows:?}") };
+    let lookup = || scan("by_code", vec![7.into()]);
+    for id in 0..8 {
+        let found = execute(&client, id, Scan, lookup()).await.unwrap().to_string();
+        assert!(found.contains(&Value::List(values.clone()).to_string()), "{found}");
+    }
+    let query = client.query(ITEM, "execute", "s0", &args(Scan, lookup()), ReadAt::Latest).await;
+    assert_eq!(query.unwrap_err().fault(), Some(&GuestFault::GlobalIndex));
+    execute(&client, *winner, Delete, key(*winner)).await.unwrap();
+    insert(9).await.unwrap();
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn import_rejects_only_the_bad_rows_and_advances_sequences() {
+    let (cluster, client) = start(&INDEXES, 9).await;
+    let next_id = async || execute(&client, 0, NextId, vec![shop(0).into()]).await.unwrap();
+    assert_eq!(next_id().await, 9.into());
+    let blue = |id, code| row(id, "blue", Some(code), 1);
+    let rows = [blue(16, 16), blue(1, 20), blue(17, 2), key(18), blue(24, 16), blue(19, 19)];
+    let rejected = client.tables().import(ITEM, rows.map(named).into(), ImportMode::Insert).await;
+    assert_eq!(rejected.unwrap().iter().map(|it| it.0).collect::<Vec<_>>(), [1, 2, 3, 4]);
+    assert_eq!(audit(&client).await.unwrap().len(), 11);
+    assert_eq!(next_id().await, 17.into());
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn raw_writes_to_a_table_are_refused() {
+    let (cluster, client) = start(&["by_color"], 4).await;
+    let (before, raw) = (stored(&client, "").await, "@table/item/row/{s0}\x14");
+    client.put("!plain", "").await.unwrap();
+    let spread = (0..8).fold(TransactionBuilder::new(), |all, id| all.write(shop(id), ""));
+    for result in [
+        client.put(raw, "x").await.map(drop),
+        client.delete(raw).await.map(drop),
+        client.commit(spread.delete(raw).build().unwrap()).await.map(drop),
+        client.delete_range(KeyRange::all(), |_| {}).await.map(drop),
+    ] {
+        assert_fails(result, ErrorKind::InvalidArgument, "table");
+    }
+    for function in ["put", "delete"] {
+        let result = client.forced().call(ITEM, function, raw, &[raw.into()]).await;
+        assert_eq!(result.unwrap_err().fault(), Some(&GuestFault::TableKey));
+    }
+    assert_eq!(stored(&client, "").await, before);
+    assert!(client.get("!plain").await.unwrap().is_some());
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn check_finds_and_repairs_each_kind_of_drift() {
+    use ProblemKind::*;
+    let (cluster, client) = start(&INDEXES, 8).await;
+    let forced = client.forced();
+    let check = async |repair| {
+        let problems = client.tables().check(ITEM, repair).await.unwrap().problems;
+        problems.into_iter().map(|it| (it.kind, it.is_repaired)).collect::<Vec<_>>()
+    };
+    execute(&client, 0, Upsert, row(0, "blue", Some(0), 5)).await.unwrap();
+    execute(&client, 0, NextId, vec![shop(0).into()]).await.unwrap();
+    for (part, value, kinds) in [
+        ("index/by_color/", None, vec![MissingEntry]),
+        ("index/by_code/", Some("{s1}"), vec![MissingEntry]),
+        ("index/revenue/", Some("x"), vec![ExtraEntry, WrongTotal]),
+        ("index/colors/", None, vec![WrongTotal]),
+        ("index/colors/", Some("x"), vec![WrongTotal]),
+        ("sequence/", Some("x"), vec![CorruptSequence]),
+        ("row/", None, vec![ExtraEntry, ExtraEntry, ExtraEntry, WrongTotal, WrongTotal]),
+    ] {
+        let key = stored(&client, part).await.remove(0).key;
+        match value {
+            Some(value) => forced.put(&key, value).await.map(drop).unwrap(),
+            None => forced.delete(&key).await.map(drop).unwrap(),
+        }
+        for repair in [false, true] {
+            let expected: Vec<_> = kinds.iter().map(|kind| (kind.clone(), repair)).collect();
+            assert_eq!(check(repair).await, expected, "{part}");
+        }
+        assert_eq!(check(false).await, [], "{part}");
+        audit(&client).await.unwrap();
+    }
+    let first = stored(&client, "row/").await.remove(0).key;
+    let duplicate = [vec![("$".into(), 1.into())], named(row(1, "red", Some(2), 1))].concat();
+    forced.put(&first, Value::Map(duplicate).to_record()).await.unwrap();
+    assert_eq!(check(true).await, [(DuplicateRow("by_code".into()), false), (ExtraEntry, true)]);
+    forced.put(&first, "x").await.unwrap();
+    assert!(matches!(check(true).await[0], (CorruptRow(_), false)));
+    assert_fails(execute(&client, 1, Get, key(1)).await, ErrorKind::FunctionFault, "table check");
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn corrupt_descriptor_faults_calls_and_stops_no_replica() {
+    let cluster = Cluster::start(3).await;
+    let client = cluster.client().await;
+    upload(&client, &schema(1, &INDEXES)).await.unwrap();
+    let Item { key, record } = stored(&client, "schema/").await.remove(0);
+    let valid = str::from_utf8(record.value.as_bytes()).unwrap();
+    let insert = || execute(&client, 1, Insert, row(1, "red", Some(1), 1));
+    for (from, to) in [
+        (valid, ""),
+        (r#"["shop","id"]"#, "[]"),
+        (r#"["code"]"#, "[]"),
+        (r#"["color"]"#, r#"["absent"]"#),
+        (r#""item""#, r#""another""#),
+        (r#""epoch":1"#, r#""epoch":18446744073709551615"#),
+    ] {
+        client.forced().put(&key, valid.replace(from, to)).await.unwrap();
+        assert_eq!(insert().await.unwrap_err().fault(), Some(&GuestFault::Table), "{to}");
+    }
+    client.forced().put(&key, valid).await.unwrap();
+    insert().await.unwrap();
+    cluster.equal_digests().await;
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn repair_restores_the_copies_of_a_descriptor() {
+    let (cluster, client) = start(&["by_color"], 8).await;
+    for shard in client.router().all().skip(1) {
+        client.forced().put(descriptor_key(ITEM, shard).unwrap(), "x").await.unwrap();
+    }
+    client.tables().check(ITEM, true).await.unwrap();
+    assert_eq!(audit(&client).await.unwrap().len(), 8);
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn historical_reads_use_the_indexes_of_their_time() {
+    let (cluster, client) = start(&["by_color", "revenue"], 10).await;
+    let all = (0..8).fold(TransactionBuilder::new(), |all, id| all.write(shop(id), ""));
+    let at = ReadAt::Time(client.commit(all.build().unwrap()).await.unwrap().time);
+    let (tables, red) = (client.tables(), || vec!["s1".into(), "red".into()]);
+    let read = async || {
+        let input = args(Scan, scan("by_color", red()));
+        (
+            tables.scan(ITEM, &Query::index("by_color", red()), at).await.unwrap().rows,
+            tables.total(ITEM, &Query::index("revenue", []), at).await.unwrap().sum,
+            output(client.query(ITEM, "execute", "s1", &input, at).await.unwrap().value),
+        )
+    };
+    let before = read().await;
+    assert_eq!((before.0.len(), before.1), (2, 45));
+    execute(&client, 1, Upsert, row(1, "blue", None, 100)).await.unwrap();
+    tables.drop_index(ITEM, "by_color").await.unwrap();
+    assert_eq!(stored(&client, "index/by_color/").await, []);
+    assert_eq!(read().await, before);
+    upload(&client, &schema(2, &[])).await.unwrap();
+    let old = client.query(ITEM, "execute", "s1", &args(Get, key(1)), at).await.unwrap();
+    assert_eq!(output(old.value).to_string(), r#"[true,["s1",1,"red",1,1]]"#);
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn row_watch_omits_index_builds_and_reports_migrations() {
+    let (cluster, client) = start(&[], 0).await;
+    let mut watch = client.tables().watch(ITEM, vec!["s1".into()], WatchFrom::Now).await.unwrap();
+    let mut next = async || {
+        let change = watch.recv().await.unwrap();
+        let last = |row: Row| row.fields.to_string().rsplit(',').next().unwrap().to_string();
+        [change.before, change.after].map(|row| row.map(last).unwrap_or_default())
+    };
+    execute(&client, 2, Insert, row(2, "red", None, 4)).await.unwrap();
+    execute(&client, 1, Insert, row(1, "red", None, 5)).await.unwrap();
+    upload(&client, &schema(1, &["by_color"])).await.unwrap();
+    upload(&client, &schema(2, &["by_color"])).await.unwrap();
+    execute(&client, 1, Delete, key(1)).await.unwrap();
+    assert_eq!(next().await, ["", r#""price":5}"#]);
+    assert_eq!(next().await, [r#""price":5}"#, r#""cents":5}"#]);
+    assert_eq!(next().await, [r#""cents":5}"#, ""]);
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn permissions_and_key_scopes_apply_to_tables() {
+    let (cluster, admin) = start(&["by_color"], 8).await;
+    let all = ["deploy:item", "call:item", "read:@table/item/*", "write:@table/item/*"];
+    let write = async |client| execute(client, 1, Upsert, row(1, "blue", Some(9), 1)).await;
+    let outsider = tenant(&cluster, &admin, "outsider", &all[..2]).await.client;
+    let reader = tenant(&cluster, &admin, "reader", &all[..3]).await.client;
+    let writer = tenant(&cluster, &admin, "writer", &all).await.client;
+    let all = [&all[..], &["query:item"]].concat();
+    let owner = tenant(&cluster, &admin, "owner", &all).await.client;
+    for result in [
+        outsider.tables().get(ITEM, key(1), ReadAt::Latest).await.map(drop),
+        reader.tables().drop_table(ITEM).await,
+        upload(&reader, &schema(1, &INDEXES)).await.map(drop),
+        upload(&reader, &schema(2, &[])).await.map(drop),
+        upload(&writer, &schema(2, &[])).await.map(drop),
+    ] {
+        assert_fails(result, ErrorKind::PermissionDenied, "");
+    }
+    write(&outsider).await.unwrap();
+
+    // Skipping the registration does not give a component more than its deployer has.
+    let unchecked = outsider.functions().without_schema_changes();
+    unchecked.upload(ITEM, component(&schema(1, &[]))).await.unwrap();
+    assert_fails(execute(&outsider, 1, Get, key(1)).await, ErrorKind::FunctionFault, "key scope");
+    upload(&reader, &schema(1, &["by_color"])).await.unwrap();
+    execute(&reader, 1, Scan, scan("by_color", vec!["s1".into()])).await.unwrap();
+    assert_fails(write(&reader).await, ErrorKind::FunctionFault, "key scope");
+
+    upload(&owner, &schema(2, &INDEXES)).await.unwrap();
+    execute(&owner, 9, Insert, row(9, "gray", Some(10), 1)).await.unwrap();
+    let (names, keys) = (ITEM.parse().unwrap(), vec!["@table/other/*".parse().unwrap()]);
+    admin.admin().change_access(AccessChange::SetKeyScope { names, keys }).await.unwrap();
+    assert_fails(write(&owner).await, ErrorKind::FunctionFault, "key scope");
+    assert_eq!(audit(&admin).await.unwrap().len(), 9);
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn index_build_stops_at_a_quota_and_resumes() {
+    let (cluster, client) = start(&[], 24).await;
+    let (prefix, limit) = ("@table/item/*".parse().unwrap(), Some(3));
+    client.admin().set_quota(&prefix, Some(QuotaLimit { keys: limit, bytes: None })).await.unwrap();
+    let insert = execute(&client, 30, Insert, row(30, "red", None, 1)).await;
+    assert_fails(insert, ErrorKind::ResourceExhausted, "quota");
+    let build = upload(&client, &schema(1, &["by_color"])).await;
+    assert_fails(build, ErrorKind::ResourceExhausted, "quota");
+    let query = Query::index("by_color", []);
+    let scan = || client.tables().scan(ITEM, &query, ReadAt::Latest);
+    assert_fails(scan().await, ErrorKind::FailedPrecondition, "is being built");
+    client.admin().set_quota(&prefix, None).await.unwrap();
+    client.tables().resume(ITEM).await.unwrap();
+    assert_eq!(scan().await.unwrap().rows.len(), 24);
+    cluster.stop().await;
+}

@@ -1,0 +1,165 @@
+//! Runs each operation of a function on the table and on the model, and compares the results.
+
+use aspen_tables::guest::Operation;
+use aspen_tables::schema::{Index, IndexKind, Schema};
+use aspen_tables::value::Value;
+use aspen_tables::{TableError, TableErrorKind};
+use rusqlite::types::Value as Sql;
+
+use crate::world::{World, migrated, to_sql};
+
+/// A selection, as the input of an operation and as a condition in SQL.
+struct Selection {
+    input: Vec<Value>,
+    condition: String,
+    parameters: Vec<Value>,
+}
+
+impl World {
+    pub fn write(&mut self) {
+        let schema = self.declaration();
+        let mut row: Vec<_> = schema.fields.iter().map(|it| self.value_or_null(&it.name)).collect();
+        let operation = self.pick(&[Operation::Insert, Operation::Update, Operation::Upsert]);
+        let columns = format!("({}, epoch)", columns(&schema));
+        let values: String = (1..=row.len()).map(|at| format!("?{at}, ")).collect();
+        let values = format!("({values}{})", self.table.epoch);
+        let insert = format!("INSERT INTO t {columns} VALUES {values}");
+        let set = format!("SET {columns} = {values}");
+        let statement = match operation {
+            Operation::Insert => insert,
+            Operation::Update => format!("UPDATE t {set} WHERE tag = ?1 AND id = ?2"),
+            _ => format!("{insert} ON CONFLICT (tag, id) DO UPDATE {set}"),
+        };
+        let expected = if let Some(value) = row.get_mut(self.below(100)) {
+            *value = Value::Integer(i128::from(u64::MAX));
+            Some(TableErrorKind::Invalid)
+        } else {
+            match self.change(&statement, &row) {
+                None => Some(TableErrorKind::Duplicate),
+                Some(rows) => (rows == 0).then_some(TableErrorKind::NotFound),
+            }
+        };
+        let before = expected.map(|_| self.keys.clone());
+        let error = self.execute(&schema, operation, &row).err().map(|error| error.kind());
+        assert_eq!(error, expected, "{statement} {row:?}");
+        assert!(before.is_none_or(|keys| keys == self.keys), "a rejected row wrote keys");
+        if operation == Operation::Upsert {
+            self.reach("duplicate in a write", error == Some(TableErrorKind::Duplicate));
+        } else if operation == Operation::Update && error.is_none() {
+            self.reach("write during a backfill", self.table.backfill_epoch().is_some());
+            self.reach("write without a newer field", row.len() < self.table.fields.len());
+        }
+    }
+
+    pub fn delete(&mut self) {
+        let (schema, key) = (self.declaration(), [self.value("tag"), self.value("id")]);
+        let existed = self.change("DELETE FROM t WHERE tag = ? AND id = ?", &key) == Some(1);
+        assert_eq!(self.execute(&schema, Operation::Delete, &key), Ok(existed.into()));
+    }
+
+    pub fn get(&mut self) {
+        let (schema, key) = (self.declaration(), [self.value("tag"), self.value("id")]);
+        let found = self.execute(&schema, Operation::Get, &key).unwrap();
+        let found = (found != Value::Null).then(|| self.row(&schema, unpack(found)));
+        let query = format!("SELECT {} FROM t WHERE tag = ? AND id = ?", columns(&schema));
+        assert_eq!(found, self.query(&query, &key).pop());
+    }
+
+    /// Reads a range of the primary key, an index, a count or a sum.
+    pub fn select(&mut self) {
+        let (schema, reverse) = (self.declaration(), self.pick(&[false, true]));
+        let index = schema.indexes.get(self.below(schema.indexes.len() + 1));
+        let Selection { input, condition, parameters } = self.selection(index);
+        let (columns, found) = match index.map(|index| &index.kind) {
+            Some(IndexKind::Count) => ("count(*), 0".into(), self.total(&schema, &input)),
+            Some(IndexKind::Sum(field)) => {
+                (format!("count(*), ifnull(sum({field}), 0)"), self.total(&schema, &input))
+            }
+            _ => (columns(&schema), self.pages(&schema, &input, reverse)),
+        };
+        let unavailable = index.and_then(|index| self.table.readable(&index.name).err());
+        if found.is_err() {
+            assert_eq!(found.err(), unavailable);
+            return self.reach("read of an unavailable index", true);
+        }
+        let term = |(name, is_descending): (&String, bool)| {
+            let direction = if is_descending == reverse { "ASC" } else { "DESC" };
+            format!("{name} {direction} NULLS {}", if reverse { "LAST" } else { "FIRST" })
+        };
+        let indexed = index.iter().flat_map(|index| {
+            index.fields.iter().map(|name| (name, index.descending.contains(name)))
+        });
+        let order = indexed.chain(schema.key.iter().map(|name| (name, false))).map(term);
+        let order = order.collect::<Vec<_>>().join(", ");
+        let query = format!("SELECT {columns} FROM t WHERE {condition} ORDER BY {order}");
+        assert_eq!(found, Ok(self.query(&query, &parameters)), "{query} {input:?}");
+    }
+
+    fn selection(&mut self, index: Option<&Index>) -> Selection {
+        let names = match index {
+            Some(index) if index.global => index.fields.clone(),
+            Some(index) => [&["tag".into()], &index.fields[..]].concat(),
+            None => self.table.key.clone(),
+        };
+        let used = 1 + self.below(names.len()).min(self.below(names.len()));
+        let mut parameters = vec![self.value(&names[0])];
+        parameters.extend(names[1..used].iter().map(|name| self.value_or_null(name)));
+        let mut terms: Vec<_> = names[..used].iter().map(|name| format!("{name} IS ?")).collect();
+        let mut input = vec![index.map(|it| &*it.name).into(), Value::List(parameters.clone())];
+        for relation in [">", "<"] {
+            let bound = names.get(used).filter(|_| self.below(3) == 0).map(|name| {
+                let (value, or_equal) = (self.value(name), self.pick(&["", "="]));
+                terms.push(format!("{name} {relation}{or_equal} ?"));
+                parameters.push(value.clone());
+                Value::List(vec![value, (or_equal == "=").into()])
+            });
+            input.push(bound.into());
+        }
+        Selection { input, condition: terms.join(" AND "), parameters }
+    }
+
+    fn total(&mut self, schema: &Schema, input: &[Value]) -> Result<Vec<Vec<Sql>>, TableError> {
+        let total = self.execute(schema, Operation::Total, input)?.into_list()?;
+        self.reach("nonzero sum", total[1] != 0.into());
+        Ok(vec![to_sql(&total)])
+    }
+
+    fn pages(
+        &mut self,
+        schema: &Schema,
+        input: &[Value],
+        reverse: bool,
+    ) -> Result<Vec<Vec<Sql>>, TableError> {
+        let (mut rows, mut cursors) = (vec![], vec![]);
+        loop {
+            let (limit, after) = (self.pick(&[1, 2, 3, u32::MAX]), cursors.last().cloned());
+            let input = [input, &[reverse.into(), limit.into(), after.into()]].concat();
+            let [more, page] = unpack(self.execute(schema, Operation::Scan, &input)?);
+            let (more, page) = (more == true.into(), page.into_list()?);
+            assert!((usize::from(more)..=limit as usize).contains(&page.len()));
+            for [cursor, is_old, row] in page.into_iter().map(unpack) {
+                assert!(!cursors.contains(&cursor), "a scan repeats a row");
+                cursors.push(cursor);
+                rows.push(self.row(schema, [is_old, row]));
+            }
+            if !more {
+                return Ok(rows);
+            }
+            self.reach("later page of an index", input[0] != Value::Null);
+        }
+    }
+
+    fn row(&mut self, schema: &Schema, [is_old, row]: [Value; 2]) -> Vec<Sql> {
+        let (is_old, row) = (is_old == true.into(), row.into_list().unwrap());
+        self.reach("read of an old row", is_old);
+        to_sql(&if is_old { migrated(schema, row) } else { row })
+    }
+}
+
+fn columns(schema: &Schema) -> String {
+    schema.fields.iter().map(|field| &*field.name).collect::<Vec<_>>().join(", ")
+}
+
+fn unpack<const N: usize>(list: Value) -> [Value; N] {
+    list.into_list().unwrap().try_into().unwrap()
+}
