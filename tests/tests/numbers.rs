@@ -60,6 +60,8 @@ fn wit() -> Vec<Phrase> {
             "memory costs nothing up to {}, and {} per page of {} beyond",
             vec![bytes(FREE_MEMORY_BYTES), n(MEMORY_PAGE_FUEL), bytes(WASM_PAGE_BYTES)],
         ),
+        ("and {} per value in its input", vec![n(TABLE_VALUE_FUEL)]),
+        ("costs {} per byte of the registered schema", vec![n(SCHEMA_BYTE_FUEL)]),
         (
             "A key is 1 to {} bytes, a value 0 to {} bytes.",
             vec![n(KEY_BYTES_MAX), n(VALUE_BYTES_MAX)],

@@ -40,7 +40,7 @@ fn listed(lib: &str) -> Option<Vec<String>> {
 }
 
 fn must_have_layers(directory: &str) -> bool {
-    directory == "guest-sdk"
+    matches!(directory, "guest-sdk" | "guest-sdk/tables")
         || directory.strip_prefix("host/").is_some_and(|name| !name.contains('/'))
 }
 

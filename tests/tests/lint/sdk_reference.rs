@@ -23,9 +23,10 @@ type Module = (String, Vec<Entry>);
 
 #[test]
 fn rust_reference_is_current() {
-    let modules: [(_, &[_]); 8] = [
+    let modules: [(_, &[_]); 9] = [
         ("aspen_guest", &["lib"]),
         ("store", &["store", "record"]),
+        ("table", &["table", "table/row", "table/select", "table/column"]),
         ("range", &["range"]),
         ("keys", &["keys"]),
         ("context", &["context"]),
@@ -38,9 +39,10 @@ fn rust_reference_is_current() {
 
 #[test]
 fn typescript_reference_is_current() {
-    let modules: [(_, &[_]); 5] = [
+    let modules: [(_, &[_]); 6] = [
         ("aspen-guest", &["index"]),
         ("store", &["store", "host.d"]),
+        ("tables", &["tables"]),
         ("keys", &["keys"]),
         ("context", &["context"]),
         ("testing", &["testing"]),
@@ -50,9 +52,10 @@ fn typescript_reference_is_current() {
 
 #[test]
 fn python_reference_is_current() {
-    let modules: [(_, &[_]); 5] = [
+    let modules: [(_, &[_]); 6] = [
         ("aspen_guest", &["__init__"]),
         ("store", &["store"]),
+        ("tables", &["tables"]),
         ("keys", &["keys"]),
         ("context", &["context"]),
         ("testing", &["testing"]),

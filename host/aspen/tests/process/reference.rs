@@ -185,6 +185,7 @@ fn limits_page_matches_the_constants() {
     for (title, file) in [
         ("State machine", "host/core/src/limits.rs"),
         ("Functions", "host/functions/src/profile/limits.rs"),
+        ("Tables", "guest-sdk/tables/src/limits.rs"),
         ("Network", "host/net/src/limits.rs"),
         ("Node", "host/node/src/limits.rs"),
         ("Storage", "host/store/src/limits.rs"),
