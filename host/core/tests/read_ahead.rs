@@ -12,7 +12,7 @@ use aspen_core::ids::{ComponentHash, LeaseId, Revision, ShardId, Version};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{Expectation, Read};
-use aspen_core::view::{Components, Record, View};
+use aspen_core::view::{Components, HostError, Record, View};
 use aspen_core::view::{Item, Page};
 use bytes::Bytes;
 
@@ -216,4 +216,45 @@ fn read_ahead_is_bounded() {
         }
     }
     assert_eq!(refused, Some(Refusal::TooManyReadsAndWrites { reads: 1025, writes: 0 }));
+}
+
+/// Runs a function until it lacks nothing. Keys that start with `+` exist. Returns the number of
+/// runs and of reads.
+fn drive(function: impl Fn(&ReadAhead) -> Result<(), HostError>) -> (usize, usize) {
+    let (mut known, mut runs) = (nothing(), 0);
+    loop {
+        runs += 1;
+        let result = function(&known);
+        let Some(Need::Keys(keys)) = known.need() else {
+            return result.map(|()| (runs, known.reads().len())).unwrap();
+        };
+        let fetched = keys.into_iter().try_for_each(|key| {
+            let record = key.as_bytes().starts_with(b"+").then(|| record(1));
+            known.knows_key(key, record)
+        });
+        assert!(fetched.is_ok() || known.abandon_speculation(), "{fetched:?}");
+    }
+}
+
+#[test]
+fn independent_reads_need_a_logarithmic_number_of_runs() {
+    for prefix in ["+", "-"] {
+        let get = |view: &ReadAhead, n| view.get(&key(&format!("{prefix}{n}"))).map(drop);
+        assert_eq!(drive(|view| (0..1024).try_for_each(|n| get(view, n))), (13, 1024));
+    }
+}
+
+#[test]
+fn wrong_guesses_are_not_validated_and_do_not_count_toward_limits() {
+    for count in [8, 100] {
+        let function = |view: &ReadAhead| {
+            for n in 0..count {
+                if view.get(&key(&format!("+{n}")))?.is_none() {
+                    (0..).try_for_each(|m| view.get(&key(&format!("-{n}/{m}"))).map(drop))?;
+                }
+            }
+            Ok(())
+        };
+        assert_eq!(drive(function).1, count);
+    }
 }

@@ -206,7 +206,7 @@ async fn cluster_cross_shard_call_reads_as_many_keys_as_a_transaction() {
         client.call_cross_shard("probe", "count", HOME, &[count.into(), together.into()]).await
     };
     assert_eq!(count(1024, true).await.unwrap().value, Some(Val::U32(4)));
-    assert_eq!(count(300, false).await.unwrap().value, Some(Val::U32(3)));
+    assert_eq!(count(1024, false).await.unwrap().value, Some(Val::U32(4)));
     client.close().await;
     cluster.stop().await;
 }

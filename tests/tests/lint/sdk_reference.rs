@@ -39,10 +39,11 @@ fn rust_reference_is_current() {
 
 #[test]
 fn typescript_reference_is_current() {
-    let modules: [(_, &[_]); 6] = [
+    let modules: [(_, &[_]); 7] = [
         ("aspen-guest", &["index"]),
         ("store", &["store", "host.d"]),
         ("tables", &["tables"]),
+        ("t", &["columns"]),
         ("keys", &["keys"]),
         ("context", &["context"]),
         ("testing", &["testing"]),

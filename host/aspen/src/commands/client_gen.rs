@@ -14,7 +14,7 @@ use aspen_toolchain::client_gen::{Language, Options, from_manifest, from_path};
 #[derive(Debug, Args)]
 pub struct ClientGen {
     /// A component (bank.wasm), WIT file, WIT directory or crate directory. Only WIT preserves
-    /// comments.
+    /// comments; only a component includes its tables.
     #[arg(required_unless_present = "uploaded")]
     pub source: Option<PathBuf>,
     /// Use an uploaded component, given as an alias or as sha256: followed by a hash. Type names

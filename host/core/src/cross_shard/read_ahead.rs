@@ -11,6 +11,11 @@
 //! at least as far as the last. Guarantees that [`ReadAhead::reads`] covers everything a run
 //! observed, including absent keys in ranges, and nothing beyond the last key that a scan returned.
 //! Validating these reads makes the run atomic. Out of scope: how and how often reads are fetched.
+//!
+//! One run per key would make a bulk insert quadratic. After a few runs, the view therefore
+//! speculates: it reports missing keys as absent to discover the reads that follow, and requests
+//! them all at once. The result of such a run is discarded. A key that only speculation reached is
+//! not in the read set.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +31,10 @@ use crate::transaction::Read;
 use crate::view::Page;
 use crate::view::{Alias, Components, HostError, Record, View};
 
+/// Number of fetches of keys before speculation starts. Most calls need fewer, and so never run
+/// any code needlessly.
+const EXACT_FETCHES: usize = 4;
+
 /// A view of the data fetched so far, used for the function's next run.
 #[derive(Debug)]
 pub struct ReadAhead {
@@ -34,7 +43,14 @@ pub struct ReadAhead {
     records: BTreeMap<Key, Option<Record>>,
     scans: Vec<ScanProgress>,
     bytes: usize,
+    /// The first read of this run that was not available.
     need: RefCell<Option<Need>>,
+    /// The missing keys that this run read after that.
+    guesses: RefCell<BTreeSet<Key>>,
+    /// Earlier guesses that no run has read without speculating.
+    unconfirmed: RefCell<BTreeSet<Key>>,
+    /// The number of fetches of keys so far, or `None` if speculation is disabled.
+    fetches: Option<usize>,
 }
 
 /// The missing data that caused a run to stop.
@@ -68,13 +84,32 @@ struct ScanProgress {
 impl ReadAhead {
     /// Creates a view that contains only the component.
     pub fn new(component: ComponentHash, code: Bytes) -> Self {
-        let (records, scans, need) = Default::default();
-        Self { component, code, records, scans, bytes: 0, need }
+        let (records, scans, need, guesses, unconfirmed) = Default::default();
+        let (bytes, fetches) = (0, Some(0));
+        Self { component, code, records, scans, bytes, need, guesses, unconfirmed, fetches }
     }
 
-    /// Takes the read that blocked the last run; `None` if the run completed.
+    /// Takes the reads that the last run lacked. The run's result is valid only if this is `None`.
     pub fn need(&mut self) -> Option<Need> {
-        self.need.take()
+        let mut need = self.need.take();
+        if let Some(Need::Keys(keys)) = &mut need {
+            let mut guesses = self.guesses.take();
+            self.unconfirmed.get_mut().extend(guesses.iter().cloned());
+            guesses.extend(keys.drain(..));
+            keys.extend(guesses);
+            self.fetches = self.fetches.map(|fetches| fetches + 1);
+        }
+        need
+    }
+
+    /// Handles a failed fetch. If a guess may have caused it, by exceeding a limit or reaching an
+    /// unavailable shard, starts over without speculation and returns true.
+    pub fn abandon_speculation(&mut self) -> bool {
+        let has_guesses = !self.unconfirmed.get_mut().is_empty();
+        if has_guesses {
+            *self = Self { fetches: None, ..Self::new(self.component, self.code.clone()) };
+        }
+        has_guesses
     }
 
     /// Adds the fetched record for a key; `None` means that the key is absent.
@@ -152,7 +187,9 @@ impl ReadAhead {
 
     /// Returns the read set: everything that the function has read in any of its runs.
     pub fn reads(&self) -> Vec<Read> {
-        let keys = self.records.iter().map(|(key, record)| Read::key(key.clone(), record));
+        let unconfirmed = self.unconfirmed.borrow();
+        let keys = self.records.iter().filter(|(key, _)| !unconfirmed.contains(*key));
+        let keys = keys.map(|(key, record)| Read::key(key.clone(), record));
         let ranges = self.scans.iter().flat_map(ScanProgress::reported_pieces);
         let ranges = ranges.map(|(range, shard, revision)| Read::Range {
             range,
@@ -165,14 +202,38 @@ impl ReadAhead {
     /// Returns the record of a key that is already in the read set, from either a point read or a
     /// scan.
     fn record(&self, key: &Key) -> Option<Option<Record>> {
+        if !self.is_speculating() {
+            self.unconfirmed.borrow_mut().remove(key);
+        }
         let scanned = || self.scans.iter().find_map(|scan| scan.record(key)).cloned().map(Some);
         self.records.get(key).cloned().or_else(scanned)
     }
 
-    fn needs(&self, need: Need) -> HostError {
-        *self.need.borrow_mut() = Some(need);
-        HostError::new("reading ahead", "the key has not been fetched yet")
+    fn is_speculating(&self) -> bool {
+        self.need.borrow().is_some()
     }
+
+    /// Requests keys. Returns `Ok` if the run may continue as if they were absent. Allowing as many
+    /// guesses as there are records doubles the progress with each run.
+    fn needs_keys(&self, keys: Vec<Key>) -> Result<(), HostError> {
+        let mut guesses = self.guesses.borrow_mut();
+        if self.is_speculating() {
+            guesses.extend(keys);
+        } else {
+            self.need.replace(Some(Need::Keys(keys)));
+        }
+        let may_guess = self.fetches >= Some(EXACT_FETCHES) && guesses.len() < self.records.len();
+        if may_guess { Ok(()) } else { Err(not_fetched()) }
+    }
+
+    fn needs_page(&self, rest: &KeyRange, reverse: bool) -> HostError {
+        self.need.borrow_mut().get_or_insert(Need::Page { rest: rest.clone(), reverse });
+        not_fetched()
+    }
+}
+
+fn not_fetched() -> HostError {
+    HostError::new("reading ahead", "the key has not been fetched yet")
 }
 
 impl ScanProgress {
@@ -201,7 +262,7 @@ impl ScanProgress {
 
 impl View for ReadAhead {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
-        self.record(key).ok_or_else(|| self.needs(Need::Keys(vec![key.clone()])))
+        self.record(key).map_or_else(|| self.needs_keys(vec![key.clone()]).map(|()| None), Ok)
     }
 
     fn prefetch(&self, keys: &[Key]) -> Result<(), HostError> {
@@ -209,7 +270,7 @@ impl View for ReadAhead {
         if missing.is_empty() {
             return Ok(());
         }
-        Err(self.needs(Need::Keys(missing.into_iter().cloned().collect())))
+        self.needs_keys(missing.into_iter().cloned().collect())
     }
 
     fn scan(
@@ -222,8 +283,8 @@ impl View for ReadAhead {
             return Ok(());
         }
         let is_it = |scan: &&ScanProgress| scan.range == *range && scan.reverse == reverse;
-        let Some(scan) = self.scans.iter().find(is_it) else {
-            return Err(self.needs(Need::Page { rest: range.clone(), reverse }));
+        let Some(scan) = self.scans.iter().find(is_it).filter(|_| !self.is_speculating()) else {
+            return Err(self.needs_page(range, reverse));
         };
         for (at, (key, record)) in scan.items.iter().enumerate() {
             if !visit(key.as_bytes(), record.clone()) {
@@ -234,7 +295,7 @@ impl View for ReadAhead {
         match &scan.rest {
             // The function will be rerun once the next page is fetched, and its scan may end within
             // that page.
-            Some(rest) => Err(self.needs(Need::Page { rest: rest.clone(), reverse })),
+            Some(rest) => Err(self.needs_page(rest, reverse)),
             None => {
                 scan.reported.set(usize::MAX);
                 Ok(())

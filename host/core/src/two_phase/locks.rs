@@ -11,6 +11,9 @@
 //! produce the results reported in its vote. Locks are held in memory; [`Locks::take_changes`]
 //! returns the changes to persist with the batch. Out of scope: resolving orphaned locks
 //! (`aspen-node`).
+//!
+//! Reads of table descriptors are the exception: they are validated but not locked. A repeated
+//! prepare can therefore report a conflict after a schema change, which only aborts the attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

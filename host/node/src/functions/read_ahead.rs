@@ -99,15 +99,20 @@ pub async fn run(
         let (result, took, back) =
             run_in_background(runner, caller, replica.id, call, work).await?;
         known = back;
-        match known.need() {
+        let fetched = match known.need() {
             None => {
                 let (result, reads) = (result.map_err(failed)?, known.reads());
                 return Ok(CompleteRun { component, result, took, reads });
             }
-            Some(Need::Keys(keys)) => read_keys(node, &mut known, &mut clock, keys).await?,
+            Some(Need::Keys(keys)) => read_keys(node, &mut known, &mut clock, keys).await,
             Some(Need::Page { rest, reverse }) => {
-                read_range(node, &mut known, &mut clock, &rest, reverse).await?;
+                read_range(node, &mut known, &mut clock, &rest, reverse).await
             }
+        };
+        if let Err(failure) = fetched
+            && !known.abandon_speculation()
+        {
+            return Err(failure);
         }
     }
 }
