@@ -18,6 +18,6 @@ mod transact;
 
 pub use attempts::Attempts;
 pub use driver::Requester;
-pub use locks::{locked_by, settle, unlocked, wait_for};
+pub use locks::{locked_by, settle, unlocked, wait_for, wait_for_writers};
 pub use sweep::sweep;
 pub use transact::{commit, conclude, transact};

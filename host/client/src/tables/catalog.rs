@@ -4,6 +4,8 @@
 //! only once all shards have it, so copies are at most one epoch apart, however many clients change
 //! a table concurrently and wherever they are interrupted.
 
+use std::time::Duration;
+
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::ShardId;
 use aspen_core::key::{Key, KeyRange};
@@ -20,6 +22,10 @@ use crate::handles::Tables;
 use crate::options::{ReadAt, ScanOptions};
 
 pub(super) const PRIMARY: ShardId = ShardId::new(0);
+
+/// Sees every transaction that was prepared before the scan and commits. Unlike a snapshot or a
+/// linearizable scan, it does not need an instant at which no key in the range is locked.
+pub(super) const COMMITTED: ReadAt = ReadAt::Stale(Duration::ZERO);
 
 /// One shard's copy of a descriptor.
 pub(super) struct Stored {
@@ -62,7 +68,7 @@ impl Tables<'_> {
     /// Finds the names of tables with a skip scan, which reads one key per table.
     async fn names(self) -> Result<Vec<String>, Error> {
         let (mut rest, mut names) = (KeyRange::prefix(TABLE_PREFIX), vec![]);
-        let options = ScanOptions::default().keys_only(true).limit(1).at(ReadAt::Snapshot);
+        let options = ScanOptions::default().keys_only(true).limit(1).at(COMMITTED);
         while let Some(item) = self.client.scan_all(rest.clone(), options).await?.pop() {
             let name = layout::split(item.key.as_bytes()).map(|(name, _)| name);
             rest = rest.after(&item.key);

@@ -21,11 +21,13 @@ use aspen_tables::row::Row;
 use aspen_tables::write::Total;
 use futures::TryStreamExt;
 
-use super::deploy::SNAPSHOT_ATTEMPTS;
 use crate::arguments::to_key;
 use crate::error::{Error, ErrorKind};
 use crate::handles::{SchemaEvent, Tables};
 use crate::options::{ReadAt, ScanOptions};
+
+/// Maximum number of consecutive snapshots that may be lost to leader changes.
+const SNAPSHOT_ATTEMPTS: usize = 10;
 
 /// The result of checking a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

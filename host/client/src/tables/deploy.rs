@@ -9,7 +9,6 @@
 //! resumes it. Out of scope: the sequence of descriptors (`aspen_tables::evolve`).
 
 use aspen_core::key::KeyRange;
-use aspen_protocol::ErrorReply;
 use aspen_tables::descriptor::{Descriptor, IndexState, Migration};
 use aspen_tables::evolve::{self, Change, Work};
 use aspen_tables::layout::{self, ROWS};
@@ -17,17 +16,14 @@ use aspen_tables::row::{Row, epoch_of};
 use aspen_tables::schema::{Previous, Schema};
 use futures::TryStreamExt;
 
-use super::catalog::{PRIMARY, not_found};
+use super::catalog::{COMMITTED, PRIMARY, not_found};
 use super::rewrite::{Action, Task};
 use crate::error::{Error, ErrorKind};
 use crate::handles::{SchemaEvent, Tables};
 use crate::options::{ReadAt, ScanOptions};
 
-/// Number of rows that a backfill examines per snapshot, so that it holds none for long.
-const SNAPSHOT_ROWS: usize = 4096;
-
-/// Maximum number of consecutive snapshots that may be lost to leader changes.
-pub(super) const SNAPSHOT_ATTEMPTS: usize = 10;
+/// Number of rows that a backfill examines before it rewrites them.
+const SCAN_ROWS: usize = 4096;
 
 /// Number of rejected rows that an error names.
 const REJECTIONS_SHOWN: usize = 10;
@@ -264,33 +260,24 @@ impl Tables<'_> {
         Ok(())
     }
 
-    /// Returns the keys at the start of a range whose values match. A snapshot waits for prepared
+    /// Returns the keys at the start of a range whose values match. The scan waits for prepared
     /// cross-shard transactions, which may have been validated against an earlier descriptor.
     async fn find(
         self,
         range: &KeyRange,
         matches: &(dyn Fn(&[u8]) -> bool + Sync),
     ) -> Result<Found, Error> {
-        let options = ScanOptions::default().at(ReadAt::Snapshot).limit(SNAPSHOT_ROWS);
-        let attempt = || async move {
-            let mut scan = self.client.scan(range.clone(), options).await?;
-            let mut found = Found::default();
-            while let Some(item) = scan.try_next().await? {
-                found.scanned += 1;
-                found.rest = (found.scanned == SNAPSHOT_ROWS).then(|| range.after(&item.key));
-                if matches(item.record.value.as_bytes()) {
-                    found.keys.push(item.key.as_bytes().into());
-                }
-            }
-            Ok::<_, Error>(found)
-        };
-        for _ in 1..SNAPSHOT_ATTEMPTS {
-            match attempt().await {
-                Err(error) if error.reply() == Some(&ErrorReply::ViewLost) => {}
-                result => return result,
+        let options = ScanOptions::default().at(COMMITTED).limit(SCAN_ROWS);
+        let mut scan = self.client.scan(range.clone(), options).await?;
+        let mut found = Found::default();
+        while let Some(item) = scan.try_next().await? {
+            found.scanned += 1;
+            found.rest = (found.scanned == SCAN_ROWS).then(|| range.after(&item.key));
+            if matches(item.record.value.as_bytes()) {
+                found.keys.push(item.key.as_bytes().into());
             }
         }
-        attempt().await
+        Ok(found)
     }
 }
 

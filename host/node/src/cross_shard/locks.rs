@@ -7,6 +7,7 @@ use std::time::Duration;
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{Caller, TxnId};
+use aspen_core::key::KeyRange;
 use aspen_core::refusal::Refusal;
 use aspen_core::two_phase::{CommitReply, Decide, Decision};
 use aspen_net::Backoff;
@@ -15,9 +16,9 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use crate::cross_shard::attempts::Attempts;
-use crate::limits::{FINISH_WAIT, LOCK_RESOLVE_DELAY};
+use crate::limits::{FINISH_WAIT, LOCK_RESOLVE_DELAY, LOCKED_WAIT};
 use crate::peer::{LeaderReply, LeaderRequest};
-use crate::replica::{Replica, ReplicaError};
+use crate::replica::{Replica, ReplicaError, failed};
 use crate::replication::{LocalNode, send_to_leader};
 
 /// If the outcome says that the entry was blocked by a lock, returns the transaction that holds the
@@ -42,6 +43,27 @@ pub async fn wait_for(
         return Err(ErrorReply::Unavailable { reason });
     }
     unlocked(node, replica, by, until).await;
+    Ok(())
+}
+
+/// Waits for the transactions that hold write locks in `range` now. Transactions that are prepared
+/// later cannot prolong the wait.
+pub async fn wait_for_writers(
+    node: &LocalNode,
+    replica: &Replica,
+    range: &KeyRange,
+) -> Result<(), ErrorReply> {
+    let range = range.clone();
+    let prepared =
+        replica.reader.inspect(move |_, resident, _| Ok(resident.locks.writers_in(&range)));
+    let until = Instant::now() + LOCKED_WAIT;
+    for by in prepared.await.map_err(failed)? {
+        unlocked(node, replica, by, until).await;
+        if Instant::now() >= until {
+            let reason = format!("transaction {by} is still in progress on this shard");
+            return Err(ErrorReply::Unavailable { reason });
+        }
+    }
     Ok(())
 }
 

@@ -21,10 +21,10 @@ use aspen_protocol::request::{OpenHistorical, Watermark};
 use aspen_protocol::{Consistency, ErrorReply, ViewInfo};
 use aspen_store::{HistoryRefusal, PinnedView, Runtime, UNDO_BYTES_MAX};
 use openraft::async_runtime::AsyncRuntime;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use crate::cross_shard::unlocked;
-use crate::limits::{CLOCK_SKEW_MAX, LOCKED_WAIT};
+use crate::cross_shard::wait_for_writers;
+use crate::limits::CLOCK_SKEW_MAX;
 use crate::peer::Viewer;
 use crate::reads::changes::compacted;
 use crate::reads::views::too_many_views;
@@ -102,18 +102,7 @@ async fn wait_until_applied(
     if is_injected(Bug::EarlyWatermark) {
         return Ok(());
     }
-    let range = range.clone();
-    let prepared =
-        replica.reader.inspect(move |_, resident, _| Ok(resident.locks.writers_in(&range)));
-    let until = Instant::now() + LOCKED_WAIT;
-    for by in prepared.await.map_err(failed)? {
-        unlocked(node, replica, by, until).await;
-        if Instant::now() >= until {
-            let reason = format!("transaction {by} is still in progress on this shard");
-            return Err(ErrorReply::Unavailable { reason });
-        }
-    }
-    Ok(())
+    wait_for_writers(node, replica, range).await
 }
 
 fn refuse(refusal: HistoryRefusal) -> ErrorReply {

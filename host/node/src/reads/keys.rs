@@ -11,8 +11,9 @@ use aspen_core::state::{Header, Resident};
 use aspen_core::two_phase::Locks;
 use aspen_core::view::{HostError, Item, Page, View};
 use aspen_protocol::request::Get;
-use aspen_protocol::{ErrorReply, ScanRequest, Validated};
+use aspen_protocol::{Consistency, ErrorReply, ScanRequest, Validated};
 
+use crate::cross_shard::wait_for_writers;
 use crate::limits::BATCH_READ_BYTES;
 use crate::reads::validation::{needs_tombstones, read_unlocked, read_validated, try_read};
 use crate::replica::{Replica, failed};
@@ -96,7 +97,13 @@ pub async fn scan(
     replica.ready(request.consistency).await?;
     let reads = std::mem::take(&mut request.reads);
     let range = request.range.clone();
-    let locked = move |locks: &Locks| locks.writer_in(&range);
+    // A stale read may miss transactions that commit after it begins. It ignores their locks, so
+    // that continuous writers cannot starve it.
+    let is_strict = request.consistency == Consistency::Linearizable || !reads.is_empty();
+    if !is_strict && replica.reader.read_cached(|_, it| Ok(it.prepared > 0)).map_err(failed)? {
+        wait_for_writers(node, &replica, &range).await?;
+    }
+    let locked = move |locks: &Locks| locks.writer_in(&range).filter(|_| is_strict);
     let read = move |view: &dyn View, header: Header| page(view, header, &request);
     read_validated(node, &replica, reads, locked, read).await
 }
