@@ -3,9 +3,18 @@
 //! Guarantees one case for each import of `aspen:function`. A case returns the same text on every
 //! path on which the import works.
 
-use aspen_guest::{context, random, store};
+use aspen_guest::{Table, context, random, store};
 
 aspen_guest::function!({ world: "probe", path: "wit" });
+
+#[derive(Table)]
+#[table(tag = place, key = id)]
+#[index(by_text = text)]
+struct Note {
+    place: String,
+    id: u32,
+    text: String,
+}
 
 struct Probe;
 
@@ -32,6 +41,7 @@ impl Guest for Probe {
                 format!("{seen:?}")
             }
             "delete" => store::delete(key("absent")).to_string(),
+            "execute" => format!("{:?}", through_table(prefix.trim_matches(['{', '}', '/']))),
             "revision" => (context::revision() > last_revision(&key("a"))).to_string(),
             "time-ms" => (context::time_ms() > 1_600_000_000_000).to_string(),
             "seed" => (context::seed() == context::seed()).to_string(),
@@ -79,6 +89,13 @@ impl Guest for Probe {
         store::put(&key, [&before[..], id.as_bytes()].concat());
         Ok(number)
     }
+}
+
+/// Inserts a row, finds it by its index and deletes it, so that a query has nothing to write.
+fn through_table(place: &str) -> Option<u32> {
+    Note { place: place.into(), id: 7, text: "a".into() }.insert().ok()?;
+    let note = Note::by_text(place).eq("a").first()?;
+    note.remove().then_some(note.id)
 }
 
 fn text(bytes: &[u8]) -> String {

@@ -63,7 +63,8 @@ pub(crate) fn table(input: &DeriveInput) -> Result<TokenStream> {
 
         #[cfg(target_arch = "wasm32")]
         const _: () = {
-            const JSON: ::aspen_guest::table::Json = <#ident as ::aspen_guest::table::Table>::SCHEMA;
+            const JSON: ::aspen_guest::table::Json =
+                <#ident as ::aspen_guest::table::Table>::SCHEMA;
             #[unsafe(link_section = "aspen:tables")]
             static SCHEMA: [u8; JSON.size()] = JSON.to_array();
         };

@@ -60,7 +60,8 @@ pub fn plan(table: Option<&Descriptor>, declared: &Schema) -> Result<Vec<Change>
     let Some(table) = table.filter(|table| table.state != TableState::Dropped) else {
         return Ok(vec![Change::Create]);
     };
-    check(table, declared)?;
+    // A misspelled optional field must not make a migration discard the stored values.
+    check(table, declared, |_| false)?;
     let migrates = declared.version > table.version;
     let mut changes = vec![];
     for new in &declared.fields {
@@ -74,8 +75,9 @@ pub fn plan(table: Option<&Descriptor>, declared: &Schema) -> Result<Vec<Change>
     changes.extend(omitted.filter(|_| migrates).cloned().map(Change::DropField));
     let is_kept = |old: &IndexDescriptor| table.keeps(&old.index, declared);
     for old in table.maintained().filter(|old| old.state != IndexState::Retiring && !is_kept(old)) {
-        changes
-            .push(if migrates { Change::DropIndex } else { Change::KeepIndex }(old.index.clone()));
+        // A corrected migration may omit an index that could not be built.
+        let drops = migrates || (table.migration.is_some() && old.state == IndexState::Building);
+        changes.push(if drops { Change::DropIndex } else { Change::KeepIndex }(old.index.clone()));
     }
     let added = declared.indexes.iter().filter(|new| !table.index(&new.name).is_some_and(is_kept));
     changes.extend(added.cloned().map(Change::AddIndex));
@@ -136,7 +138,7 @@ impl Descriptor {
         if self.state != TableState::Live {
             return Err(unregistered(&declared.name));
         }
-        check(self, declared)
+        check(self, declared, |field| field.default_value().is_some())
     }
 
     /// Returns true if `declared` has one of this table's indexes, on fields of the same types.
@@ -236,14 +238,17 @@ impl Descriptor {
     }
 }
 
-fn check(table: &Descriptor, declared: &Schema) -> Result<(), TableError> {
-    let Some(reason) = conflict(table, declared) else { return Ok(()) };
+/// Selects the fields that a migration function may read although the rows lack them.
+type MayLack = fn(&Field) -> bool;
+
+fn check(table: &Descriptor, declared: &Schema, may_lack: MayLack) -> Result<(), TableError> {
+    let Some(reason) = conflict(table, declared, may_lack) else { return Ok(()) };
     let message = format!("component is incompatible with table {}: {reason}", table.name);
     Err(TableErrorKind::Schema.error(message))
 }
 
 /// Returns the reason why a declaration cannot be registered, with the remedy.
-fn conflict(table: &Descriptor, declared: &Schema) -> Option<String> {
+fn conflict(table: &Descriptor, declared: &Schema, may_lack: MayLack) -> Option<String> {
     let (name, current, wanted) = (&table.name, table.version, declared.version);
     let key = |fields: &[Field], key: &[String]| {
         let fields = key.iter().filter_map(|name| field(fields, name).ok());
@@ -259,9 +264,9 @@ fn conflict(table: &Descriptor, declared: &Schema) -> Option<String> {
     } else if wanted - current > 1 {
         Some(format!("it declares version {wanted}; deploy version {} first", current + 1))
     } else if wanted > current {
-        migration_conflict(&table.fields, declared)
+        migration_conflict(&table.fields, declared, may_lack)
     } else {
-        let pending = || migration_conflict(&table.migration.as_ref()?.fields, declared);
+        let pending = || migration_conflict(&table.migration.as_ref()?.fields, declared, may_lack);
         field_conflict(table, declared).or_else(|| index_conflict(table, declared)).or_else(pending)
     }
 }
@@ -298,14 +303,18 @@ fn index_conflict(table: &Descriptor, declared: &Schema) -> Option<String> {
     })
 }
 
-fn migration_conflict(stored: &[Field], declared: &Schema) -> Option<String> {
+fn migration_conflict(stored: &[Field], declared: &Schema, may_lack: MayLack) -> Option<String> {
     let Some(previous) = &declared.previous else {
         return Some(format!("rows of version {} need a migration function", declared.version - 1));
     };
     previous.fields.iter().find_map(|read| match field(stored, &read.name) {
         Ok(old) if old.ty == read.ty => None,
         Ok(old) => Some(format!("the migration function reads `{read}`, but rows have `{old}`")),
-        Err(_) => Some(format!("the migration function reads `{read}`, which rows do not have")),
+        Err(_) if may_lack(read) => None,
+        Err(_) => Some(format!(
+            "the migration function reads `{read}`, which rows do not have; correct its name, or \
+             first deploy the component that adds it"
+        )),
     })
 }
 

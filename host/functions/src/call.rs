@@ -233,8 +233,8 @@ impl Call<'_> {
         let data = self.store.data_mut();
         let is_returned = matches!(end, CallEnd::Returned(_));
         let fuel = match &end {
-            // Only a host call raises these, so the counter is exact. They are routine, and the full
-            // limit would make admission control throttle the function.
+            // Only a host call raises these, so the counter is exact. They are routine, and the
+            // full limit would make admission control throttle the function.
             CallEnd::Faulted(GuestFault::GlobalIndex | GuestFault::SchemaChanging) => {
                 self.fuel - left
             }

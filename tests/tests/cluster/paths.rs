@@ -142,7 +142,7 @@ async fn cluster_every_import_behaves_the_same_on_every_path() {
         ("roles", "[]"),
         ("log", "logged"),
     ];
-    let table: Vec<_> = STORE.into_iter().chain(context).collect();
+    let table: Vec<_> = STORE.into_iter().chain(context).chain([("execute", "Some(7)")]).collect();
     for line in include_str!("../../../wit/aspen.wit").lines() {
         let Some((import, _)) = line.trim().split_once(": func(") else { continue };
         assert!(table.iter().any(|(case, _)| *case == import), "{import} has no case");

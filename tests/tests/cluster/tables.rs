@@ -205,9 +205,18 @@ async fn historical_reads_use_the_indexes_of_their_time() {
     tables.drop_index(ITEM, "by_color").await.unwrap();
     assert_eq!(stored(&client, "index/by_color/").await, []);
     assert_eq!(read().await, before);
-    upload(&client, &schema(2, &[])).await.unwrap();
+    // The migration function reads a field that was added after that time.
+    let (mut extended, mut next) = (schema(1, &[]), schema(2, &[]));
+    let mut note = extended.fields[3].clone();
+    note.name = "note".into();
+    extended.fields.push(note.clone());
+    next.fields.push(note);
+    next.previous.as_mut().unwrap().fields = extended.fields.clone();
+    assert_fails(upload(&client, &next).await, ErrorKind::FailedPrecondition, "rows do not have");
+    upload(&client, &extended).await.unwrap();
+    upload(&client, &next).await.unwrap();
     let old = client.query(ITEM, "execute", "s1", &args(Get, key(1)), at).await.unwrap();
-    assert_eq!(output(old.value).to_string(), r#"[true,["s1",1,"red",1,1]]"#);
+    assert_eq!(output(old.value).to_string(), r#"[true,["s1",1,"red",1,1,null]]"#);
     cluster.stop().await;
 }
 
@@ -281,6 +290,8 @@ async fn index_build_stops_at_a_quota_and_resumes() {
     let query = Query::index("by_color", []);
     let scan = || client.tables().scan(ITEM, &query, ReadAt::Latest);
     assert_fails(scan().await, ErrorKind::FailedPrecondition, "is being built");
+    // The stalled build does not block a component that does not declare the index.
+    upload(&client, &schema(1, &[])).await.unwrap();
     client.admin().set_quota(&prefix, None).await.unwrap();
     client.tables().resume(ITEM).await.unwrap();
     assert_eq!(scan().await.unwrap().rows.len(), 24);

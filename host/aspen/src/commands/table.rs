@@ -10,6 +10,7 @@ use aspen_client::tables::{
     CheckReport, Descriptor, IndexState, Problem, ProblemKind, Schema, TableState,
 };
 use aspen_client::{Client, ReadAt};
+use aspen_core::ids::Name;
 use clap::{Args, Subcommand};
 use serde_json::{Value as Json, json};
 
@@ -58,6 +59,9 @@ pub enum TableCommand {
         target: Target,
         /// The name of the index.
         index: String,
+        /// Drop the index even if an active component declares it.
+        #[arg(long)]
+        yes: bool,
     },
 }
 
@@ -108,7 +112,10 @@ pub async fn run(client: &Client, command: &TableCommand) -> Result<(), Failure>
                 .await?;
             progress.emit(&format!("dropped table {table}"), json!({ "table": table }))
         }
-        TableCommand::DropIndex { target: Target { table, json }, index } => {
+        TableCommand::DropIndex { target: Target { table, json }, index, yes } => {
+            if !yes {
+                check_undeclared(client, table, index).await?;
+            }
             let progress = SchemaProgress::new(*json);
             progress
                 .run(REPEAT, async |show| tables.observed(show).drop_index(table, index).await)
@@ -119,14 +126,31 @@ pub async fn run(client: &Client, command: &TableCommand) -> Result<(), Failure>
     }
 }
 
+async fn check_undeclared(client: &Client, table: &str, index: &str) -> Result<(), Failure> {
+    for (alias, schema) in client.tables().declarations().await? {
+        if schema.name == table && schema.indexes.iter().any(|it| it.name == index) {
+            return Err(Failure::usage(format!(
+                "{alias} declares {index}; without it, calls that read it fail and uniqueness is \
+                 not enforced; pass --yes to confirm"
+            )));
+        }
+    }
+    Ok(())
+}
+
 async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
     let tables = client.tables().list().await?;
+    let declared = client.tables().declarations().await?;
     if as_json {
-        return tables.iter().try_for_each(|table| print_json(&json!(table)));
+        return tables.iter().try_for_each(|table| {
+            let mut object = json!(table);
+            object["unfinished"] = json!(unfinished(table, &declared));
+            print_json(&object)
+        });
     }
     let mut listing = Table::new("table, >version, primary key, >indexes, state");
     for table in &tables {
-        let state = unfinished(table).unwrap_or_else(|| "ready".into());
+        let state = unfinished(table, &declared).unwrap_or_else(|| "ready".into());
         let Descriptor { name, version, key, indexes, .. } = table;
         listing.row(&[name, version, &key.join(", "), &indexes.len(), &state]);
     }
@@ -138,14 +162,14 @@ async fn describe(client: &Client, Target { table, json }: &Target) -> Result<()
     let Descriptor { name, version, fields, key, indexes, .. } = descriptor.clone();
     let indexes = indexes.into_iter().map(|it| it.index).collect();
     let mut text = schema_text(&Schema { name, version, fields, key, indexes, previous: None });
-    if let Some(changes) = unfinished(&descriptor) {
+    if let Some(changes) = unfinished(&descriptor, &client.tables().declarations().await?) {
         text += &format!("\n{changes}; if this was interrupted, run `aspen table resume {table}`");
     }
     emit(*json, &text, &json!(descriptor))
 }
 
 /// Describes the schema changes in progress, if there are any.
-fn unfinished(table: &Descriptor) -> Option<String> {
+fn unfinished(table: &Descriptor, declared: &[(Name, Schema)]) -> Option<String> {
     let indexes = table.indexes.iter().filter_map(|it| match it.state {
         IndexState::Readable => None,
         IndexState::Building => Some(format!("building {}", it.index.name)),
@@ -153,7 +177,10 @@ fn unfinished(table: &Descriptor) -> Option<String> {
     });
     let migration = table.migration.as_ref().map(|_| "migrating rows".into());
     let dropping = (table.state == TableState::Dropping).then(|| "dropping the table".into());
-    indexes.chain(migration).chain(dropping).reduce(|all, next| format!("{all}, {next}"))
+    let ahead = declared.iter().find(|(_, it)| it.name == table.name && it.version > table.version);
+    let unstarted = ahead.map(|(alias, _)| format!("waiting for the upload of {alias} to migrate"));
+    let changes = indexes.chain(migration).chain(dropping).chain(unstarted);
+    changes.reduce(|all, next| format!("{all}, {next}"))
 }
 
 async fn check(client: &Client, target: &Target, repair: bool) -> Result<(), Failure> {
@@ -174,6 +201,9 @@ async fn check(client: &Client, target: &Target, repair: bool) -> Result<(), Fai
             found => format!("{found} problems, {} repaired", found - remaining.len()),
         };
         print_line(&format!("{rows} rows, {entries} index entries, {found}"))?;
+        if let Some(changes) = unfinished(&tables.describe(table).await?, &[]) {
+            eprintln!("aspen: a schema change is unfinished: {changes}");
+        }
     }
     if remaining.is_empty() {
         return Ok(());

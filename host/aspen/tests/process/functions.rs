@@ -149,7 +149,7 @@ fn process_dry_run_replays_past_calls() {
     let bank = guests::component("bank");
     upload(&bank, "bank");
     upload(&guests::padded(&bank, 10), "bank-next");
-    upload(&guests::component("leaderboard"), "other");
+    upload(&guests::component("echo"), "other");
     let key = ["--key", "account/ada"];
     node.ok(&[&["call", "bank", "open", "ada", "7"][..], &key].concat());
     node.ok(&[&["call", "bank", "open", "ben", "0"][..], &key].concat());

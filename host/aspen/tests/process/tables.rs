@@ -77,7 +77,12 @@ fn process_deployments_print_their_plans_and_build_indexes() {
     assert_eq!(second["plan"][0]["change"], "build index by_value (value)");
     assert!(node.does("function rollback shop").starts_with("table item: keep index by_value"));
     for command in ["canary shop --percent 5 --to", "alias shop"] {
-        node.does("table drop-index item total");
+        if command == "alias shop" {
+            node.fails("table drop-index item total", 2, "shop declares total");
+            node.does("table drop-index item total --yes");
+        } else {
+            node.does("table drop-index item total");
+        }
         node.fails("table scan item --index total", 4, "has no index total; available: by_value");
         let line = format!("function {command} sha256:{}", second["component"].as_str().unwrap());
         assert!(node.does(&line).starts_with("table item: build sum total () of value\n"));

@@ -8,8 +8,9 @@
 //! the component is active. All progress is stored in the cluster, so repeating a deployment
 //! resumes it. Out of scope: the sequence of descriptors (`aspen_tables::evolve`).
 
+use aspen_core::ids::Name;
 use aspen_core::key::KeyRange;
-use aspen_tables::descriptor::{Descriptor, IndexState, Migration};
+use aspen_tables::descriptor::{Descriptor, IndexState, Migration, TableState};
 use aspen_tables::evolve::{self, Change, Work};
 use aspen_tables::layout::{self, ROWS};
 use aspen_tables::row::{Row, epoch_of};
@@ -43,7 +44,48 @@ impl Tables<'_> {
     /// # Errors
     /// `NotFound` if the table has never existed. `FailedPrecondition`, naming the rows, if some
     /// cannot be indexed or migrated. A failed index is dropped; a failed migration stays pending.
+    /// Also `FailedPrecondition` if an upload stopped before it started its migration.
     pub async fn resume(self, table: &str) -> Result<(), Error> {
+        self.finish(table, &|_| true).await?;
+        let current = self.stored(table, PRIMARY, ReadAt::Latest).await?.table;
+        let Some(current) = current.filter(|it| it.state == TableState::Live) else {
+            return Ok(());
+        };
+        // Only the upload can activate its component on any remaining shards.
+        let is_ahead = |(_, it): &(Name, Schema)| it.name == table && it.version > current.version;
+        match self.declarations().await?.into_iter().find(is_ahead) {
+            None => Ok(()),
+            Some((alias, Schema { version, .. })) => Err(Error::precondition(format!(
+                "the migration of {table} to version {version} has not started; repeat the upload \
+                 of {alias}, or roll it back"
+            ))),
+        }
+    }
+
+    /// Returns the tables that active components and canaries declare, each with its alias. Omits
+    /// the aliases that the client may not see.
+    pub async fn declarations(self) -> Result<Vec<(Name, Schema)>, Error> {
+        let (functions, mut all) = (self.client.functions(), vec![]);
+        let aliases = match functions.list().await {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => vec![],
+            aliases => aliases?,
+        };
+        for alias in aliases {
+            for hash in [alias.component].into_iter().chain(alias.canary.map(|(hash, _)| hash)) {
+                let schemas = functions.schemas(hash).await?;
+                all.extend(schemas.into_iter().map(|schema| (alias.name.clone(), schema)));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Finishes any drops, and also the backfill if it is needed. A backfill that cannot succeed
+    /// must not block unrelated changes, such as the rollback of the upload that started it.
+    async fn finish(
+        self,
+        table: &str,
+        needs_backfill: &(dyn Fn(&Descriptor) -> bool + Sync),
+    ) -> Result<(), Error> {
         let mut result = Ok(());
         loop {
             let stored = self.synchronize(table).await?;
@@ -51,6 +93,7 @@ impl Tables<'_> {
             let Some((work, mut next)) = current.next_step() else { return result };
             match work {
                 Work::Delete(prefixes) => self.delete_keys(current, prefixes).await?,
+                Work::Backfill(_) if !needs_backfill(current) => return result,
                 Work::Backfill(epoch) => {
                     self.check_migration(current).await?;
                     if let Some(error) = self.backfill(current, epoch).await? {
@@ -75,7 +118,7 @@ impl Tables<'_> {
         }
         let drop = |table: &Descriptor| table.drop_indexes(|it| it.index.name == index);
         self.change(table, &|table| Ok(table.and_then(drop))).await?;
-        self.resume(table).await
+        self.finish(table, &|_| false).await
     }
 
     /// Drops a table and deletes its rows.
@@ -84,7 +127,7 @@ impl Tables<'_> {
     /// `NotFound` if the table has never existed.
     pub async fn drop_table(self, table: &str) -> Result<(), Error> {
         self.change(table, &|table| Ok(table.and_then(Descriptor::drop_table))).await?;
-        self.resume(table).await
+        self.finish(table, &|_| false).await
     }
 
     /// Makes the changes that must precede activation. Returns the tables to migrate after it.
@@ -141,24 +184,17 @@ impl Tables<'_> {
     /// Refuses to start a migration that would break another alias. Otherwise, uploading a release
     /// candidate under a second name would take the table away from the current release.
     async fn check_other_aliases(self, alias: &str, schema: &Schema) -> Result<(), Error> {
-        let (name, functions) = (&schema.name, self.client.functions());
+        let name = &schema.name;
         let version = self.describe(name).await?.version;
         if version == schema.version {
             return Ok(());
         }
-        for other in functions.list().await? {
-            if other.name.as_str() == alias {
-                continue;
-            }
-            for hash in [other.component, other.canary.map_or(other.component, |(hash, _)| hash)] {
-                let tables = functions.schemas(hash).await?;
-                if tables.iter().any(|table| table.name == *name && table.version == version) {
-                    return Err(Error::precondition(format!(
-                        "migrating table {name} would break alias {0}, which uses version \
-                         {version}; upload to that alias, or run `aspen function remove {0}` first",
-                        other.name
-                    )));
-                }
+        for (other, table) in self.declarations().await? {
+            if other.as_str() != alias && table.name == *name && table.version == version {
+                return Err(Error::precondition(format!(
+                    "migrating table {name} would break alias {other}, which uses version \
+                     {version}; upload to that alias, or run `aspen function remove {other}` first"
+                )));
             }
         }
         Ok(())
@@ -174,7 +210,11 @@ impl Tables<'_> {
         // Finish every table, so that a failure in one leaves no other half built.
         let mut result = Ok(());
         for schema in schemas {
-            result = result.and(self.resume(&schema.name).await);
+            let is_incomplete = |table: &Descriptor| {
+                table.migration.is_some()
+                    || schema.indexes.iter().any(|index| table.readable(&index.name).is_err())
+            };
+            result = result.and(self.finish(&schema.name, &is_incomplete).await);
         }
         result.map(|()| has_changed)
     }

@@ -44,7 +44,7 @@ pub(super) fn camel(wit: &str) -> String {
 }
 
 /// Converts a name from a table schema, which may be any string, to a WIT name: `unitPrice` becomes
-/// `unit-price`, and `2nd` becomes `x2nd`.
+/// `unit-price`, and `3d` becomes `x3d`.
 pub(super) fn identifier(name: &str) -> String {
     let (mut separated, mut previous) = (String::new(), ' ');
     for letter in name.chars() {

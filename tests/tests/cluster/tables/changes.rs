@@ -141,3 +141,26 @@ async fn slow_drop_deletes_nothing_on_shards_that_have_finished_it() {
     assert!(!entries.is_empty() && stored(&client, "index/").await == entries);
     cluster.stop().await;
 }
+
+#[tokio::test]
+async fn resume_reports_an_upload_that_stopped_before_its_migration() {
+    let (cluster, client) = start(&[], 4).await;
+    let next = schema(2, &[]);
+    client.functions().without_schema_changes().upload(ITEM, component(&next)).await.unwrap();
+    let resumed = client.tables().resume(ITEM).await;
+    assert_fails(resumed, ErrorKind::FailedPrecondition, "repeat the upload of item");
+    upload(&client, &next).await.unwrap();
+    client.tables().resume(ITEM).await.unwrap();
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn corrected_migration_drops_the_index_that_it_could_not_build() {
+    let (cluster, client) = start(&[], 8).await;
+    execute(&client, 5, Upsert, row(5, "red", Some(3), 1)).await.unwrap();
+    upload(&client, &schema(2, &["by_code", "by_color"])).await.unwrap_err();
+    upload(&client, &schema(2, &["by_color"])).await.unwrap();
+    assert_eq!(audit(&client).await.unwrap().len(), 8);
+    assert_eq!(stored(&client, "index/").await.len(), 8);
+    cluster.stop().await;
+}

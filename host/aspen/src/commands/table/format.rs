@@ -193,7 +193,13 @@ fn parse_cells(columns: &[Field], cells: Cells) -> Parsed {
     if cells.len() != columns.len() {
         return Err(format!("expected {} cells, found {}", columns.len(), cells.len()));
     }
-    let parse = |(Field { name, ty, .. }, cell): (&Field, Option<String>)| {
+    let parse = |(column, cell): (&Field, Option<String>)| {
+        let Field { name, ty, .. } = column;
+        if let Some(value) =
+            column.default_value().filter(|_| cell.is_none() && ty.required() == ty)
+        {
+            return Ok((name.clone(), value));
+        }
         // Some applications quote every cell, so `""` is null unless the type has an empty value.
         let is_text = cell.is_some() && matches!(ty.required(), Type::String | Type::Bytes);
         let value = if is_text { ty.required() } else { ty }.parse_text(&cell.unwrap_or_default());

@@ -145,8 +145,10 @@ fn query(table: &Descriptor, options: &Scan) -> Result<Query, Failure> {
             Failure::usage(format!("too many values: the fields are ({})", names.join(", ")))
         })?;
         let ty = &field(&table.fields, name)?.ty;
-        // A bound cannot be null.
-        let ty = if at < values.len() { ty } else { ty.required() };
+        // As in CSV, `""` is an empty string. A bound cannot be null.
+        let is_quoted = text == "\"\"";
+        let ty = if at < values.len() && !is_quoted { ty } else { ty.required() };
+        let text = if is_quoted { "" } else { text };
         Ok(ty.parse_text(text).map_err(|error| error.within(name))?)
     };
     let bound = |text: &Option<String>| text.as_ref().map(|text| parse((values.len(), text)));
