@@ -14,7 +14,7 @@ ALL_PROGRAMS = --workspace --bins --tests
 DEMO_PROGRAMS = --workspace --bin aspen --bin aspen-demo
 LOAD_PROGRAMS = --bin aspen --bin aspen-load
 # Empty if the selected benchmarks need no other programs. Linking each other program takes minutes.
-OTHER_PARTS = $(filter-out path transfers large-state tables,$(or $(PARTS),$(if $(BASE),path,all)))
+OTHER_PARTS = $(filter-out path transfers large-state tables queries,$(or $(PARTS),$(if $(BASE),path,all)))
 BASE_DIR = target/base/$(shell git rev-parse --short=12 $(BASE))
 
 # cargo-nextest runs test binaries in parallel; `cargo test` runs them one at a time.

@@ -39,6 +39,7 @@ mod scale;
 mod scan;
 mod shards;
 mod unauthenticated;
+mod queries;
 mod tables;
 mod tenants;
 mod timeline;
@@ -91,6 +92,8 @@ enum Part {
     Embedded,
     /// Inserts into a table, compared with hand-written keys and indexes.
     Tables,
+    /// Cross-shard queries, idle and beside writers.
+    Queries,
     /// Puts and calls from Python and Node.js, compared with the Rust client.
     Clients,
     /// The costs of permissions and quotas.
@@ -253,6 +256,9 @@ fn measure_calls(wanted: &dyn Fn(Part) -> bool, bank: &[u8]) -> Result<(), Failu
     if wanted(Part::Call) {
         let echo = aspen_toolchain::build::build("examples/echo".as_ref(), &Default::default())?;
         call::measure(bank, &echo.component)?;
+    }
+    if wanted(Part::Queries) {
+        queries::measure()?;
     }
     if wanted(Part::Tables) { tables::measure() } else { Ok(()) }
 }

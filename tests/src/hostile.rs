@@ -248,14 +248,15 @@ impl Hostile {
         let call = self.call();
         let (shard, consistency, dry_run) =
             (self.shard(&call.key), self.consistency(), self.is_rare());
+        let cross_shard = self.is_rare();
         match self.choices.below(6) {
             0 | 1 => self.write(shard, Command::Call(call)),
             2 => Request::CrossShardCall { shard, request: self.id(shard), call },
             3 => Request::QueryHistorical {
-                query: Query { shard, call, consistency, dry_run },
+                query: Query { shard, call, consistency, dry_run, cross_shard },
                 at: self.at(),
             },
-            _ => Request::Query(Query { shard, call, consistency, dry_run }),
+            _ => Request::Query(Query { shard, call, consistency, dry_run, cross_shard }),
         }
     }
 

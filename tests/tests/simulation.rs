@@ -44,6 +44,9 @@ const STAMPS: &str = "--workload stamps --shards 3";
 /// The arguments for the workload that changes the schema of a table.
 const TABLES: &str = "--workload tables --nodes 3 --shards 2 --loss 0.002";
 
+/// The arguments for the workload of cross-shard queries.
+const QUERIES: &str = "--workload queries --nodes 3 --shards 8 --loss 0.002";
+
 /// The arguments for the scenario in which one tenant attacks the others.
 const HOSTILE: &str = "--scenario hostile";
 
@@ -269,6 +272,11 @@ fn simulation_revision_time_and_seed_are_safe_as_keys() {
 }
 
 #[test]
+fn simulation_cross_shard_queries_read_one_recent_snapshot() {
+    Simulator::build().must_pass(&[QUERIES], SCENARIO_SEEDS);
+}
+
+#[test]
 fn simulation_indexes_match_their_table_through_schema_changes() {
     Simulator::build().must_pass(&[TABLES], SCENARIO_SEEDS);
 }
@@ -298,6 +306,7 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::OpenGate => "--workload branches --shards 5",
         Bug::GuessedRevision | Bug::EarlyCallTime => STAMPS,
         Bug::EarlyBackfill | Bug::BlindBackfill | Bug::DeclaredIndexes => TABLES,
+        Bug::EarlySnapshot | Bug::SnapshotIgnoresLocks | Bug::UnvalidatedSnapshot => QUERIES,
         Bug::ForgetLostReply => "--workload counters",
         Bug::UnsyncedRoll => "--fault powerfailure --fault blackout",
         Bug::MixedBatch => "--workload batches",

@@ -67,6 +67,14 @@ impl Guest for Probe {
         found as u32
     }
 
+    fn counters(prefix: String, count: u32, scan: bool) -> Vec<u64> {
+        if scan {
+            // In a cross-shard call, the gets below then use what this scan fetched.
+            store::prefix(&prefix, count);
+        }
+        (0..count).map(|number| store::get_u64(format!("{prefix}{number}")).unwrap_or(0)).collect()
+    }
+
     fn stamp(prefix: String, source: String, id: String) -> Result<u64, String> {
         let number = match source.as_str() {
             "revision" => context::revision(),

@@ -143,10 +143,16 @@ pub enum Bug {
     BlindBackfill,
     /// A function maintains only the indexes that its own component declares.
     DeclaredIndexes,
+    /// A cross-shard query reads at the time of the slowest shard.
+    EarlySnapshot,
+    /// A cross-shard query does not wait for prepared transactions.
+    SnapshotIgnoresLocks,
+    /// A cross-shard query ignores commits that arrive late at its timestamp.
+    UnvalidatedSnapshot,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 62] = [
+    pub const ALL: [Bug; 65] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -209,6 +215,9 @@ impl Bug {
         Bug::EarlyBackfill,
         Bug::BlindBackfill,
         Bug::DeclaredIndexes,
+        Bug::EarlySnapshot,
+        Bug::SnapshotIgnoresLocks,
+        Bug::UnvalidatedSnapshot,
     ];
 
     /// Returns the name that the simulation's options use.
@@ -276,6 +285,9 @@ impl Bug {
             Bug::EarlyBackfill => "early-backfill",
             Bug::BlindBackfill => "blind-backfill",
             Bug::DeclaredIndexes => "declared-indexes",
+            Bug::EarlySnapshot => "early-snapshot",
+            Bug::SnapshotIgnoresLocks => "snapshot-ignores-locks",
+            Bug::UnvalidatedSnapshot => "unvalidated-snapshot",
         }
     }
 }

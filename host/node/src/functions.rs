@@ -7,6 +7,7 @@ mod admission;
 mod compile_ahead;
 mod components;
 mod cross_shard_call;
+mod cross_shard_query;
 mod query;
 mod read_ahead;
 mod replay_call;

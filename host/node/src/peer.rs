@@ -16,7 +16,9 @@ mod raft_network;
 mod snapshot_message;
 
 pub use client::{PeerReplica, SendError, ShardNetwork, parse_address};
-pub use leader_message::{LeaderReply, LeaderRequest, ViewReply, ViewStep, Viewer};
+pub use leader_message::{
+    LeaderReply, LeaderRequest, SnapshotReply, SnapshotStep, ViewReply, ViewStep, Viewer,
+};
 pub use membership::{MemberTransport, Members, Membership, Operators, removal_notice};
 pub use message::{
     CompileReply, ComponentSource, ConfirmedShard, DigestReply, Envelope, PeerError, PeerMessage,

@@ -42,6 +42,7 @@ pub fn before(request: &Request, bytes: usize) -> u64 {
         Request::OpenHistorical { .. }
         | Request::QueryHistorical { .. }
         | Request::ReplayCall { .. } => SEARCH_UNITS,
+        Request::Query(query) if query.cross_shard => SEARCH_UNITS,
         Request::Describe { .. } | Request::Components | Request::Schedules { .. } => SEARCH_UNITS,
         Request::Write { command, .. } if command.deploys() => SEARCH_UNITS,
         _ if reads.iter().any(|read| matches!(read, Read::Range { .. })) => SEARCH_UNITS,

@@ -73,6 +73,8 @@ pub struct Query {
     /// If true, writes are allowed but discarded, and the response reports everything that the
     /// function did. If false, a function that writes is rejected.
     pub dry_run: bool,
+    /// If true, the function reads a snapshot of all shards. Only the leader can serve the request.
+    pub cross_shard: bool,
 }
 
 /// The staleness bound of a read.

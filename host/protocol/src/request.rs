@@ -285,6 +285,14 @@ impl Request {
         }
     }
 
+    /// Returns true if the request runs a function that may access any shard.
+    pub fn is_cross_shard_call(&self) -> bool {
+        match self {
+            Request::Query(query) | Request::QueryHistorical { query, .. } => query.cross_shard,
+            other => matches!(other, Request::CrossShardCall { .. }),
+        }
+    }
+
     /// Returns the transaction of the request.
     pub fn transact(&self) -> Option<&Transact> {
         match self {

@@ -1,7 +1,7 @@
 //! The kinds of client workloads.
 //!
 //! Reordering the kinds changes what a seed does, because the plan picks from [`Workload::ALL`] in
-//! order. The last ten kinds are added to plans separately or on request. Out of scope: the
+//! order. The last 11 kinds are added to plans separately or on request. Out of scope: the
 //! implementations (`workloads.rs`).
 
 /// A kind of workload.
@@ -54,11 +54,13 @@ pub enum Workload {
     Stamps,
     /// Functions write a table during index builds, canaries, drops and a migration.
     Tables,
+    /// Cross-shard queries read counters while they are written.
+    Queries,
 }
 
 impl Workload {
     /// All workloads.
-    pub const ALL: [Workload; 23] = [
+    pub const ALL: [Workload; 24] = [
         Workload::Registers,
         Workload::Transactions,
         Workload::Bank,
@@ -82,5 +84,6 @@ impl Workload {
         Workload::Batches,
         Workload::Stamps,
         Workload::Tables,
+        Workload::Queries,
     ];
 }

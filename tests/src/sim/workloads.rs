@@ -18,6 +18,7 @@ mod batches;
 mod quotas;
 mod restores;
 mod schedules;
+mod queries;
 mod stale;
 mod stamps;
 mod tables;
@@ -42,7 +43,7 @@ impl Workload {
             Workload::Versions => versions::prepare(client, site).await,
             Workload::Quotas => quotas::prepare(client).await,
             Workload::Batches => batches::prepare(client, site).await,
-            Workload::Stamps => stamps::prepare(client, site).await,
+            Workload::Stamps | Workload::Queries => stamps::prepare(client, site).await,
             Workload::Tables => tables::prepare(client).await,
             _ => {}
         }
@@ -70,6 +71,7 @@ impl Workload {
             Workload::Crowd => crowd::start(site),
             Workload::Batches => batches::start(site),
             Workload::Stamps => stamps::start(site),
+            Workload::Queries => queries::start(site),
             Workload::Tables => tables::start(site),
             Workload::Large => large::start(site),
             Workload::Watches => watches::start(site),

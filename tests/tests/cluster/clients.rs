@@ -67,7 +67,8 @@ fn about_keys() -> Vec<Request> {
         reads: vec![],
         scope: Default::default(),
     };
-    let query = Query { shard, call: call.clone(), consistency, dry_run: false };
+    let query =
+        Query { shard, call: call.clone(), consistency, dry_run: false, cross_shard: false };
     let at = At::Revision(Revision::new(1));
     vec![
         Request::Write {

@@ -23,15 +23,28 @@ enum Path {
     DryRun,
     Schedule,
     HistoricalQuery,
+    CrossShardQuery,
+    CrossShardDryRun,
+    HistoricalCrossShardQuery,
 }
 
-const PATHS: [Path; 6] = [
+impl Path {
+    fn is_cross_shard(self) -> bool {
+        use Path::*;
+        matches!(self, CrossShard | CrossShardQuery | CrossShardDryRun | HistoricalCrossShardQuery)
+    }
+}
+
+const PATHS: [Path; 9] = [
     Path::Apply,
     Path::CrossShard,
     Path::Query,
     Path::DryRun,
     Path::Schedule,
     Path::HistoricalQuery,
+    Path::CrossShardQuery,
+    Path::CrossShardDryRun,
+    Path::HistoricalCrossShardQuery,
 ];
 
 /// The imports of `store`, each with the text that the probe returns for the keys `a` and `b`.
@@ -83,6 +96,18 @@ async fn run(client: &Client, path: Path, case: &str, prefix: &str) -> Result<St
             let at = ReadAt::Time(client.watermark(..).await.unwrap().time);
             client.query("probe", "run", HOME, &args, at).await.map(|it| it.value)
         }
+        Path::CrossShardQuery => {
+            let at = ReadAt::Latest;
+            client.query_cross_shard("probe", "run", HOME, &args, at).await.map(|it| it.value)
+        }
+        Path::CrossShardDryRun => {
+            let ran = client.dry_run_cross_shard("probe", "run", HOME, &args).await;
+            ran.unwrap().reply.map(|it| it.value)
+        }
+        Path::HistoricalCrossShardQuery => {
+            let at = ReadAt::Time(client.watermark(..).await.unwrap().time);
+            client.query_cross_shard("probe", "run", HOME, &args, at).await.map(|it| it.value)
+        }
         Path::Schedule => return run_scheduled(client, &args).await,
     };
     match value {
@@ -121,8 +146,8 @@ async fn only_cross_shard(client: &Client, (case, text): (&str, &str), prefix: &
     for path in PATHS {
         let seen = run(client, path, case, prefix).await;
         let is_right = match &seen {
-            Ok(seen) => path == Path::CrossShard && seen == text,
-            Err(fault) => path != Path::CrossShard && fault.contains(words),
+            Ok(seen) => path.is_cross_shard() && seen == text,
+            Err(fault) => !path.is_cross_shard() && fault.contains(words),
         };
         assert!(is_right, "{case} of {prefix} on {path:?}: {seen:?}");
     }
@@ -150,7 +175,7 @@ async fn cluster_every_import_behaves_the_same_on_every_path() {
     for (case, text) in table.into_iter().chain([("random", "true")]) {
         for path in PATHS {
             let seen = run(&client, path, case, HOME).await;
-            if (case, path) == ("revision", Path::CrossShard) {
+            if case == "revision" && path.is_cross_shard() {
                 assert!(seen.unwrap_err().contains("revision in a cross-shard call"));
             } else {
                 assert_eq!(seen.as_deref(), Ok(text), "{case} on {path:?}");
@@ -207,6 +232,39 @@ async fn cluster_cross_shard_call_reads_as_many_keys_as_a_transaction() {
     };
     assert_eq!(count(1024, true).await.unwrap().value, Some(Val::U32(4)));
     assert_eq!(count(1024, false).await.unwrap().value, Some(Val::U32(4)));
+    client.close().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_cross_shard_queries_and_dry_runs_leave_no_trace() {
+    let (cluster, client) = start(&[]).await;
+    let put_all = async |value: u64| {
+        for number in 0..8 {
+            client.put(format!("n/{number}"), value.to_le_bytes()).await.unwrap();
+        }
+    };
+    put_all(1).await;
+    let earlier = ReadAt::Time(client.watermark(..).await.unwrap().time);
+    put_all(2).await;
+    let node = cluster.servers[0].as_ref().unwrap().node();
+    let last_entry = |shard| node.shard_status(shard).unwrap().last;
+    let entries = || Vec::from_iter(client.router().all().map(last_entry));
+    let before = entries();
+    let args = ["n/".into(), 8u32.into(), false.into()];
+    for (at, value) in [(ReadAt::Latest, 2), (earlier, 1)] {
+        let reply = client.query_cross_shard("probe", "counters", HOME, &args, at).await;
+        assert_eq!(reply.unwrap().value, Some(Val::List(vec![Val::U64(value); 8])));
+    }
+    let args = ["any", "time", "id"].map(Val::from);
+    let ran = client.dry_run_cross_shard("probe", "stamp", HOME, &args).await.unwrap();
+    assert_eq!((ran.effects.reads.len(), ran.effects.writes.len()), (2, 2));
+    for (at, text) in [(ReadAt::Latest, "any/last"), (ReadAt::Revision(Default::default()), "time")]
+    {
+        let error = client.query_cross_shard("probe", "stamp", HOME, &args, at).await.unwrap_err();
+        assert!(error.to_string().contains(text), "{error}");
+    }
+    assert_eq!(entries(), before);
     client.close().await;
     cluster.stop().await;
 }

@@ -64,7 +64,7 @@ async fn global_unique_index_admits_one_of_many_concurrent_calls() {
         assert!(found.contains(&Value::List(values.clone()).to_string()), "{found}");
     }
     let query = client.query(ITEM, "execute", "s0", &args(Scan, lookup()), ReadAt::Latest).await;
-    assert_eq!(query.unwrap_err().fault(), Some(&GuestFault::GlobalIndex));
+    assert_eq!(output(query.unwrap().value), execute(&client, 0, Scan, lookup()).await.unwrap());
     execute(&client, *winner, Delete, key(*winner)).await.unwrap();
     insert(9).await.unwrap();
     cluster.stop().await;

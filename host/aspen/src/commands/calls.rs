@@ -39,7 +39,7 @@ pub struct Call {
     pub cross_shard: bool,
     /// Run the call without committing. Print its result, the keys and versions it read, its writes
     /// and its log lines.
-    #[arg(long, conflicts_with = "cross_shard")]
+    #[arg(long)]
     pub dry_run: bool,
     /// Print the function's result, the fuel used and the revision as JSON.
     #[arg(long)]
@@ -67,6 +67,9 @@ pub struct Query {
     /// Routing key. The function runs on this key's shard and can read only that shard.
     #[arg(long, allow_negative_numbers = true, value_parser = key)]
     pub key: Key,
+    /// Allow reads on any shard. The function sees one snapshot of all shards.
+    #[arg(long, conflicts_with = "stale")]
+    pub cross_shard: bool,
     /// Accept data that is stale by at most this duration (such as 5s), so that any replica can
     /// respond.
     #[arg(long, value_name = "TIME", value_parser = duration)]
@@ -101,7 +104,11 @@ pub async fn call(client: &Client, options: &Call) -> Result<(), Failure> {
 async fn dry_run(client: &Client, options: &Call) -> Result<(), Failure> {
     let Call { name, function, args, key, json, .. } = options;
     let (name, args) = parse(client, RunMode::DryRun, name, function, args).await?;
-    let ran = client.dry_run(&name, function, key.as_bytes(), &args).await?;
+    let ran = if options.cross_shard {
+        client.dry_run_cross_shard(&name, function, key, &args).await?
+    } else {
+        client.dry_run(&name, function, key, &args).await?
+    };
     if *json {
         let (reply, error) = match &ran.reply {
             Ok(reply) => (reply_json(reply), Json::Null),
@@ -124,11 +131,15 @@ async fn dry_run(client: &Client, options: &Call) -> Result<(), Failure> {
 
 /// Runs a read-only function.
 pub async fn query(client: &Client, options: &Query) -> Result<(), Failure> {
-    let Query { name, function, args, key, stale: max_age, at, json } = options;
+    let Query { name, function, args, key, cross_shard, stale: max_age, at, json } = options;
     let mode = if at.is_some() { RunMode::DryRun } else { RunMode::Query };
     let (name, args) = parse(client, mode, name, function, args).await?;
     let at = at.or(max_age.map(ReadAt::Stale)).unwrap_or(ReadAt::Latest);
-    let reply = client.query(&name, function, key.as_bytes(), &args, at).await?;
+    let reply = if *cross_shard {
+        client.query_cross_shard(&name, function, key, &args, at).await?
+    } else {
+        client.query(&name, function, key, &args, at).await?
+    };
     let value = reply.value.as_ref().map(wave::text);
     if *json {
         let (revision, fuel) = (reply.revision.get(), reply.fuel.get());

@@ -16,6 +16,10 @@ pub enum CallKind {
     Query(ReadAt),
     /// Like [`CallKind::Call`], but without applying the effects.
     DryRun,
+    /// Runs as a query on a snapshot of all shards.
+    CrossShardQuery(ReadAt),
+    /// Like [`CallKind::CrossShard`], but without applying the effects.
+    CrossShardDryRun,
 }
 
 impl CallKind {
@@ -26,6 +30,8 @@ impl CallKind {
             "cross-shard" => Ok(CallKind::CrossShard),
             "query" => Ok(CallKind::Query(at)),
             "dry-run" => Ok(CallKind::DryRun),
+            "cross-shard-query" => Ok(CallKind::CrossShardQuery(at)),
+            "cross-shard-dry-run" => Ok(CallKind::CrossShardDryRun),
             other => Err(invalid(format!("unknown call kind {other}"))),
         }
     }
@@ -62,6 +68,15 @@ impl Invocation {
             }
             CallKind::Query(at) => {
                 client.query(component, function, key, args, at).await.map(|it| it.value)
+            }
+            CallKind::CrossShardQuery(at) => client
+                .query_cross_shard(component, function, key, args, at)
+                .await
+                .map(|it| it.value),
+            CallKind::CrossShardDryRun => {
+                let dry_run = client.dry_run_cross_shard(component, function, key, args).await?;
+                effects = Some(dry_run.effects);
+                dry_run.reply.map(|it| it.value)
             }
             CallKind::DryRun => {
                 let dry_run = client.dry_run(component, function, key, args).await?;

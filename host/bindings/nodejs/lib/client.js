@@ -376,18 +376,21 @@ export class Client {
   }
 
   /**
-   * Runs a read-only function on the shard that owns `key`.
+   * Runs a read-only function on the shard that owns `key`. With `crossShard`, it reads one
+   * snapshot of all shards.
    *
    * @param {string} component
    * @param {string} name
    * @param {readonly unknown[]} args
-   * @param {Abortable & { key: Data, at?: ReadAt }} options
+   * @param {Abortable & { key: Data, at?: ReadAt, crossShard?: boolean }} options
    * @param {[]} extra
    * @returns {Promise<any>}
    */
   async query(component, name, args, options, ...extra) {
-    const { key, at, signal } = checkOptions('query', options, ['key', 'at', 'signal'], extra);
-    return this.#call({ component, name, args, key }, 'query', signal, at);
+    checkOptions('query', options, ['key', 'at', 'crossShard', 'signal'], extra);
+    const { key, at, crossShard, signal } = options;
+    const kind = crossShard ? 'cross-shard-query' : 'query';
+    return this.#call({ component, name, args, key }, kind, signal, at);
   }
 
   /**
@@ -396,13 +399,15 @@ export class Client {
    * @param {string} component
    * @param {string} name
    * @param {readonly unknown[]} args
-   * @param {Abortable & { key: Data }} options
+   * @param {Abortable & { key: Data, crossShard?: boolean }} options
    * @param {[]} extra
    * @returns {Promise<DryRun>}
    */
   async dryRun(component, name, args, options, ...extra) {
-    const { key, signal } = checkOptions('dryRun', options, ['key', 'signal'], extra);
-    return this.#call({ component, name, args, key }, 'dry-run', signal);
+    checkOptions('dryRun', options, ['key', 'crossShard', 'signal'], extra);
+    const { key, crossShard, signal } = options;
+    const kind = crossShard ? 'cross-shard-dry-run' : 'dry-run';
+    return this.#call({ component, name, args, key }, kind, signal);
   }
 
   /**
@@ -465,7 +470,7 @@ export class Component {
    * @template {keyof F & string} N
    * @param {N} name
    * @param {Parameters<F[N]>} args
-   * @param {Abortable & { key: Data, at?: ReadAt }} options
+   * @param {Abortable & { key: Data, at?: ReadAt, crossShard?: boolean }} options
    * @param {[]} extra
    * @returns {Promise<ReturnType<F[N]>>}
    */

@@ -289,6 +289,11 @@ test('a call is applied, and its errors have fields', async () => {
     crossShard: true,
   });
   assert.deepEqual(got, { fromBalance: 70n, toBalance: 30n });
+  for (const key of 'abcdef') {
+    assert.equal(await client.query('bank', 'balance', ['ben'], { key, crossShard: true }), 30n);
+    const ran = await client.dryRun('bank', 'open', ['unopened', 1], { key, crossShard: true });
+    assert.equal(ran.writes.length, 1);
+  }
   await assert.rejects(client.call('bank', 'open', ['ada', 1], { key: 'account/ada' }), {
     value: 'account ada exists',
   });

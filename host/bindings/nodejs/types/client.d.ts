@@ -228,18 +228,20 @@ export class Client {
         expect: [Data, Expected][] | Map<Data, Expected>;
     }): Promise<any>;
     /**
-     * Runs a read-only function on the shard that owns `key`.
+     * Runs a read-only function on the shard that owns `key`. With `crossShard`, it reads one
+     * snapshot of all shards.
      *
      * @param {string} component
      * @param {string} name
      * @param {readonly unknown[]} args
-     * @param {Abortable & { key: Data, at?: ReadAt }} options
+     * @param {Abortable & { key: Data, at?: ReadAt, crossShard?: boolean }} options
      * @param {[]} extra
      * @returns {Promise<any>}
      */
     query(component: string, name: string, args: readonly unknown[], options: Abortable & {
         key: Data;
         at?: ReadAt;
+        crossShard?: boolean;
     }): Promise<any>;
     /**
      * Returns the result and effects that {@link Client.call} would have, without applying them.
@@ -247,12 +249,13 @@ export class Client {
      * @param {string} component
      * @param {string} name
      * @param {readonly unknown[]} args
-     * @param {Abortable & { key: Data }} options
+     * @param {Abortable & { key: Data, crossShard?: boolean }} options
      * @param {[]} extra
      * @returns {Promise<DryRun>}
      */
     dryRun(component: string, name: string, args: readonly unknown[], options: Abortable & {
         key: Data;
+        crossShard?: boolean;
     }): Promise<DryRun>;
     /** Supports `await using`. */
     [Symbol.asyncDispose](): Promise<void>;
@@ -291,13 +294,14 @@ export class Component<F extends Exports> {
      * @template {keyof F & string} N
      * @param {N} name
      * @param {Parameters<F[N]>} args
-     * @param {Abortable & { key: Data, at?: ReadAt }} options
+     * @param {Abortable & { key: Data, at?: ReadAt, crossShard?: boolean }} options
      * @param {[]} extra
      * @returns {Promise<ReturnType<F[N]>>}
      */
     query<N extends keyof F & string>(name: N, args: Parameters<F[N]>, options: Abortable & {
         key: Data;
         at?: ReadAt;
+        crossShard?: boolean;
     }): Promise<ReturnType<F[N]>>;
     #private;
 }

@@ -123,7 +123,6 @@ class Arguments(unittest.TestCase):
                 "cross_shard: expected bool",
                 lambda: client.call("echo", "raw", b"", key="k", cross_shard="no"),
             ),
-            (TypeError, "not both", lambda: echo.raw(b"", key="k", cross_shard=True, query=True)),
             (TypeError, "limit: expected int", lambda: list(client.scan("wrong", limit=True))),
             (ValueError, "limit is -1", lambda: client.transact(lambda t: t.scan("wrong", -1))),
             (TypeError, "expected a Record", lambda: client.transaction().expect("wrong", True)),
@@ -311,6 +310,14 @@ class Functions(unittest.TestCase):
         self.assertTrue(fault.exception.log)
         self.assertRaises(errors.NotFound, client.call, "bank", "rob", key="k")
         self.assertRaises(errors.NotFound, client.call, "none", "open", key="k")
+
+    def test_cross_shard_query_and_dry_run_reach_any_shard(self) -> None:
+        client = self.client
+        client.call("bank", "open", "far", 5, key="account/far")
+        for key in "abcdef":
+            self.assertEqual(client.query("bank", "balance", "far", key=key, cross_shard=True), 5)
+            ran = client.dry_run("bank", "open", "unopened", 1, key=key, cross_shard=True)
+            self.assertEqual(len(ran.writes), 1)
 
     def test_dry_run_reports_reads_and_writes(self) -> None:
         ran = self.client.dry_run("bank", "open", "dry", 5, key="account/dry")

@@ -39,7 +39,7 @@ pub struct CallReply {
 pub struct QueryReply {
     /// The return value, or the `ok` payload for a `result` type.
     pub value: Option<Val>,
-    /// The shard's revision that the function saw.
+    /// The shard's revision that the function saw; 0 for a cross-shard query.
     pub revision: Revision,
     /// Amount of fuel that the query used.
     pub fuel: Fuel,
@@ -168,7 +168,26 @@ impl Client {
         at: ReadAt,
     ) -> Result<QueryReply, Error> {
         let call = to_call(to_component(component)?, function, key, args, vec![])?;
-        self.run_query(call, at, false).await?.try_into()
+        self.run_query(self.to_query(call), at).await?.try_into()
+    }
+
+    /// Like [`Self::query`], for a function that may read any shard. It reads one snapshot, which
+    /// includes every write acknowledged earlier, and neither blocks nor conflicts with writers.
+    /// A query that uses a table's global index switches to this automatically.
+    ///
+    /// # Errors
+    /// The same as [`Self::query`]. `InvalidArgument` if `at` is a revision. `Compacted` if the
+    /// change log is disabled.
+    pub async fn query_cross_shard(
+        &self,
+        component: &str,
+        function: &str,
+        key: impl AsRef<[u8]>,
+        args: &[Val],
+        at: ReadAt,
+    ) -> Result<QueryReply, Error> {
+        let call = to_call(to_component(component)?, function, key, args, vec![])?;
+        self.run_query(Query { cross_shard: true, ..self.to_query(call) }, at).await?.try_into()
     }
 
     /// Returns the result and effects that a call would have, without applying them.
@@ -184,7 +203,26 @@ impl Client {
         args: &[Val],
     ) -> Result<DryRunReply, Error> {
         let call = to_call(to_component(component)?, function, key, args, vec![])?;
-        let ran = self.run_query(call, ReadAt::Latest, true).await?;
+        self.run_dry(self.to_query(call)).await
+    }
+
+    /// Like [`Self::dry_run`], for a cross-shard call. The reply's revision is 0.
+    ///
+    /// # Errors
+    /// The same as [`Self::dry_run`]. `Compacted` if the change log is disabled.
+    pub async fn dry_run_cross_shard(
+        &self,
+        component: &str,
+        function: &str,
+        key: impl AsRef<[u8]>,
+        args: &[Val],
+    ) -> Result<DryRunReply, Error> {
+        let call = to_call(to_component(component)?, function, key, args, vec![])?;
+        self.run_dry(Query { cross_shard: true, ..self.to_query(call) }).await
+    }
+
+    async fn run_dry(&self, query: Query) -> Result<DryRunReply, Error> {
+        let ran = self.run_query(Query { dry_run: true, ..query }, ReadAt::Latest).await?;
         match ran.dry_run {
             Some(_) => Ok(ran.into()),
             // The effects are absent only if the call was refused.
@@ -192,27 +230,34 @@ impl Client {
         }
     }
 
-    async fn run_query(
-        &self,
-        call: Call,
-        at: ReadAt,
-        dry_run: bool,
-    ) -> Result<CoreQueryReply, Error> {
-        let shard = self.router().shard(call.key.as_bytes());
-        let consistency = at.consistency();
-        let (query, mut wait) = (Query { shard, call, consistency, dry_run }, None);
-        let reply = match at.historical() {
-            None => loop {
-                match self.send_read(shard, query.clone(), consistency).await {
-                    Ok(reply) if self.wait_for_schema(&reply.outcome, &mut wait).await => {}
-                    reply => break reply,
+    fn to_query(&self, call: Call) -> Query {
+        let (shard, consistency) = (self.router().shard(call.key.as_bytes()), Default::default());
+        Query { shard, call, consistency, dry_run: false, cross_shard: false }
+    }
+
+    async fn run_query(&self, mut query: Query, at: ReadAt) -> Result<CoreQueryReply, Error> {
+        let (shard, mut wait) = (query.shard, None);
+        loop {
+            let consistency = if query.cross_shard { ReadAt::Latest } else { at }.consistency();
+            let attempt = Query { consistency, ..query.clone() };
+            let reply = match at.historical() {
+                None => self.send_read(shard, attempt, consistency).await,
+                Some(at) => {
+                    let attempt = request::QueryHistorical { query: attempt, at };
+                    self.send_read(shard, attempt, consistency).await
                 }
-            },
-            Some(at) => {
-                self.send_read(shard, request::QueryHistorical { query, at }, consistency).await
+            };
+            let reply = reply.map_err(|error| error.about(shard))?;
+            if let Outcome::Faulted { fault: GuestFault::GlobalIndex, .. } = reply.outcome
+                && !query.cross_shard
+            {
+                query.cross_shard = true;
+            } else if at.historical().is_some()
+                || !self.wait_for_schema(&reply.outcome, &mut wait).await
+            {
+                return Ok(reply);
             }
-        };
-        reply.map_err(|error| error.about(shard))
+        }
     }
 }
 

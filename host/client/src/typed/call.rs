@@ -133,7 +133,16 @@ impl<T: FromPayload, E: FromPayload + Debug + 'static> KeyedCall<T, E> {
     /// Runs a read-only function, bypassing the log; see [`Client::query`].
     pub async fn query(self, at: ReadAt) -> Result<TypedReply<T>, TypedCallError<E>> {
         let Call { component: Component { client, name }, function, args, .. } = &self.call;
-        let done = client.query(name, function, &self.key, args, at).await;
+        self.queried(client.query(name, function, &self.key, args, at).await)
+    }
+
+    /// Runs a read-only function on a snapshot of all shards; see [`Client::query_cross_shard`].
+    pub async fn query_cross_shard(self, at: ReadAt) -> Result<TypedReply<T>, TypedCallError<E>> {
+        let Call { component: Component { client, name }, function, args, .. } = &self.call;
+        self.queried(client.query_cross_shard(name, function, &self.key, args, at).await)
+    }
+
+    fn queried(&self, done: Result<QueryReply, Error>) -> Result<TypedReply<T>, TypedCallError<E>> {
         let reply = |QueryReply { value, revision, fuel }| {
             // A query that writes is refused.
             CallReply { value, revision, fuel, writes: 0 }

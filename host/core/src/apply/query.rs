@@ -83,6 +83,10 @@ impl View for ReadTrace<'_> {
         Ok(record)
     }
 
+    fn prefetch(&self, keys: &[Key]) -> Result<(), HostError> {
+        self.view.prefetch(keys)
+    }
+
     fn scan(
         &self,
         range: &KeyRange,

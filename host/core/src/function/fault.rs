@@ -147,8 +147,7 @@ impl fmt::Display for GuestFault {
             }
             Self::GlobalIndex => write!(
                 f,
-                "used a global index, which needs a cross-shard call; queries, dry runs and \
-                 schedules run on one shard"
+                "used a global index, which needs a cross-shard call; schedules run on one shard"
             ),
             Self::Trap => write!(f, "trapped"),
             Self::OutOfScope { keys } => {

@@ -174,7 +174,8 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
     let (shard, request, consistency) = (SHARD, request_id(), Consistency::Linearizable);
     let (range, at) = (KeyRange::prefix("p/"), At::Revision(Revision::new(1)));
     let reads = vec![Read::Key { key: key("r"), expected: Expectation::Absent }];
-    let query = Query { shard, call: call("shop", vec![]), consistency, dry_run: true };
+    let query =
+        Query { shard, call: call("shop", vec![]), consistency, dry_run: true, cross_shard: false };
     let scan = ScanRequest {
         shard,
         range: range.clone(),

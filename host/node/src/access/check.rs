@@ -99,8 +99,7 @@ async fn renew(access: &AccessControl) -> Result<(), ErrorReply> {
 /// Guarantees that the scope is derived from this node's access list and settings, regardless of
 /// what the client sent. A schedule's scope is recomputed for each run.
 pub fn stamp(access: &AccessControl, principal: Option<&CallerPrincipal>, request: &mut Request) {
-    let single_tag = access.checks_tags.load(Ordering::Relaxed)
-        && !matches!(request, Request::CrossShardCall { .. });
+    let single_tag = access.checks_tags.load(Ordering::Relaxed) && !request.is_cross_shard_call();
     let call: &mut Call = match request {
         Request::Write { command: Command::Call(call), .. }
         | Request::CrossShardCall { call, .. } => call,

@@ -71,7 +71,7 @@ async fn try_call(
     }
     let until = Instant::now() + CROSS_SHARD_WAIT;
     loop {
-        let ran = run(runner, &*local_leader(node, shard)?, requester.caller, call).await?;
+        let ran = run(runner, &*local_leader(node, shard)?, requester.caller, call, None).await?;
         let (answer, transact) = commitment(call, ran)?;
         let split = Split::new(&node.router(), &transact)?.with(shard);
         let outcome = commit(node, attempts, shard, requester, &split, Some(answer), until).await?;
@@ -93,7 +93,7 @@ async fn try_call(
 /// Returns the reply for the caller, and the transaction that must commit before that reply is
 /// valid.
 fn commitment(call: &Call, ran: CompleteRun) -> Result<(CommitReply, Transact), CallFailure> {
-    let CompleteRun { component, mut result, took, mut reads } = ran;
+    let CompleteRun { component, mut result, took, mut reads, .. } = ran;
     reads.extend(call.reads.iter().cloned());
     let log = result.take_lines();
     let CallResult { end, fuel, writes, .. } = result;

@@ -3,7 +3,7 @@
 //! Guarantees a point-in-time view with the requested freshness, in which cross-shard transactions
 //! are atomic. A query waits if one is in flight on the keys it reads. Followers can serve stale
 //! queries. Queries run on dedicated threads, so a slow one delays neither apply nor async tasks.
-//! Out of scope: ranges and keys on other shards.
+//! Out of scope: ranges and keys on other shards (`cross_shard_query.rs`).
 
 use std::sync::Arc;
 
@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use crate::access::Sender;
 use crate::cross_shard::wait_for;
+use crate::functions::cross_shard_query::query_cross_shard;
 use crate::functions::runner::{FunctionRunner, run_in_background};
 use crate::limits::LOCKED_WAIT;
 use crate::reads::{historical, reserve_view};
@@ -36,9 +37,13 @@ pub async fn query(
     from: PeerId,
     query: Query,
 ) -> Result<QueryReply, ErrorReply> {
-    let Query { shard, call, consistency, dry_run } = query;
+    let Query { shard, call, consistency, dry_run, cross_shard } = query;
     if !call.reads.is_empty() {
         return Err(ErrorReply::Invalid { reason: "a query cannot have preconditions".into() });
+    }
+    if cross_shard {
+        let ran = query_cross_shard(runner, Caller::new(*from.as_bytes()), shard, &call, None);
+        return answer(Box::pin(ran).await?, dry_run);
     }
     answer(run_query(runner, from, shard, call, consistency).await?, dry_run)
 }
@@ -51,9 +56,13 @@ pub async fn query_historical(
 ) -> Result<QueryReply, ErrorReply> {
     let node = &runner.node;
     let _slot = reserve_view(node, query.shard, sender.viewer())?;
-    let Query { shard, call, dry_run, .. } = query;
+    let Query { shard, call, dry_run, cross_shard, .. } = query;
     if !call.reads.is_empty() {
         return Err(ErrorReply::Invalid { reason: "a query cannot have preconditions".into() });
+    }
+    if cross_shard {
+        let ran = query_cross_shard(runner, sender.caller(), shard, &call, Some(at));
+        return answer(Box::pin(ran).await?, dry_run);
     }
     let replica = local_leader(node, shard)?;
     let view = historical(node, &replica, KeyRange::all(), at).await?;

@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use aspen_core::apply::{Resolved, call_in_scope, resolve};
+use aspen_core::apply::{ReadTrace, Resolved, call_in_scope, resolve};
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::cross_shard::{Need, ReadAhead};
 use aspen_core::function::{Call, CallInput, CallResult};
-use aspen_core::ids::{Caller, ComponentHash, Revision, ShardId, Timestamp};
+use aspen_core::ids::{Caller, ComponentHash, Revision, ShardId, Timestamp, Version};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::limits::TXN_SHARDS_MAX;
 use aspen_core::refusal::Refusal;
@@ -27,6 +27,7 @@ use tokio::time::Instant;
 use crate::functions::runner::{FunctionRunner, run_in_background};
 use crate::limits::PREPARE_WAIT;
 use crate::peer::{LeaderReply, LeaderRequest};
+use crate::reads::{Snapshot, no_response};
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, send_to_leader};
 
@@ -57,6 +58,15 @@ pub struct CompleteRun {
     pub took: Duration,
     /// Everything that the function read.
     pub reads: Vec<Read>,
+    /// The keys that a dry run reports, and the number of further reads.
+    pub trace: (Vec<(Key, Version)>, u64),
+}
+
+/// The state that a run reads: a snapshot, or the latest version of each record.
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    node: &'a LocalNode,
+    snapshot: Option<&'a Snapshot>,
 }
 
 /// Reruns the function until no records are missing.
@@ -65,14 +75,21 @@ pub async fn run(
     replica: &Replica,
     caller: Caller,
     call: &Call,
+    snapshot: Option<&Snapshot>,
 ) -> Result<CompleteRun, CallFailure> {
     let node = &runner.node;
     let (resolved, code, header) = resolved(replica, call).await?;
     let component = resolved.component;
     let mut known = ReadAhead::new(component, code);
     let seed = rand::random();
-    // The commit must not be earlier than the call's time.
-    let mut clock = CallClock { time: replica.close_timestamp(), covered: BTreeMap::new() };
+    let time = match snapshot {
+        Some(snapshot) if snapshot.is_historical => snapshot.time,
+        Some(snapshot) => snapshot.time.max(replica.now()),
+        // The commit must not be earlier than the call's time.
+        None => replica.close_timestamp(),
+    };
+    let mut clock = CallClock { time, covered: BTreeMap::new() };
+    let source = Source { node, snapshot };
     // This loop terminates: each round adds a read, and `ReadAhead` limits the read count.
     loop {
         let (functions, own, time) = (node.functions().clone(), call.clone(), clock.time);
@@ -91,22 +108,22 @@ pub async fn run(
                 principal: own.scope.principal.as_deref(),
                 profile: header.profile,
             };
-            let begun = Instant::now();
-            let result = call_in_scope(&*functions, &known, &input, &own, resolved.deployer(&own));
+            let (begun, view) = (Instant::now(), ReadTrace::new(&known));
+            let result = call_in_scope(&*functions, &view, &input, &own, resolved.deployer(&own));
             let fuel = result.as_ref().ok().map(|result| result.fuel);
-            ((result, begun.elapsed(), known), fuel)
+            ((result, begun.elapsed(), view.into_reads(), known), fuel)
         };
-        let (result, took, back) =
+        let (result, took, trace, back) =
             run_in_background(runner, caller, replica.id, call, work).await?;
         known = back;
         let fetched = match known.need() {
             None => {
                 let (result, reads) = (result.map_err(failed)?, known.reads());
-                return Ok(CompleteRun { component, result, took, reads });
+                return Ok(CompleteRun { component, result, took, reads, trace });
             }
-            Some(Need::Keys(keys)) => read_keys(node, &mut known, &mut clock, keys).await,
+            Some(Need::Keys(keys)) => read_keys(source, &mut known, &mut clock, keys).await,
             Some(Need::Page { rest, reverse }) => {
-                read_range(node, &mut known, &mut clock, &rest, reverse).await
+                read_range(source, &mut known, &mut clock, &rest, reverse).await
             }
         };
         if let Err(failure) = fetched
@@ -162,19 +179,19 @@ async fn resolved(
 
 /// Reads keys with one request to the leader of each shard.
 async fn read_keys(
-    node: &LocalNode,
+    source: Source<'_>,
     known: &mut ReadAhead,
     clock: &mut CallClock,
     keys: Vec<Key>,
 ) -> Result<(), CallFailure> {
     let mut by_shard: BTreeMap<ShardId, Vec<Key>> = BTreeMap::new();
     for key in keys {
-        by_shard.entry(node.router().shard(key.as_bytes())).or_default().push(key);
+        by_shard.entry(source.node.router().shard(key.as_bytes())).or_default().push(key);
     }
     check_shards(by_shard.len())?;
     let gets = by_shard.iter().map(|(&shard, keys)| {
         let (keys, consistency) = (keys.clone(), Consistency::Linearizable);
-        read_from_leader(node, shard, Get { shard, keys, reads: vec![], consistency })
+        read_from_leader(source, shard, Get { shard, keys, reads: vec![], consistency })
     });
     let answers = try_join_all(gets).await?;
     for ((shard, keys), ((revision, records), time)) in by_shard.into_iter().zip(answers) {
@@ -191,18 +208,18 @@ async fn read_keys(
 
 /// Reads the next page of a range from each shard that may have keys in it.
 async fn read_range(
-    node: &LocalNode,
+    source: Source<'_>,
     known: &mut ReadAhead,
     clock: &mut CallClock,
     range: &KeyRange,
     reverse: bool,
 ) -> Result<(), CallFailure> {
-    let shards: Vec<ShardId> = match node.router().range_shard(range) {
+    let shards: Vec<ShardId> = match source.node.router().range_shard(range) {
         Some(shard) => vec![shard],
-        None => node.router().all().collect(),
+        None => source.node.router().all().collect(),
     };
     check_shards(shards.len())?;
-    let scans = shards.iter().map(|shard| read_page(node, *shard, range, reverse));
+    let scans = shards.iter().map(|shard| read_page(source, *shard, range, reverse));
     let mut pages = vec![];
     for (shard, (page, time)) in shards.iter().zip(try_join_all(scans).await?) {
         clock.observe((*shard, page.revision, time), page.items.iter().map(|item| &item.record));
@@ -219,7 +236,7 @@ fn check_shards(shards: usize) -> Result<(), Refusal> {
 }
 
 async fn read_page(
-    node: &LocalNode,
+    source: Source<'_>,
     shard: ShardId,
     range: &KeyRange,
     reverse: bool,
@@ -228,25 +245,25 @@ async fn read_page(
     let (keys_only, reads, bytes, view) = (false, vec![], u32::MAX, None);
     let scan =
         ScanRequest { shard, range, reverse, keys_only, limit, bytes, reads, consistency, view };
-    read_from_leader(node, shard, scan).await
+    read_from_leader(source, shard, scan).await
 }
 
 /// Performs an unconditional read on the shard's leader. Also returns the shard's entry time.
 async fn read_from_leader<T, R: TypedRequest<Reply = Validated<T>>>(
-    node: &LocalNode,
+    source: Source<'_>,
     shard: ShardId,
     read: R,
 ) -> Result<(T, Timestamp), CallFailure> {
-    let reply = send_to_leader(node, shard, LeaderRequest::Read(read.into()), PREPARE_WAIT).await;
-    let Some(LeaderReply::Read(response, time)) = reply else {
-        return Err(no_response(shard).into());
+    let (Source { node, snapshot }, read) = (source, read.into());
+    let (response, time) = match snapshot {
+        Some(snapshot) => (snapshot.read(node, shard, read).await?, snapshot.time),
+        None => match send_to_leader(node, shard, LeaderRequest::Read(read), PREPARE_WAIT).await {
+            Some(LeaderReply::Read(response, time)) => (response, time),
+            _ => return Err(no_response(shard).into()),
+        },
     };
     if let Response::Error(error) = response {
         return Err(error.into());
     }
     Ok((R::reply(response).and_then(Result::ok).ok_or_else(|| no_response(shard))?, time))
-}
-
-fn no_response(shard: ShardId) -> ErrorReply {
-    ErrorReply::Unavailable { reason: format!("{shard} is not responding") }
 }

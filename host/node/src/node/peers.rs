@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::{Caller, ShardId};
 use aspen_net::PeerId;
-use aspen_protocol::{ErrorReply, Incoming, Response};
+use aspen_protocol::{Consistency, ErrorReply, Incoming, Response};
 use aspen_store::Raft;
 use bytes::Bytes;
 use openraft::raft::AppendEntriesResponse;
@@ -126,7 +126,10 @@ async fn serve_leader(
     if replica.leader() != Some(node.id()) {
         return LeaderReply::NotLeader(replica.leader_address().map(|(_, address)| address));
     }
-    let is_client_work = matches!(request, LeaderRequest::Propose(_) | LeaderRequest::Read(_));
+    let is_client_work = matches!(
+        request,
+        LeaderRequest::Propose(_) | LeaderRequest::Read(_) | LeaderRequest::Snapshot(_)
+    );
     if is_client_work && shard != ShardId::SYSTEM {
         admission.record_other_work(shard);
     }
@@ -154,6 +157,14 @@ async fn dispatch_leader(
             LeaderReply::View {
                 answer: reads::run_view_step(node, attempts, replica, step).await?,
                 by,
+            }
+        }
+        LeaderRequest::Snapshot(step) => {
+            replica.ready(Consistency::Linearizable).await?;
+            match Box::pin(reads::run_snapshot_step(node, replica, step)).await {
+                // The client would mistake this for a redirect for the coordinator's shard.
+                Err(ErrorReply::NotLeader { .. }) => LeaderReply::Unavailable,
+                result => LeaderReply::Snapshot(result),
             }
         }
         LeaderRequest::Read(request) => {

@@ -3,10 +3,10 @@
 //! Out of scope: leader discovery (`replication/routing.rs`) and the handlers (`node/peers.rs`).
 
 use aspen_core::entry::Command;
-use aspen_core::ids::{NodeId, Owner, Timestamp, TxnId, ViewId};
+use aspen_core::ids::{NodeId, Owner, Revision, Timestamp, TxnId, ViewId};
 use aspen_core::key::KeyRange;
 use aspen_core::two_phase::Decision;
-use aspen_protocol::{Request, Response};
+use aspen_protocol::{ErrorReply, Request, Response};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,8 @@ pub enum LeaderRequest {
     Members,
     /// Performs one step of opening a multi-shard view.
     View(ViewStep),
+    /// Performs one step of a cross-shard query.
+    Snapshot(SnapshotStep),
 }
 
 /// A response from a shard's leader.
@@ -43,6 +45,31 @@ pub enum LeaderReply {
     NotLeader(Option<String>),
     /// No quorum is available, or the result is unknown.
     Unavailable,
+    /// The result of a step of a cross-shard query.
+    Snapshot(Result<SnapshotReply, ErrorReply>),
+}
+
+/// A step in reading a snapshot (`reads/snapshot.rs`).
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum SnapshotStep {
+    /// Return the entry time.
+    Begin,
+    /// Serve a get or a scan as of `time`. A historical read first advances the shard past `time`.
+    Read { time: Timestamp, is_historical: bool, request: Box<Request> },
+    /// Check that no revision after `after` has a timestamp up to `time`.
+    Validate { time: Timestamp, after: Revision },
+}
+
+/// The result of a [`SnapshotStep`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum SnapshotReply {
+    Begun(Timestamp),
+    /// `validate_after` is set if the shard could still commit at the snapshot's time.
+    Read {
+        response: Response,
+        validate_after: Option<Revision>,
+    },
+    Validated(bool),
 }
 
 /// A step in opening a view, sent to a shard's leader.

@@ -17,8 +17,11 @@ fn peer_message_variants_keep_their_order() {
          LeadCount Leader Compile Profiles Moved Clock Confirmed Access Protocol Reverted",
     );
     check(names::<PeerError>(), "OtherCluster NoShard Malformed Stopped Promised NotMember");
-    check(names::<LeaderRequest>(), "Propose Settle Read Members View");
-    check(names::<LeaderReply>(), "Outcome Settled Read Members View NotLeader Unavailable");
+    check(names::<LeaderRequest>(), "Propose Settle Read Members View Snapshot");
+    check(
+        names::<LeaderReply>(),
+        "Outcome Settled Read Members View NotLeader Unavailable Snapshot",
+    );
     check(names::<ViewStep>(), "Hold Pin Confirm Close Unlock");
     check(names::<ViewReply>(), "Done Locked Full Lost");
     check(names::<ComponentSource>(), "Compiled Bytes Parts");

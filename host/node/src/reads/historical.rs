@@ -74,6 +74,11 @@ pub async fn historical(
             }
         }
     }
+    undo(replica, range, at).await
+}
+
+/// Returns the applied state of `range` with the changes after `at` undone.
+pub async fn undo(replica: &Replica, range: KeyRange, at: At) -> Result<PinnedView, ErrorReply> {
     let reader = replica.reader.clone();
     let pinned = Runtime::spawn_blocking(move || reader.pin_historical(&range, at)).await;
     let pinned = pinned

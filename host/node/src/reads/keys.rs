@@ -66,7 +66,7 @@ pub async fn get_batch(
 }
 
 /// Reads the keys of one get, and adds their size to `bytes`.
-fn records(
+pub fn records(
     view: &dyn View,
     header: Header,
     keys: &[Key],
@@ -119,7 +119,7 @@ fn scan_view(replica: &Replica, view: ViewId, request: &ScanRequest) -> Result<P
 }
 
 /// Reads one page with the requested number of entries, up to the entry and byte limits.
-fn page(view: &dyn View, header: Header, request: &ScanRequest) -> Result<Page, HostError> {
+pub fn page(view: &dyn View, header: Header, request: &ScanRequest) -> Result<Page, HostError> {
     let limit = (request.limit as usize).min(SCAN_ENTRIES_MAX);
     let bytes_max = (request.bytes as usize).min(SCAN_PAGE_BYTES);
     let (mut items, mut bytes, mut more) = (vec![], 0, false);

@@ -63,7 +63,13 @@ fn historical_calls_are_pinned() {
         reads: vec![],
         scope: Default::default(),
     };
-    let query = Query { shard, call, consistency: Consistency::Linearizable, dry_run: true };
+    let query = Query {
+        shard,
+        call,
+        consistency: Consistency::Linearizable,
+        dry_run: true,
+        cross_shard: false,
+    };
     check(
         Request::QueryHistorical { query, at: At::Revision(revision) },
         &format!("011a02016b01{hash}0166016100000000000100ac02"),

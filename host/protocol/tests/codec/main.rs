@@ -424,7 +424,7 @@ fn scans_and_views_are_pinned() {
     let consistency = Consistency::Stale { max_age_ms: 300 };
     let hash = "07".repeat(32);
     check(
-        Request::Query(Query { shard, call, consistency, dry_run: true }),
+        Request::Query(Query { shard, call, consistency, dry_run: true, cross_shard: false }),
         &format!("010a02016b01{hash}016601610000000001ac0201"),
     );
     let did = DryRun {

@@ -220,14 +220,25 @@ class AsyncClient:
         return await self._call((component, function, key, args), "call", expected=expected)
 
     async def query(
-        self, component: str, function: str, *args: Any, key: Data, at: ReadAt = None
+        self,
+        component: str,
+        function: str,
+        *args: Any,
+        key: Data,
+        at: ReadAt = None,
+        cross_shard: bool = False,
     ) -> Any:
-        """Runs a read-only function on the shard that owns ``key``."""
-        return await self._call((component, function, key, args), "query", at)
+        """Runs a read-only function on the shard that owns ``key``. With ``cross_shard``, it reads
+        one snapshot of all shards."""
+        kind = "cross-shard-query" if _arguments.flag("cross_shard", cross_shard) else "query"
+        return await self._call((component, function, key, args), kind, at)
 
-    async def dry_run(self, component: str, function: str, *args: Any, key: Data) -> DryRun:
+    async def dry_run(
+        self, component: str, function: str, *args: Any, key: Data, cross_shard: bool = False
+    ) -> DryRun:
         """Returns the result and effects that :meth:`call` would have, without applying them."""
-        return cast(DryRun, await self._call((component, function, key, args), "dry-run"))
+        kind = "cross-shard-dry-run" if _arguments.flag("cross_shard", cross_shard) else "dry-run"
+        return cast(DryRun, await self._call((component, function, key, args), kind))
 
     async def _call(
         self, target: _Target, kind: str, at: ReadAt = None, expected: object = ()
@@ -439,10 +450,5 @@ class AsyncComponent:
     async def _run(
         self, function: str, args: tuple[Any, ...], key: Data, cross_shard: bool, query: bool
     ) -> Any:
-        if _arguments.flag("query", query):
-            if _arguments.flag("cross_shard", cross_shard):
-                raise TypeError("a query runs on one shard; pass query or cross_shard, not both")
-            return await self._client.query(self._name, function, *args, key=key)
-        return await self._client.call(
-            self._name, function, *args, key=key, cross_shard=cross_shard
-        )
+        run = self._client.query if _arguments.flag("query", query) else self._client.call
+        return await run(self._name, function, *args, key=key, cross_shard=cross_shard)

@@ -1,0 +1,187 @@
+//! [`Snapshot`]: MVCC reads of several shards at one recent timestamp, for cross-shard queries.
+//!
+//! ```text
+//!            s1 (busy)                      s2 (idle)
+//! Begin      entry time 70                  entry time 12            T = 70
+//! Read       at 75: undo the later changes  at 12: could still commit at T
+//! Validate   not needed                     nothing committed at or before T since the read?
+//! ```
+//!
+//! Guarantees that validated reads show exactly the transactions that have a timestamp up to T and
+//! were decided by the end of the last read. These include every write acknowledged before Begin.
+//! Each of them is prepared on all its shards by then, and both Read and Validate wait for prepared
+//! writers. A shard whose entry time has passed T prepares no more of them (`historical.rs`).
+//!
+//! No step takes a lock, pauses apply or appends an entry. A read moves the leader's clock past T,
+//! so only entries that were already in flight can fail the validation, and repeating the reads at
+//! the same T succeeds. Safety does not depend on any clock.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::ids::{Revision, ShardId, Timestamp};
+use aspen_core::key::{Key, KeyRange};
+use aspen_core::view::At;
+use aspen_protocol::{ErrorReply, Incoming, Request, Response};
+use aspen_store::Runtime;
+use futures::future::try_join_all;
+use openraft::async_runtime::AsyncRuntime;
+
+use crate::cross_shard::wait_for_writers;
+use crate::limits::PREPARE_WAIT;
+use crate::peer::{LeaderReply, LeaderRequest, SnapshotReply, SnapshotStep};
+use crate::reads::changes::compacted;
+use crate::reads::historical::{historical, undo};
+use crate::reads::keys::{page, records};
+use crate::replica::{Replica, failed};
+use crate::replication::{LocalNode, send_to_leader};
+
+/// The coordinator's side of a snapshot. The shards keep no state for it.
+pub struct Snapshot {
+    pub time: Timestamp,
+    pub is_historical: bool,
+    /// The shards to validate, each with its revision before its first read.
+    unvalidated: Mutex<BTreeMap<ShardId, Revision>>,
+}
+
+impl Snapshot {
+    /// Returns a snapshot that includes every write acknowledged so far.
+    pub async fn latest(node: &LocalNode) -> Result<Self, ErrorReply> {
+        let begin = |shard| async move {
+            match send(node, shard, SnapshotStep::Begin).await? {
+                SnapshotReply::Begun(time) => Ok(time),
+                _ => Err(no_response(shard)),
+            }
+        };
+        let times = try_join_all(node.router().all().map(begin)).await?.into_iter();
+        let time = if is_injected(Bug::EarlySnapshot) { times.min() } else { times.max() };
+        Ok(Self { is_historical: false, ..Self::historical(time.unwrap_or_default()) })
+    }
+
+    /// Returns a snapshot at a time that a client chose. Its reads are repeatable, which may take
+    /// a log entry on an idle shard.
+    pub fn historical(time: Timestamp) -> Self {
+        Self { time, is_historical: true, unvalidated: Mutex::default() }
+    }
+
+    /// Serves a get or a scan.
+    pub async fn read(
+        &self,
+        node: &LocalNode,
+        shard: ShardId,
+        request: Request,
+    ) -> Result<Response, ErrorReply> {
+        let request = Box::new(request);
+        let step =
+            SnapshotStep::Read { time: self.time, is_historical: self.is_historical, request };
+        let SnapshotReply::Read { response, validate_after } = send(node, shard, step).await?
+        else {
+            return Err(no_response(shard));
+        };
+        if let Some(revision) = validate_after {
+            self.unvalidated().entry(shard).or_insert(revision);
+        }
+        Ok(response)
+    }
+
+    /// Returns true if the reads since the last call are consistent. Otherwise, repeat them.
+    pub async fn validate(&self, node: &LocalNode) -> Result<bool, ErrorReply> {
+        let (time, shards) = (self.time, std::mem::take(&mut *self.unvalidated()));
+        let validate = |(shard, after)| send(node, shard, SnapshotStep::Validate { time, after });
+        let replies = try_join_all(shards.into_iter().map(validate)).await?;
+        let is_valid = replies.iter().all(|reply| matches!(reply, SnapshotReply::Validated(true)));
+        Ok(is_valid || is_injected(Bug::UnvalidatedSnapshot))
+    }
+
+    fn unvalidated(&self) -> MutexGuard<'_, BTreeMap<ShardId, Revision>> {
+        self.unvalidated.lock().expect("lock poisoned")
+    }
+}
+
+/// Runs a step on a leader that is ready for a linearizable read.
+pub async fn run_snapshot_step(
+    node: &LocalNode,
+    replica: &Replica,
+    step: SnapshotStep,
+) -> Result<SnapshotReply, ErrorReply> {
+    match step {
+        SnapshotStep::Begin => Ok(SnapshotReply::Begun(replica.reader.status().header.clock)),
+        SnapshotStep::Read { time, is_historical, request } => {
+            read(node, replica, time, is_historical, *request).await
+        }
+        SnapshotStep::Validate { time, after } => {
+            wait_for_writers(node, replica, &KeyRange::all()).await?;
+            let reader = replica.reader.clone();
+            let search = move || {
+                let mut is_valid = true;
+                let read = reader.changes(after, &mut |set| {
+                    is_valid &= set.time > time;
+                    is_valid
+                });
+                read.map_err(failed)?.map_err(compacted).map(|_| SnapshotReply::Validated(is_valid))
+            };
+            let panicked = |_| ErrorReply::Failed { reason: "panic during a validation".into() };
+            Runtime::spawn_blocking(search).await.map_err(panicked)?
+        }
+    }
+}
+
+async fn read(
+    node: &LocalNode,
+    replica: &Replica,
+    time: Timestamp,
+    is_historical: bool,
+    request: Request,
+) -> Result<SnapshotReply, ErrorReply> {
+    let open = async |range: KeyRange| {
+        if is_historical {
+            return Ok((historical(node, replica, range, At::Time(time)).await?, None));
+        }
+        // Another shard has reached this time, so it needs no bound.
+        replica.follow(time.after(1), Duration::MAX);
+        let before = replica.reader.status().header;
+        if before.prepared > 0 && !is_injected(Bug::SnapshotIgnoresLocks) {
+            wait_for_writers(node, replica, &range).await?;
+        }
+        let view = undo(replica, range, At::Time(time)).await?;
+        Ok::<_, ErrorReply>((view, (before.clock <= time).then_some(before.revision)))
+    };
+    let (response, validate_after) = match request.into() {
+        Incoming::Get(get, reply) => {
+            let (view, validate_after) = open(span(&get.keys)).await?;
+            let found = view.read(|view, header| records(view, header, &get.keys, &mut 0));
+            (reply(found.map_err(failed)??), validate_after)
+        }
+        Incoming::Scan(scan, reply) => {
+            let (view, validate_after) = open(scan.range.clone()).await?;
+            let found = view.read(|view, header| page(view, header, &scan));
+            (reply(Ok(found.map_err(failed)?)), validate_after)
+        }
+        _ => return Err(ErrorReply::Malformed { reason: "expected a get or a scan".into() }),
+    };
+    Ok(SnapshotReply::Read { response, validate_after })
+}
+
+/// Returns the range from the lowest of the keys to the highest.
+fn span(keys: &[Key]) -> KeyRange {
+    let ends = keys.iter().min().zip(keys.iter().max());
+    ends.map_or(KeyRange::all(), |(min, max)| KeyRange::all().up_to(min, true).up_to(max, false))
+}
+
+async fn send(
+    node: &LocalNode,
+    shard: ShardId,
+    step: SnapshotStep,
+) -> Result<SnapshotReply, ErrorReply> {
+    match send_to_leader(node, shard, LeaderRequest::Snapshot(step), PREPARE_WAIT).await {
+        Some(LeaderReply::Snapshot(reply)) => reply,
+        _ => Err(no_response(shard)),
+    }
+}
+
+/// Returns the error for a shard whose leader did not serve a read.
+pub fn no_response(shard: ShardId) -> ErrorReply {
+    ErrorReply::Unavailable { reason: format!("{shard} is not responding") }
+}
