@@ -273,13 +273,7 @@ fn requests() -> Vec<Request> {
         }),
         Request::OpenView { shard: SHARD, range: KeyRange::prefix("k") },
         Request::CloseView { view: ViewId::new(300) },
-        Request::Query(Query {
-            shard: SHARD,
-            call,
-            consistency,
-            dry_run: true,
-            cross_shard: false,
-        }),
+        Request::Query(Query { shard: SHARD, call, consistency, dry_run: true, cross_shard: true }),
     ]);
     requests
 }

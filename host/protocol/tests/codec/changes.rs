@@ -72,7 +72,7 @@ fn historical_calls_are_pinned() {
     };
     check(
         Request::QueryHistorical { query, at: At::Revision(revision) },
-        &format!("011a02016b01{hash}0166016100000000000100ac02"),
+        &format!("011a02016b01{hash}016601610000000000010000ac02"),
     );
     check(Request::ReplayCall { shard, revision, component }, &format!("011e02ac02{hash}"));
     let reply = |outcome| QueryReply { outcome, dry_run: None };

@@ -425,7 +425,7 @@ fn scans_and_views_are_pinned() {
     let hash = "07".repeat(32);
     check(
         Request::Query(Query { shard, call, consistency, dry_run: true, cross_shard: false }),
-        &format!("010a02016b01{hash}016601610000000001ac0201"),
+        &format!("010a02016b01{hash}016601610000000001ac020100"),
     );
     let did = DryRun {
         reads: vec![(key("a"), Version::new(300))],
