@@ -124,7 +124,7 @@ async fn finish_from_view(
     progress: &impl Fn(Totals),
 ) -> Result<Manifest, BackupError> {
     let options = ScanOptions::default().at(ReadAt::Snapshot);
-    let mut scan = client.scan(KeyRange::all(), options).await?;
+    let mut scan = client.scan(KeyRange::backed_up(), options).await?;
     copy_catalog(client, files, &mut manifest, false).await?;
     // A view expires within minutes, so the copy is not throttled unless the operator sets a rate
     // limit.

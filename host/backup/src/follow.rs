@@ -238,7 +238,7 @@ impl Follower<'_> {
         std::fs::create_dir_all(files.directory()).context(IoSnafu { what: "create", path })?;
         let number = numbers(&files)?.last().copied().unwrap_or(0);
         let last = Segment::read(&files, number).ok().filter(|_| !progress.is_broken.get());
-        let from = |from| client.watch(KeyRange::all(), WatchOptions::default().from(from));
+        let from = |from| client.watch(KeyRange::backed_up(), WatchOptions::default().from(from));
         let (functions, private, shared) = Default::default();
         if let Some((token, last)) = last.and_then(|last| Some((last.token.parse().ok()?, last))) {
             let is_forgotten = is_injected(Bug::ForgetStart);
@@ -252,7 +252,7 @@ impl Follower<'_> {
             }
         }
         let watch = from(WatchFrom::Now).await?;
-        let since = client.watermark(KeyRange::all()).await?.time;
+        let since = client.watermark(KeyRange::backed_up()).await?.time;
         let first = Segment::first(cluster.into(), number, since.get());
         let last = Segment { recipients: files.recipients(), ..first };
         progress.since.set(Some(since));
@@ -284,7 +284,7 @@ impl Follower<'_> {
 
     /// Saves all changes up to the current time. Returns the number of change sets saved.
     async fn step(&mut self) -> Result<u64, BackupError> {
-        let mark = self.client.watermark(KeyRange::all()).await?;
+        let mark = self.client.watermark(KeyRange::backed_up()).await?;
         // List the catalog after taking the watermark, so that the listing covers every alias that
         // existed at the watermark.
         let after = Timestamp::new(self.last.until);

@@ -31,7 +31,7 @@ impl RecordsHash {
     ) -> Result<RecordsHash, Error> {
         let options = ScanOptions::default().at(at.map(ReadAt::Time).unwrap_or_default());
         let (mut scan, mut hash) =
-            (client.scan(KeyRange::all(), options).await?, RecordsHash::default());
+            (client.scan(KeyRange::backed_up(), options).await?, RecordsHash::default());
         while let Some(items) = scan.next_page().await? {
             let bytes = items.iter().map(|item| hash.add(&item.key, &item.record)).sum();
             progress(Totals { keys: items.len() as u64, bytes });

@@ -17,7 +17,7 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::Image;
 use aspen_core::entry::RestoredPart;
 use aspen_core::ids::{LeaseId, Owner, Revision, ShardId, Timestamp};
-use aspen_core::key::Key;
+use aspen_core::key::{Key, is_internal};
 use aspen_core::placement::ShardRouter;
 use aspen_core::state::LeaseImage;
 use aspen_core::view::Record;
@@ -86,6 +86,8 @@ impl ChangedKeys {
 #[derive(Debug, Default)]
 pub struct Read {
     pub totals: Totals,
+    /// The number of records that are not internal.
+    pub application_keys: u64,
     pub hash: RecordsHash,
 }
 
@@ -286,6 +288,7 @@ impl Reader {
             }
         }
         self.read.totals.keys += 1;
+        self.read.application_keys += u64::from(!is_internal(key.as_bytes()));
         self.read.totals.bytes += self.read.hash.add(&key, &record);
         let bytes = key.as_bytes().len() + record.value.as_bytes().len();
         let (part, size) = self.part(shard);

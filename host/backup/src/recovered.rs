@@ -95,7 +95,7 @@ fn save_records(
         let key = key.map_err(unreadable(files))?;
         copy.add(&Item { key, record }).map(|bytes| progress(Totals { keys: 1, bytes }))
     };
-    let scanned = view.scan(&KeyRange::all(), false, &mut |key, record| {
+    let scanned = view.scan(&KeyRange::backed_up(), false, &mut |key, record| {
         saved = save(key, record);
         saved.is_ok()
     });

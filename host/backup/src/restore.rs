@@ -177,7 +177,7 @@ impl Restorable {
         // Verify the data before sending the last part, because TTLs can expire and schedules can
         // write as soon as that part is applied.
         let keys = |shard| node.shard_status(shard).map_or(0, |status| status.keys);
-        let (found, expected) = (node.router().all().map(keys).sum::<u64>(), read.totals.keys);
+        let (found, expected) = (node.router().all().map(keys).sum::<u64>(), read.application_keys);
         ensure!(found == expected, KeysSnafu { found, expected });
         let found = RecordsHash::of_cluster(&node.client().await?, None, drop).await?;
         ensure!(found == read.hash, DiffersSnafu);

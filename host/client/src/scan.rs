@@ -197,9 +197,10 @@ impl Client {
 }
 
 impl Admin<'_> {
-    /// Like [`Client::scan`], for all keys on a single shard.
+    /// Like [`Client::scan`], for all keys and internal records on a single shard. Requires the
+    /// `backup` permission.
     pub async fn scan_shard(self, shard: ShardId, options: ScanOptions) -> Result<Scan, Error> {
-        Scan::open_on(self.client, vec![shard], KeyRange::all(), options, true).await
+        Scan::open_on(self.client, vec![shard], KeyRange::backed_up(), options, true).await
     }
 }
 

@@ -5,6 +5,7 @@
 //! parses printed keys.
 
 mod escape;
+mod internal;
 mod pattern;
 
 use std::fmt;
@@ -20,6 +21,8 @@ use crate::error_text::debug_is_text;
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 pub use escape::{EscapeError, escape, read_escape, unescape};
+pub(crate) use internal::{DUE_INDEX, INTERNAL_PREFIX, USAGE};
+pub use internal::{INTERNAL_KEY_MESSAGE, Kind, is_internal};
 pub use pattern::{Pattern, PatternError};
 
 /// A key: 1 to 1,024 arbitrary bytes.
@@ -206,7 +209,7 @@ pub struct KeyRange {
 }
 
 impl KeyRange {
-    /// Returns the range of all keys.
+    /// Returns the range of all application keys.
     pub fn all() -> Self {
         Self { start: Bytes::new(), end: None }
     }
@@ -224,12 +227,12 @@ impl KeyRange {
 
     /// True if the range contains `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
-        key >= &self.start[..] && self.end.as_ref().is_none_or(|end| key < &end[..])
+        key >= &self.start[..] && key < self.limit()
     }
 
     /// True if the range is empty, that is, `start` is not before `end`.
     pub fn is_empty(&self) -> bool {
-        self.end.as_ref().is_some_and(|end| self.start >= *end)
+        &self.start[..] >= self.limit()
     }
 
     /// Returns the rest of the range after `last`: the range of the next page.
@@ -260,8 +263,7 @@ impl KeyRange {
 
     /// Returns bounds for a `BTreeMap` keyed by byte slices. The range must not be empty.
     pub fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
-        let end = self.end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(&end[..]));
-        (Bound::Included(&self.start[..]), end)
+        (Bound::Included(&self.start[..]), Bound::Excluded(self.limit()))
     }
 }
 

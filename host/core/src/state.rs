@@ -13,12 +13,14 @@ mod quota;
 mod catalog_log;
 mod resident;
 mod shard;
+mod internal;
 mod model;
 mod hash;
 
 pub use catalog_log::{CatalogChange, CatalogItem, CatalogLog};
 pub use change_log::{ChangeLog, ChangeLogStatus, Retention};
 pub use hash::{StateHash, Verification, hash_state};
+pub use internal::Internal;
 pub use lease::{LeaseChanges, LeaseImage, Leases};
 pub use model::Model;
 pub use quota::{Amount, Quota, QuotaLimit, Quotas};

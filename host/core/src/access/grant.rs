@@ -5,7 +5,7 @@
 use crate::access::permission::{Permission, RunMode, check_names};
 use crate::access::share::Tenant;
 use crate::ids::{ComponentRef, Name, Owner, Timestamp};
-use crate::key::{Key, KeyRange, Pattern};
+use crate::key::{Key, KeyRange, Pattern, is_internal};
 
 /// The permissions of one client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,11 +70,17 @@ impl Grant {
 
     /// Fails unless the client may read a key.
     pub fn read(&self, key: &Key) -> Result<(), Permission> {
+        if is_internal(key.as_bytes()) {
+            return self.require(Permission::Backup);
+        }
         self.require(Permission::Read(Pattern::of_key(key)))
     }
 
     /// Fails unless a single permission allows reading the whole range.
     pub fn read_range(&self, range: &KeyRange) -> Result<(), Permission> {
+        if range.has_internal() {
+            return self.require(Permission::Backup);
+        }
         self.require(Permission::Read(Pattern::around(range)))
     }
 

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use crate::apply::context::Context;
 use crate::bug::{Bug, is_injected};
 use crate::entry::Outcome;
-use crate::key::{Key, Pattern, Value};
+use crate::key::{Key, Pattern, Value, is_internal};
 use crate::refusal::{QuotaUnit, Refusal};
 use crate::state::{Amount, CatalogItem, Quota, QuotaLimit, State};
 use crate::transaction::{Operation, Transact, WriteOp};
@@ -141,7 +141,7 @@ fn growth<'s, 'a, S: State>(
     let (mut added, mut removed) = (Growth::new(), Growth::new());
     for (key, value) in last {
         let over = quotas.over(key.as_bytes());
-        if over.is_empty() {
+        if over.is_empty() || is_internal(key.as_bytes()) {
             continue;
         }
         let of_each = |value| {

@@ -12,9 +12,10 @@ use crate::apply::effect::Effect;
 use crate::digest::DigestBuilder;
 use crate::entry::{Outcome, RestoredPart};
 use crate::ids::LeaseId;
+use crate::key::is_internal;
 use crate::limits::SCHEDULES_MAX;
 use crate::refusal::Refusal;
-use crate::state::{Resident, State};
+use crate::state::{Internal, Resident, State};
 use crate::view::HostError;
 
 /// Applies a backup part, skipping anything that the shard already has.
@@ -42,6 +43,10 @@ pub fn restore<S: State>(
         }
         digest.bytes(key.as_bytes()).bytes(record.value.as_bytes()).number(record.version.get());
         state.set(key, record.clone());
+        if is_internal(key.as_bytes()) {
+            Internal::derive(state, key, (None, Some(&record.value)), record.mod_revision)?;
+            continue;
+        }
         header.keys += 1;
         state.resident_mut().quotas.record(key, None, Some(&record.value));
         if record.lease != LeaseId::NONE {

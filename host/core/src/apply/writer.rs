@@ -11,8 +11,8 @@ use crate::bug::{Bug, is_injected};
 use crate::change::{Cause, ChangeSet, Changes, Image};
 use crate::digest::DigestBuilder;
 use crate::ids::{LeaseId, Owner, Revision, ShardId, Timestamp, Version};
-use crate::key::{Key, Value};
-use crate::state::{Header, LeaseImage, State};
+use crate::key::{Key, Value, is_internal};
+use crate::state::{Header, Internal, LeaseImage, State};
 use crate::transaction::{Expiry, Operation, OperationResult, WriteOp};
 use crate::view::{HostError, Record};
 
@@ -113,6 +113,9 @@ impl<'a, S: State> Writer<'a, S> {
     /// a delete, or 0 if the key was absent.
     pub fn write(&mut self, write: &WriteOp) -> Result<Version, HostError> {
         let key = write.key();
+        if is_internal(key.as_bytes()) {
+            return self.write_internal(write);
+        }
         Ok(match (write, self.state.get_for_write(key)?) {
             (WriteOp::Set { value, expiry, .. }, before) => {
                 self.set(key, value.clone(), before, *expiry, true)
@@ -123,6 +126,33 @@ impl<'a, S: State> Writer<'a, S> {
             (WriteOp::Delete { .. }, Some(before)) => self.remove(key, &before),
             (WriteOp::Expire { .. } | WriteOp::Delete { .. }, None) => Version::ABSENT,
         })
+    }
+
+    /// Sets or deletes an internal record, which has no lease or tombstone and is not counted as a
+    /// key.
+    fn write_internal(&mut self, write: &WriteOp) -> Result<Version, HostError> {
+        let key = write.key();
+        let before = self.state.get_for_write(key)?;
+        let after = match write {
+            WriteOp::Set { value, .. } => {
+                Some(Record::written(before.as_ref(), value.clone(), self.revision, LeaseId::NONE))
+            }
+            WriteOp::Delete { .. } if before.is_some() => None,
+            WriteOp::Delete { .. } | WriteOp::Expire { .. } => return Ok(Version::ABSENT),
+        };
+        let [old, new] = [&before, &after].map(|it| it.as_ref().map(|record| &record.value));
+        Internal::derive(self.state, key, (old, new), self.revision)?;
+        self.digest.number(5).bytes(key.as_bytes()).bytes(new.map_or(&[], Value::as_bytes));
+        let version = Record::version_of(after.as_ref().or(before.as_ref()));
+        if let Some(changes) = &mut self.changes {
+            changes.add(key, before, after.as_ref().map(Image::from));
+        }
+        match after {
+            Some(record) => self.state.set(key, record),
+            None => self.state.remove(key),
+        }
+        self.changed = true;
+        Ok(version)
     }
 
     /// Writes `value`. `is_new` is false if the key keeps its existing value.

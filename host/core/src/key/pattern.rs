@@ -88,7 +88,7 @@ impl Pattern {
 
     /// Returns the range of all keys with this pattern's prefix.
     pub fn prefix_range(&self) -> KeyRange {
-        KeyRange::prefix(self.begin.clone())
+        KeyRange::prefix(self.begin.clone()).without_internal()
     }
 
     /// Returns true if the pattern matches everything.

@@ -9,7 +9,7 @@
 use snafu::{Snafu, ensure};
 
 use crate::ids::ShardId;
-use crate::key::KeyRange;
+use crate::key::{KeyRange, is_internal};
 use crate::limits::SHARDS_MAX;
 
 /// Returns the part of a key that determines its shard.
@@ -25,6 +25,9 @@ pub fn tag(key: &[u8]) -> &[u8] {
 /// Returns the tag shared by all keys in `range`, if the range is a single key or its common prefix
 /// contains a complete `{tag}`.
 pub fn range_tag(range: &KeyRange) -> Option<&[u8]> {
+    if range.has_internal() {
+        return None;
+    }
     if range.end.as_ref().and_then(|end| end.strip_suffix(&[0])) == Some(&range.start[..]) {
         return Some(tag(&range.start));
     }
@@ -39,9 +42,13 @@ pub fn range_tag(range: &KeyRange) -> Option<&[u8]> {
     (is_inside && close > open + 1).then(|| &range.start[open + 1..close])
 }
 
-/// Returns the hash of a key's tag. The hash and the shard count determine the shard.
+/// Returns the hash of a key's tag. The hash and the shard count determine the shard. An internal
+/// key ends with its tag hash.
 pub fn tag_hash(key: &[u8]) -> u64 {
-    seahash::hash(tag(key))
+    match key.last_chunk() {
+        Some(hash) if is_internal(key) => u64::from_be_bytes(*hash),
+        _ => seahash::hash(tag(key)),
+    }
 }
 
 /// The map from keys to shards.

@@ -17,7 +17,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::codec::encode;
 use crate::ids::{ComponentHash, LogIndex, hex};
-use crate::key::KeyRange;
+use crate::key::{KeyRange, is_internal};
 use crate::state::resident::Resident;
 use crate::state::shard::Header;
 use crate::view::{HostError, Record, View};
@@ -96,9 +96,9 @@ pub fn hash_state(
 ) -> Result<Option<StateHash>, HostError> {
     let mut parts = Parts { sha: Sha256::new(), bytes: 0 };
     let mut keys = 0;
-    view.scan(&KeyRange::all(), false, &mut |key, record| {
+    view.scan(&KeyRange::stored(), false, &mut |key, record| {
         parts.record(key, &record);
-        keys += 1;
+        keys += u64::from(!is_internal(key));
         continues(keys)
     })?;
     if !continues(keys) {

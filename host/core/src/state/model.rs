@@ -47,7 +47,8 @@ impl Model {
         }
         let attached = self.records.iter().map(|(key, record)| (record.lease, key.clone()));
         self.resident.leases.check(attached.filter(|(lease, _)| *lease != LeaseId::NONE));
-        assert_eq!(self.records.len() as u64, self.header.keys);
+        let keys = self.records.range::<[u8], _>(KeyRange::all().bounds()).count();
+        assert_eq!(keys as u64, self.header.keys);
         let miscounted = self.resident.quotas.first_miscounted(self, &|| true);
         assert!(matches!(miscounted, Ok(None)), "{miscounted:?}");
         let parts: BTreeSet<_> = self.resident.uploads.parts().collect();

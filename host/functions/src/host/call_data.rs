@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use aspen_core::function::{CAUSE, CallInput, GuestFault};
 use aspen_core::ids::{Caller, CallerPrincipal, Revision, ShardId};
-use aspen_core::key::{Key, KeyRange, Pattern};
+use aspen_core::key::{INTERNAL_KEY_MESSAGE, Key, KeyRange, Pattern, is_internal};
 use aspen_core::placement::ShardRouter;
 use aspen_core::view::View;
 use aspen_tables::descriptor::Descriptor;
@@ -100,7 +100,7 @@ impl CallData {
         (unsafe { self.view.0.as_ref() }, &mut self.overlay)
     }
 
-    /// Validates a guest's key. Faults if its length is invalid or it belongs to another shard.
+    /// Validates a guest's key. Faults if it is invalid, is reserved or belongs to another shard.
     pub(crate) fn key(&self, bytes: &[u8]) -> Result<Key, CallStop> {
         // Check the length first: a `WrongShard` fault includes the key in the outcome, so the key
         // must be valid.
@@ -108,6 +108,9 @@ impl CallData {
             let start = bytes[..bytes.len().min(KEY_SHOWN_BYTES)].escape_ascii();
             CallStop::Length(format!("{error}; it starts with \"{start}\""))
         })?;
+        if is_internal(bytes) {
+            return Err(CallStop::Length(INTERNAL_KEY_MESSAGE.into()));
+        }
         let shard = self.router.shard(bytes);
         if self.shard.is_some_and(|own| own != shard) {
             return Err(GuestFault::WrongShard { key, shard }.into());

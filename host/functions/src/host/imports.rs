@@ -162,7 +162,7 @@ fn scan(mut ctx: Ctx<'_>, args: ScanArgs) -> wasmtime::Result<(Page,)> {
     let bytes = start.len() + end.as_ref().map_or(0, WasmList::len);
     charge(&mut ctx, SCAN_FUEL, bytes)?;
     let copy = |list: &WasmList<u8>| Bytes::copy_from_slice(list.as_le_slice(&ctx));
-    let range = KeyRange { start: copy(&start), end: end.as_ref().map(copy) };
+    let range = KeyRange { start: copy(&start), end: end.as_ref().map(copy) }.without_internal();
     ctx.data().check_range(&range)?;
     let limit = SCAN_ENTRIES_MAX.min(limit as usize);
     let mut left = ctx.get_fuel()?;

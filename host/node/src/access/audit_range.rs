@@ -11,7 +11,7 @@
 use aspen_core::access::{AUDIT_PREFIX, AuditEvent, AuditKind, is_audit_range};
 use aspen_core::codec::decode;
 use aspen_core::entry::Command;
-use aspen_core::key::{Key, KeyRange, Value};
+use aspen_core::key::{INTERNAL_KEY_MESSAGE, Key, KeyRange, Value, is_internal};
 use aspen_core::transaction::{Operation, WriteOp};
 use aspen_core::view::Page;
 use aspen_protocol::{
@@ -49,7 +49,8 @@ pub async fn serve(
     }
 }
 
-/// Fails if a request would read or write audit log keys on a data shard.
+/// Fails if a request would read or write audit log keys on a data shard, or write an internal
+/// record.
 pub fn check_reserved(request: &Request) -> Result<(), ErrorReply> {
     let is_reserved = |key: &Key| key.as_bytes().starts_with(AUDIT_PREFIX.as_bytes());
     let names = match request {
@@ -58,6 +59,9 @@ pub fn check_reserved(request: &Request) -> Result<(), ErrorReply> {
         | Request::Changes(ChangesRequest { range, .. }) => is_audit_range(range),
         Request::Write { command: Command::Transact(transact), .. }
         | Request::CrossShard { transact, .. } => {
+            if transact.keys().any(|key| is_internal(key.as_bytes())) {
+                return Err(ErrorReply::Invalid { reason: INTERNAL_KEY_MESSAGE.into() });
+            }
             transact.operations().any(|operation| match operation {
                 Operation::Write(WriteOp::Delete { .. }) => false,
                 Operation::Write(write) => is_reserved(write.key()),

@@ -34,7 +34,7 @@ pub fn check(db: &Connection) -> Result<(), StateFileError> {
         return CheckSnafu { report }.fail();
     }
     let view = SqliteView(db);
-    let rows = view.scan(&KeyRange::all(), false, &mut |_, _| true);
+    let rows = view.scan(&KeyRange::stored(), false, &mut |_, _| true);
     let others = || view.aliases().and_then(|_| check_components(db));
     rows.and_then(|()| others()).map_err(|fault| StateFileError::of_row(&fault))
 }

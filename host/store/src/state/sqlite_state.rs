@@ -232,7 +232,7 @@ impl SqliteState {
         let steps = (FLUSH_CHARGE_BYTES / PROGRESS_COST_BYTES) as i32;
         self.db.progress_handler(steps * PROGRESS_INSTRUCTIONS, Some(handler))?;
         execute(&self.db, "BEGIN IMMEDIATE", [])?;
-        let all = KeyRange::all();
+        let all = KeyRange::stored();
         let writes = merge(memtables.newest_first(), &all, false);
         let writes = writes.inspect(|(key, it)| cache.update(key, it, *fills_cache));
         records::write(&self.db, writes, throttle)?;

@@ -20,19 +20,11 @@ const GET: &str = "SELECT key, value, version, create_revision, mod_revision, le
 
 /// Every key sorts after the empty key, so the empty key serves as the start of a range with no
 /// lower bound.
-const SCANS: [[&str; 2]; 2] = [
-    [
-        "SELECT key, value, version, create_revision, mod_revision, lease, sum FROM record
-         WHERE key >= ?1 ORDER BY key",
-        "SELECT key, value, version, create_revision, mod_revision, lease, sum FROM record
-         WHERE key >= ?1 ORDER BY key DESC",
-    ],
-    [
-        "SELECT key, value, version, create_revision, mod_revision, lease, sum FROM record
-         WHERE key >= ?1 AND key < ?2 ORDER BY key",
-        "SELECT key, value, version, create_revision, mod_revision, lease, sum FROM record
-         WHERE key >= ?1 AND key < ?2 ORDER BY key DESC",
-    ],
+const SCANS: [&str; 2] = [
+    "SELECT key, value, version, create_revision, mod_revision, lease, sum FROM record
+     WHERE key >= ?1 AND key < ?2 ORDER BY key",
+    "SELECT key, value, version, create_revision, mod_revision, lease, sum FROM record
+     WHERE key >= ?1 AND key < ?2 ORDER BY key DESC",
 ];
 
 /// A view that reads from a SQLite connection.
@@ -53,12 +45,8 @@ impl View for SqliteView<'_> {
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError> {
         let mut scan = || -> RowResult<()> {
-            let sql = SCANS[usize::from(range.end.is_some())][usize::from(reverse)];
-            let mut statement = self.0.prepare_cached(sql)?;
-            let mut rows = match &range.end {
-                Some(end) => statement.query((&range.start[..], &end[..]))?,
-                None => statement.query([&range.start[..]])?,
-            };
+            let mut statement = self.0.prepare_cached(SCANS[usize::from(reverse)])?;
+            let mut rows = statement.query((&range.start[..], range.limit()))?;
             while let Some(row) = rows.next()? {
                 let record = record(row)?;
                 if !visit(blob(row, 0)?, record) {
