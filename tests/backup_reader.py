@@ -112,6 +112,8 @@ def lease_name(lease):
 def main(directory, time=None):
     records = read(pathlib.Path(directory), time and int(time))
     for key, (value, version, created, changed, lease) in sorted(records.items()):
+        if key.startswith(b"\xff" * 12):  # an internal record
+            continue
         record = {
             "key": text(key),
             "value": text(value),

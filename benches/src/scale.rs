@@ -98,6 +98,7 @@ impl FedShard {
                 seed: 1,
                 caller: Caller::LOCAL,
                 tenant: None,
+                claim: None,
                 request: None,
                 command,
             };

@@ -52,8 +52,15 @@ fn writes(model: &Model, steps: &[Step]) -> Vec<WriteOp> {
 fn transact(model: &mut Model, writes: Vec<WriteOp>) {
     let command = Command::Transact(Transact::writes(writes));
     let stamp = Timestamp::new(1_000);
-    let entry =
-        Entry { stamp, seed: 1, caller: Caller::LOCAL, tenant: None, request: None, command };
+    let entry = Entry {
+        stamp,
+        seed: 1,
+        caller: Caller::LOCAL,
+        tenant: None,
+        claim: None,
+        request: None,
+        command,
+    };
     let router = ShardRouter::new(1).unwrap();
     let applied = apply(model, &NoFunctions, ShardId::new(0), router, &entry).unwrap();
     let outcome: Outcome = decode(&applied.outcome).unwrap();

@@ -14,7 +14,7 @@ use aspen_core::entry::*;
 use aspen_core::function::{Call, CallScope};
 use aspen_core::ids::*;
 use aspen_core::key::{Key, KeyRange, Value};
-use aspen_core::placement::ShardRouter;
+use aspen_core::placement::{ShardRouter, tag_hash};
 use aspen_core::state::{FirstRun, NewSchedule, QuotaLimit, Retention};
 use aspen_core::transaction::{
     Expectation, Expiry, Operation, OperationResult, Read, Transact, WriteOp,
@@ -250,11 +250,25 @@ impl Hostile {
             (self.shard(&call.key), self.consistency(), self.is_rare());
         let cross_shard = self.is_rare();
         match self.choices.below(6) {
+            1 if consistency == Consistency::Linearizable => {
+                let (anchor, expires) =
+                    (tag_hash(call.key.as_bytes()), Timestamp::new(self.number()));
+                let key = Fingerprint::of(&self.number());
+                let claim = Box::new(Claim { key, anchor, expires, ..Claim::default() });
+                let bind = Command::Bind { retention_ms: self.number() };
+                let command = self.pick(&[Command::Call(call), bind, Command::Recall]).into();
+                Request::Idempotent { shard, request: self.id(shard), claim, command, cross_shard }
+            }
             0 | 1 => self.write(shard, Command::Call(call)),
             2 => Request::CrossShardCall { shard, request: self.id(shard), call },
             3 => Request::QueryHistorical {
                 query: Query { shard, call, consistency, dry_run, cross_shard },
                 at: self.at(),
+            },
+            4 => Request::Subscribe {
+                query: Query { shard, call, consistency, dry_run, cross_shard },
+                seen: None,
+                wait_ms: u32::MAX,
             },
             _ => Request::Query(Query { shard, call, consistency, dry_run, cross_shard }),
         }
@@ -395,6 +409,7 @@ pub fn check_response(request: &Request, response: &[u8]) {
     let outcome = match message {
         Response::Outcome(outcome) => decode(&outcome).ok(),
         Response::Query(reply) => Some(reply.outcome),
+        Response::Live(update) => update.reply.map(|reply| reply.outcome),
         _ => None,
     };
     // A repeated request ID returns the outcome of an earlier request, so check every outcome.

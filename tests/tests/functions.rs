@@ -28,7 +28,7 @@ struct Shard {
 
 impl Shard {
     fn new(level: Level) -> Self {
-        let functions = WasmFunctions::new(Options { level, ..Options::default() }).unwrap();
+        let functions = WasmFunctions::new(Options { level, ..Options::cached() }).unwrap();
         Self { functions, model: Model::new(), router: ShardRouter::new(1).unwrap() }
     }
 
@@ -38,6 +38,7 @@ impl Shard {
             seed: 42,
             caller: Caller::LOCAL,
             tenant: None,
+            claim: None,
             request: None,
             command,
         };
@@ -182,6 +183,7 @@ fn functions_call_cost_is_deterministic() {
         component: hash,
         function: "balance",
         args: &args,
+        key: b"k",
         shard: Some(ShardId::new(0)),
         router: shard.router,
         revision: Some(Revision::new(2)),

@@ -47,6 +47,12 @@ const TABLES: &str = "--workload tables --nodes 3 --shards 2 --loss 0.002";
 /// The arguments for the workload of cross-shard queries.
 const QUERIES: &str = "--workload queries --nodes 3 --shards 8 --loss 0.002";
 
+/// The arguments for the workload of idempotency keys.
+const IDEMPOTENCY: &str = "--workload idempotency --nodes 3 --shards 3 --loss 0.002";
+
+/// The arguments for the workload of live queries. Each node lacks replicas of some shards.
+const SUBSCRIPTIONS: &str = "--workload subscriptions --nodes 5 --shards 4 --loss 0.002";
+
 /// The arguments for the scenario in which one tenant attacks the others.
 const HOSTILE: &str = "--scenario hostile";
 
@@ -273,7 +279,17 @@ fn simulation_revision_time_and_seed_are_safe_as_keys() {
 
 #[test]
 fn simulation_cross_shard_queries_read_one_recent_snapshot() {
-    Simulator::build().must_pass(&[QUERIES], SCENARIO_SEEDS);
+    Simulator::build().must_pass(&[QUERIES, "--scenario skew"], SCENARIO_SEEDS);
+}
+
+#[test]
+fn simulation_one_request_commits_per_idempotency_key() {
+    Simulator::build().must_pass(&[IDEMPOTENCY], SCENARIO_SEEDS);
+}
+
+#[test]
+fn simulation_live_queries_deliver_real_states_in_order() {
+    Simulator::build().must_pass(&[SUBSCRIPTIONS], SCENARIO_SEEDS);
 }
 
 #[test]
@@ -306,7 +322,11 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::OpenGate => "--workload branches --shards 5",
         Bug::GuessedRevision | Bug::EarlyCallTime => STAMPS,
         Bug::EarlyBackfill | Bug::BlindBackfill | Bug::DeclaredIndexes => TABLES,
-        Bug::EarlySnapshot | Bug::SnapshotIgnoresLocks | Bug::UnvalidatedSnapshot => QUERIES,
+        Bug::EarlySnapshot | Bug::SnapshotIgnoresLocks => QUERIES,
+        Bug::UnvalidatedSnapshot => "--scenario skew",
+        Bug::RebindKey | Bug::UncheckedDecision => IDEMPOTENCY,
+        Bug::IgnoreArguments | Bug::EarlyKeyExpiry => IDEMPOTENCY,
+        Bug::LateRegistration | Bug::HomeShardOnly | Bug::CachedFirstResult => SUBSCRIPTIONS,
         Bug::ForgetLostReply => "--workload counters",
         Bug::UnsyncedRoll => "--fault powerfailure --fault blackout",
         Bug::MixedBatch => "--workload batches",

@@ -4,6 +4,7 @@
 
 pub mod connect;
 pub mod values;
+pub mod idempotency;
 
 pub mod checkup;
 mod compatibility;
@@ -36,6 +37,7 @@ pub mod leases;
 pub mod logs;
 pub mod metrics;
 pub mod node;
+pub mod reload;
 pub mod replay_call;
 pub mod replay;
 pub mod restore;

@@ -29,7 +29,8 @@ Exit codes:
   0  success               4  not found        8  write outcome unknown
   1  other failure         5  conflict         9  permission denied
   2  invalid argument      6  function error  10  resource exhausted
-  3  cluster unavailable   7  function fault  11  history compacted";
+  3  cluster unavailable   7  function fault  11  history compacted
+                                              12  idempotency key mismatch";
 
 /// Returns the exit code for a kind of error.
 pub fn exit_code(kind: ErrorKind) -> u8 {
@@ -44,6 +45,7 @@ pub fn exit_code(kind: ErrorKind) -> u8 {
         ErrorKind::PermissionDenied => 9,
         ErrorKind::ResourceExhausted => 10,
         ErrorKind::Compacted => 11,
+        ErrorKind::IdempotencyMismatch => 12,
         _ => 1,
     }
 }

@@ -4,6 +4,8 @@
 //! each feature has its own module. Clones share one link and its sessions.
 
 pub(crate) mod requests;
+mod routes;
+pub(crate) mod idempotency;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::access::is_audit_range;
+use aspen_core::entry::Fingerprint;
 use aspen_core::error_text::text_of;
 use aspen_core::ids::ShardId;
 use aspen_core::key::{Key, KeyRange};
@@ -20,7 +23,9 @@ use aspen_net::{IrohConfig, IrohTransport, PeerAddr, Ticket, Transport};
 use tokio::sync::RwLock;
 use tokio::time::timeout;
 
+use self::routes::Routes;
 use crate::error::{Error, ErrorKind};
+use crate::feeds::Feeds;
 use crate::link::Link;
 use crate::options::Options;
 use crate::session::Session;
@@ -44,12 +49,16 @@ pub struct Client {
     inner: Arc<Inner>,
     /// True if this client may write the keys of tables.
     is_forced: bool,
+    /// The idempotency key of writes, and its retention in milliseconds.
+    idempotency: Option<Arc<(Fingerprint, u64)>>,
 }
 
 struct Inner {
     link: Arc<Link>,
+    feeds: Arc<Feeds>,
     router: ShardRouter,
     cluster: u128,
+    routes: Routes,
     /// One lock per shard, so that opening a session does not block other shards.
     sessions: BTreeMap<ShardId, RwLock<Option<Arc<Session>>>>,
     /// The socket that this client owns. It is closed when the client is closed.
@@ -134,20 +143,28 @@ impl Client {
         let sessions = shards.map(|shard| (shard, RwLock::new(None))).collect();
         Ok(Client {
             is_forced: false,
+            idempotency: None,
             inner: Arc::new(Inner {
                 link: link.into(),
+                feeds: Arc::default(),
                 router,
                 cluster: info.cluster,
+                routes: Routes::default(),
                 sessions,
                 socket,
             }),
         })
     }
 
+    pub(crate) fn routes(&self) -> &Routes {
+        &self.inner.routes
+    }
+
     /// Closes the connection. Writes that were already sent fail with `OutcomeUnknown`, and all
     /// other requests with `Closed`.
     pub async fn close(&self) {
         self.inner.link.close();
+        self.inner.feeds.close();
         if let Some(socket) = &self.inner.socket {
             socket.close().await;
         }
@@ -157,7 +174,7 @@ impl Client {
     /// writes bypass schemas and indexes, so check the table afterwards.
     #[must_use]
     pub fn forced(&self) -> Client {
-        Client { inner: self.inner.clone(), is_forced: true }
+        Client { is_forced: true, ..self.clone() }
     }
 
     /// Rejects a direct write to a table's key, unless the client is forced.
@@ -168,6 +185,10 @@ impl Client {
         Err(Error::invalid(format!(
             "key {key} is reserved for tables: use a function or `aspen table`, or force the write"
         )))
+    }
+
+    pub(crate) fn has_idempotency_key(&self) -> bool {
+        self.idempotency.is_some()
     }
 
     pub(crate) fn cluster_id(&self) -> u128 {
@@ -186,6 +207,10 @@ impl Client {
             Some(shard) => vec![shard],
             None => self.router().all().collect(),
         }
+    }
+
+    pub(crate) fn feeds(&self) -> &Arc<Feeds> {
+        &self.inner.feeds
     }
 
     pub(crate) fn link(&self) -> &Arc<Link> {

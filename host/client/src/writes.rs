@@ -8,13 +8,15 @@ mod delete_range;
 
 use std::time::Duration;
 
-use aspen_core::entry::{Command, Outcome};
+use aspen_core::entry::{Command, Fingerprint, Outcome};
 use aspen_core::ids::{RequestId, Revision, ShardId, Timestamp, Version};
 use aspen_core::transaction::{Expiry, Operation, OperationResult, Transact, WriteOp};
 use aspen_protocol::Request;
+use bytes::Bytes;
 
 use crate::arguments::{to_key, to_value};
 use crate::client::Client;
+use crate::client::idempotency::Work;
 use crate::error::Error;
 
 /// A committed write of one key.
@@ -119,6 +121,34 @@ impl Client {
         let mut write =
             Request::Write { shard, request: None, command: Command::Transact(transact) };
         to_commit(self.submit(shard, Duration::ZERO, &mut write).await?.0)
+    }
+
+    /// Commits a closure's transaction with this client's idempotency key. Returns the revision and
+    /// `result` of the first commit.
+    pub(crate) async fn commit_once(
+        &self,
+        transact: Transact,
+        arguments: Fingerprint,
+        result: Bytes,
+    ) -> Result<(Revision, Bytes), Error> {
+        self.check(&transact)?;
+        let is_empty = transact == Transact::default();
+        let (shard, is_only) =
+            if is_empty { (ShardId::new(0), true) } else { self.home(&transact)? };
+        let work = Work { shard, command: Command::Transact(transact), cross_shard: !is_only };
+        let (outcome, result, _) = self.submit_once(Some(work), arguments, result).await?;
+        Ok((to_commit(outcome)?.revision, result))
+    }
+
+    /// Returns what [`Self::commit_once`] returned for this client's idempotency key, if anything.
+    pub(crate) async fn recall(
+        &self,
+        arguments: Fingerprint,
+    ) -> Result<Option<(Revision, Bytes)>, Error> {
+        match self.submit_once(None, arguments, Bytes::new()).await? {
+            (Outcome::Ticked, ..) => Ok(None),
+            (outcome, result, _) => Ok(Some((to_commit(outcome)?.revision, result))),
+        }
     }
 
     fn check(&self, transact: &Transact) -> Result<(), Error> {

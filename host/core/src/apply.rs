@@ -26,6 +26,7 @@ mod uploads;
 mod schedules;
 mod prepare;
 mod decide;
+mod idempotency;
 mod restore;
 mod query;
 
@@ -50,6 +51,7 @@ use crate::view::{HostError, View};
 pub use context::Context;
 pub use effect::AppliedEntry;
 pub use evaluate::{Resolved, resolve};
+pub use idempotency::expired_keys;
 pub use query::{ReadTrace, query};
 pub use scope::call_in_scope;
 
@@ -112,16 +114,25 @@ pub fn apply<S: State>(
         Command::Conclude(_) => is_new,
         _ => !effect.is_transient(),
     };
-    let (outcome, called) = match effect {
-        Effect::Done { outcome, called } => (outcome, called),
-        Effect::Answer { outcome, called } => {
-            (Writer::begin(state).answer(|_| encode_inline(&outcome)), called)
-        }
-    };
-    if let Some(request) = entry.request.as_ref().filter(|_| is_final) {
-        state.resident_mut().sessions.keep(request, header.clock, outcome.clone());
+    let applied = finish(state, effect);
+    if let Some(claim) = &entry.claim {
+        idempotency::store(state, &context, claim, &applied.outcome)?;
     }
-    Ok(AppliedEntry { outcome, called })
+    if let Some(request) = entry.request.as_ref().filter(|_| is_final) {
+        state.resident_mut().sessions.keep(request, header.clock, applied.outcome.clone());
+    }
+    Ok(applied)
+}
+
+/// Encodes the outcome and adds it to the digest, unless the command's writer has done so.
+fn finish<S: State>(state: &mut S, effect: Effect) -> AppliedEntry {
+    match effect {
+        Effect::Done { outcome, called } => AppliedEntry { outcome, called },
+        Effect::Answer { outcome, called } => {
+            let outcome = Writer::begin(state).answer(|_| encode_inline(&outcome));
+            AppliedEntry { outcome, called }
+        }
+    }
 }
 
 fn run<S: State>(
@@ -130,18 +141,27 @@ fn run<S: State>(
     context: &Context,
     entry: &Entry,
 ) -> Result<Effect, HostError> {
+    if let Some(claim) = &entry.claim
+        && let Some(outcome) = idempotency::answer(state, context, claim, &entry.command)?
+    {
+        return Ok(outcome.into());
+    }
     let deploy = &Deploy { context, tenant: entry.tenant.as_ref() };
     match &entry.command {
         Command::OpenSession => Ok(open_session(state, context).into()),
         Command::Transact(transact) => transact::run(state, context, transact),
         Command::Call(call) => call::run(state, functions, context, call, None),
         Command::Upload(upload) => Ok(components::upload(state, functions, deploy, upload)?.into()),
-        Command::Tick => quotas::count(state).map(|_| Outcome::Ticked.into()),
+        Command::Tick => {
+            idempotency::expire(state, context)?;
+            quotas::count(state).map(|_| Outcome::Ticked.into())
+        }
         Command::RunSchedule(run) => schedules::run(state, functions, context, run),
         Command::Release { owner, leases } => Ok(release(state, context, *owner, *leases).into()),
         Command::SetQuota { prefix, limit } => Ok(quotas::set(state, prefix, *limit)?.into()),
         // These commands have already taken effect or are handled by the replica.
         Command::Verify | Command::Resume { .. } | Command::Noop => Ok(Outcome::Ticked.into()),
+        Command::Bind { .. } | Command::Recall => Ok(Outcome::Ticked.into()),
         Command::Prepare(prepare) => prepare::prepare(state, context, prepare),
         Command::Decide(decide) => decide::decide(state, context, decide),
         Command::Finish(finish) => decide::finish(state, context, finish),

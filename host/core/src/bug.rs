@@ -149,10 +149,24 @@ pub enum Bug {
     SnapshotIgnoresLocks,
     /// A cross-shard query ignores commits that arrive late at its timestamp.
     UnvalidatedSnapshot,
+    /// A live query ignores commits that arrive while its function runs.
+    LateRegistration,
+    /// A live query follows only the changes of its routing key's shard.
+    HomeShardOnly,
+    /// A new subscriber receives a cached result without a check that it is current.
+    CachedFirstResult,
+    /// A repeated request binds its idempotency key to its own shard.
+    RebindKey,
+    /// A cross-shard commit checks its idempotency key only when it prepares.
+    UncheckedDecision,
+    /// An idempotency key returns its outcome to a request with different arguments.
+    IgnoreArguments,
+    /// Idempotency records are deleted before they expire.
+    EarlyKeyExpiry,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 65] = [
+    pub const ALL: [Bug; 72] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -218,6 +232,13 @@ impl Bug {
         Bug::EarlySnapshot,
         Bug::SnapshotIgnoresLocks,
         Bug::UnvalidatedSnapshot,
+        Bug::LateRegistration,
+        Bug::HomeShardOnly,
+        Bug::CachedFirstResult,
+        Bug::RebindKey,
+        Bug::UncheckedDecision,
+        Bug::IgnoreArguments,
+        Bug::EarlyKeyExpiry,
     ];
 
     /// Returns the name that the simulation's options use.
@@ -288,6 +309,13 @@ impl Bug {
             Bug::EarlySnapshot => "early-snapshot",
             Bug::SnapshotIgnoresLocks => "snapshot-ignores-locks",
             Bug::UnvalidatedSnapshot => "unvalidated-snapshot",
+            Bug::LateRegistration => "late-registration",
+            Bug::HomeShardOnly => "home-shard-only",
+            Bug::CachedFirstResult => "cached-first-result",
+            Bug::RebindKey => "rebind-key",
+            Bug::UncheckedDecision => "unchecked-decision",
+            Bug::IgnoreArguments => "ignore-arguments",
+            Bug::EarlyKeyExpiry => "early-key-expiry",
         }
     }
 }

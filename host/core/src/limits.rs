@@ -168,6 +168,31 @@ pub const SESSIONS_MAX: usize = 10_000;
 /// A session idle for this long in entry time (one hour) is closed.
 pub const SESSION_IDLE_MS: u64 = 3_600_000;
 
+/// Default retention of an idempotency key, in milliseconds: 24 hours, as in Stripe's API.
+pub const IDEMPOTENCY_RETENTION_MS: u64 = 86_400_000;
+
+/// Minimum retention of an idempotency key, in milliseconds. A request must commit within its key's
+/// retention.
+pub const IDEMPOTENCY_RETENTION_MS_MIN: u64 = 1_000;
+
+/// Maximum retention of an idempotency key, in milliseconds: 30 days. It bounds how long a removed
+/// principal occupies disk space.
+pub const IDEMPOTENCY_RETENTION_MS_MAX: u64 = 30 * 86_400_000;
+
+/// Maximum size of a shard's idempotency records, which are on disk. This is enough for about 20
+/// million keys with small outcomes.
+pub const IDEMPOTENCY_BYTES_MAX: usize = 4 << 30;
+
+/// Maximum size of the result that a transaction closure stores with its idempotency key.
+pub const IDEMPOTENCY_RESULT_BYTES_MAX: usize = 64 << 10;
+
+/// Size of the parts in which an outcome is stored, because it may be larger than a value. An entry
+/// deletes less than twice this amount, so the change log keeps the values that backups need.
+pub const IDEMPOTENCY_PART_BYTES: usize = 512 << 10;
+
+/// Maximum number of expired idempotency records that one entry deletes, to bound its duration.
+pub const IDEMPOTENCY_EXPIRE_MAX: usize = 256;
+
 /// Maximum number of shards per cluster.
 pub const SHARDS_MAX: u16 = 256;
 

@@ -12,11 +12,12 @@ use crate::access::share_of;
 use crate::ids::{LeaseId, Revision, ShardId, TxnId};
 use crate::key::{Key, Pattern};
 use crate::limits::{
-    ALIASES_MAX, COMPONENTS_MAX, LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_MAX, LEASE_KEYS_MAX,
-    LEASE_TTL_MS_MAX, LEASES_MAX, PREPARED_MAX, QUOTAS_MAX, RANGE_READ_KEYS_MAX, READ_BYTES_MAX,
-    READS_BYTES_MAX, RESULTS_BYTES_MAX, SCHEDULE_INTERVAL_MS, SCHEDULES_MAX, TXN_BYTES_MAX,
-    TXN_OPS_MAX, TXN_SHARDS_MAX, UPLOADS_MAX, VALS_BYTES_MAX,
+    ALIASES_MAX, COMPONENTS_MAX, IDEMPOTENCY_BYTES_MAX, LARGE_COMPONENT_BYTES_MAX,
+    LARGE_COMPONENTS_MAX, LEASE_KEYS_MAX, LEASE_TTL_MS_MAX, LEASES_MAX, PREPARED_MAX, QUOTAS_MAX,
+    RANGE_READ_KEYS_MAX, READ_BYTES_MAX, READS_BYTES_MAX, RESULTS_BYTES_MAX, SCHEDULE_INTERVAL_MS,
+    SCHEDULES_MAX, TXN_BYTES_MAX, TXN_OPS_MAX, TXN_SHARDS_MAX, UPLOADS_MAX, VALS_BYTES_MAX,
 };
+use crate::placement::Routing;
 
 /// Why a command was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Snafu)]
@@ -207,6 +208,29 @@ pub enum Refusal {
          and run `aspen cluster unpause`, or recreate the schedule"
     ))]
     AuthorRevoked,
+    /// The idempotency key has the outcome of a different request.
+    #[snafu(display(
+        "idempotency key was already used with different arguments: use a new key for each request"
+    ))]
+    IdempotencyMismatch,
+    /// The request was delayed for longer than the retention of its idempotency key.
+    #[snafu(display(
+        "idempotency key expired before the request was applied: use a longer retention"
+    ))]
+    IdempotencyExpired,
+    /// The shard or the tenant has reached its limit on idempotency records.
+    #[snafu(display(
+        "idempotency keys are limited to {IDEMPOTENCY_BYTES_MAX} bytes per shard, and {} per \
+         tenant: wait for keys to expire, and use a shorter retention",
+        share_of(IDEMPOTENCY_BYTES_MAX)
+    ))]
+    TooManyIdempotencyKeys,
+    /// The call contradicts the function's declaration, from which the client can route it again.
+    #[snafu(display(
+        "the call does not match the function's declared {}: omit the routing key",
+        if routing.cross_shard { "cross-shard routing" } else { "tag" }
+    ))]
+    Misrouted { routing: Box<Routing> },
 }
 
 /// A shard resource that is divided among tenants.

@@ -115,7 +115,15 @@ fn session_rejects_a_request_from_another_client_key() {
     let mut shard = Shard::new();
     let (stamp, request) = (Timestamp::new(1), shard.next());
     let caller = Caller::new([9; 32]);
-    let entry = Entry { stamp, seed: 1, caller, tenant: None, request, command: call("append") };
+    let entry = Entry {
+        stamp,
+        seed: 1,
+        caller,
+        tenant: None,
+        claim: None,
+        request,
+        command: call("append"),
+    };
     let applied = apply(&mut shard.model, &Native, ShardId::new(0), shard.router, &entry).unwrap();
     let outcome: Outcome = decode(&applied.outcome).unwrap();
     assert_eq!(outcome, Outcome::Refused(Refusal::SessionUnknown));

@@ -30,8 +30,15 @@ impl Shard {
     fn run(&mut self, command: Command) -> Outcome {
         self.time += 1;
         let stamp = Timestamp::new(self.time);
-        let entry =
-            Entry { stamp, seed: 1, caller: Caller::LOCAL, tenant: None, request: None, command };
+        let entry = Entry {
+            stamp,
+            seed: 1,
+            caller: Caller::LOCAL,
+            tenant: None,
+            claim: None,
+            request: None,
+            command,
+        };
         let router = ShardRouter::new(1).unwrap();
         let applied = apply(&mut self.model, &NoFunctions, ShardId::new(0), router, &entry);
         self.model.check();

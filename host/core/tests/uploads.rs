@@ -146,6 +146,7 @@ fn upload_belongs_to_its_initiator() {
         seed: 1,
         caller: Caller::new([9; 32]),
         tenant: None,
+        claim: None,
         request: None,
         command: finish("bank", &whole),
     };
@@ -196,4 +197,16 @@ fn uploads_and_large_components_have_a_limit() {
     let more = upload(&mut shard, "more", &large(99));
     assert_eq!(more, Outcome::Refused(Refusal::TooManyComponents));
     assert_eq!(shard.model.resident().uploads.parts().count(), 0);
+}
+
+#[test]
+fn full_shard_drops_the_oldest_large_component_of_the_alias() {
+    let mut shard = Shard::new();
+    upload(&mut shard, "other", &large(0));
+    for n in 0..=LARGE_COMPONENTS_MAX as u8 {
+        upload(&mut shard, "edited", &large(n));
+    }
+    let is_stored = |n| shard.model.has_component(&ComponentHash::of(&large(n))).unwrap();
+    assert_eq!([0, 1, 2, LARGE_COMPONENTS_MAX as u8].map(is_stored), [true, false, true, true]);
+    assert_eq!(shard.model.header().large_components, LARGE_COMPONENTS_MAX as u64);
 }

@@ -314,3 +314,12 @@ fn functions_trap_consumes_all_fuel() {
     assert!(matches!(result.end, CallEnd::Faulted(_)));
     assert_eq!(result.fuel.get(), CALL_FUEL_MAX);
 }
+
+#[test]
+fn guest_cannot_write_an_internal_record() {
+    let body = r#"(func (export "run") (result i64)
+        (memory.fill (i32.const 0) (i32.const 255) (i32.const 12))
+        (call $put (i32.const 0) (i32.const 30) (i32.const 0) (i32.const 1))
+        (i64.const 1))"#;
+    assert_fault(&run(&with_store(body)), GuestFault::KeyOrValueLength);
+}

@@ -18,6 +18,7 @@
 //! - `reads`: gets, scans, watches and views
 //! - `access`: RBAC, budgets and the audit log
 //! - `functions`: uploads, admission control, queries and schedules
+//! - `live`: live queries
 //! - `monitoring`: status, metrics and request logs
 //! - `writes`: validating and proposing client commands
 //! - `node`: startup, shutdown, request dispatch and the embedded store
@@ -49,8 +50,10 @@ mod cross_shard;
 mod reads;
 mod access;
 mod functions;
+mod live;
 mod monitoring;
 mod writes;
+mod idempotency;
 mod node;
 mod offline;
 

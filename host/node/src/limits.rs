@@ -211,6 +211,9 @@ pub const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// shards, checks therefore become less frequent, which keeps the overhead of idle shards low.
 pub const EXPIRY_CHECK_SHARE: Duration = Duration::from_millis(1);
 
+/// Interval between checks for expired idempotency keys. A delay only wastes disk space.
+pub const IDEMPOTENCY_EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
+
 /// How far past the node's clock an administrator's request may advance a shard's time. Clients
 /// send the latest timestamp that they have seen on other shards, and the shard catches up to it.
 /// The limit allows for nodes that disagree on the cluster's median clock after a restart. If a
@@ -443,3 +446,29 @@ pub const TENANT_RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// Size at which a response counts toward the per-tenant limit on unsent responses. Smaller
 /// responses are exempt, because the transport already limits how many can be pending.
 pub const LARGE_RESPONSE_BYTES: usize = 16 << 10;
+
+/// The granularity at which the memory of a live query is accounted: its read set and result.
+pub const LIVE_SLOT_BYTES: usize = 2 << 10;
+
+/// Maximum memory of a node's live queries, shared among tenants.
+pub const LIVE_BYTES_MAX: usize = 256 << 20;
+
+/// Approximate memory that one key or range of a read set needs besides its bounds.
+pub const LIVE_RANGE_BYTES: usize = 256;
+
+/// How often live queries are checked for causes of change that the change log does not record,
+/// such as a function upgrade.
+pub const LIVE_SWEEP_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long the result of a live query that read the time stays valid.
+pub const LIVE_CLOCK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a live query is kept without a poll. This is longer than a client's pause between
+/// polls.
+pub const LIVE_IDLE_MAX: Duration = Duration::from_secs(3);
+
+/// How long a leader without a quorum may keep reporting that nothing changed, in milliseconds.
+pub const LIVE_STALE_MS_MAX: u64 = 3_000;
+
+/// How long a leader holds a request for changed keys. Less than [`LEADER_ATTEMPT_WAIT`].
+pub const CHANGED_KEYS_WAIT: Duration = Duration::from_secs(1);

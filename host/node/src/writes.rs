@@ -51,7 +51,8 @@ pub async fn write(
             // Only functions use the seed, and 0 has the shortest encoding.
             let seed = if matches!(command, Command::Transact(_)) { 0 } else { rand::random() };
             let tenant = from.tenant(&command);
-            let entry = Entry { stamp, seed, caller, tenant, request, command };
+            let claim = from.claim.as_deref().cloned().map(Box::new);
+            let entry = Entry { stamp, seed, caller, tenant, request, command, claim };
             entries.push(&entry);
             if may_wait && let Command::Call(call) = entry.command {
                 lone_call = Some(call);

@@ -86,7 +86,7 @@ fn of_command(command: &Command) -> Option<String> {
         }
         Command::SetQuota { prefix, limit: None } => format!("quota {prefix} removed"),
         Command::OpenSession | Command::Transact(_) | Command::Call(_) => return None,
-        Command::UploadPart(_) => return None,
+        Command::UploadPart(_) | Command::Bind { .. } | Command::Recall => return None,
         // Clients cannot send these; see `Command::is_for_clients`.
         Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => return None,
         Command::Noop | Command::Conclude(_) | Command::Forget(_) => return None,

@@ -53,8 +53,10 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         }
         Request::Verify { .. } | Request::Verified { .. } => grant.require(Permission::Admin),
         Request::Write { command, .. } => write(grant, command),
+        Request::Idempotent { command, .. } => write(grant, command),
         Request::CrossShard { transact: it, .. } => transact(grant, it),
         Request::CrossShardCall { call, .. } => run(grant, RunMode::Call, call),
+        Request::Subscribe { query, .. } => run(grant, RunMode::Query, &query.call),
         Request::Query(query) if !query.dry_run => run(grant, RunMode::Query, &query.call),
         Request::Query(query) | Request::QueryHistorical { query, .. } => {
             run(grant, RunMode::DryRun, &query.call)
@@ -112,6 +114,7 @@ fn either(first: Result<(), Permission>, second: Result<(), Permission>) -> Resu
 fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
     match command {
         Command::OpenSession => Ok(()),
+        Command::Bind { .. } | Command::Recall => grant.write_or_call_any(),
         Command::Transact(it) => transact(grant, it),
         Command::Call(call) => run(grant, RunMode::Call, call),
         Command::Upload(upload) => grant.deploy(&upload.name),

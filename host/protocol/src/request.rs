@@ -18,13 +18,14 @@
 use std::num::NonZeroU32;
 
 use aspen_core::access::{AccessChange, AccessList, AuditEvent, AuditKind, Signature};
-use aspen_core::entry::{Command, QueryReply};
+use aspen_core::entry::{Claim, Command, QueryReply};
 use aspen_core::function::{Call, CallRecord, FunctionStatistics, Manifest};
 use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, LeaseId, LogIndex, Name, NodeId, Owner, ProfileId,
     RequestId, Revision, ShardId, Timestamp, ViewId,
 };
 use aspen_core::key::{Key, KeyRange, Pattern};
+use aspen_core::limits::IDEMPOTENCY_RESULT_BYTES_MAX;
 use aspen_core::placement::PlacementChange;
 use aspen_core::state::{
     CatalogChange, ChangeLogStatus, NewSchedule, Quota, Schedule, Verification,
@@ -260,6 +261,28 @@ requests! {
 
     /// List the resources that each owner holds on a shard. Must be sent to the leader of `shard`.
     read Holdings { shard: ShardId } -> Holdings(Vec<(Owner, info::Holdings)>);
+
+    /// Poll a live query. Must be sent to the leader. The query's staleness bound is ignored, and
+    /// it must not be a dry run.
+    read Subscribe {
+        query: parameters::Query,
+        /// The last result received; `None` requests the current result.
+        seen: Option<Box<parameters::LiveCursor>>,
+        /// How long to wait for another result, in milliseconds; at most
+        /// [`aspen_core::limits::CHANGES_WAIT_MS_MAX`].
+        wait_ms: u32,
+    } [query.shard] -> Live(Box<parameters::LiveUpdate>);
+
+    /// Like `Write`, with an idempotency key. Must be sent to the leader of `shard`.
+    write Idempotent {
+        shard: ShardId,
+        request: RequestId,
+        claim: Box<Claim>,
+        /// A call, a transaction, [`Command::Bind`] or [`Command::Recall`].
+        command: Box<Command>,
+        /// If true, `shard` coordinates the call or transaction across shards.
+        cross_shard: bool,
+    } as Write;
 }
 
 impl Request {
@@ -267,11 +290,35 @@ impl Request {
     pub fn set_id(&mut self, id: RequestId) {
         match self {
             Request::Write { request, .. } => *request = Some(id),
-            Request::CrossShard { request, .. } | Request::CrossShardCall { request, .. } => {
+            Request::CrossShard { request, .. }
+            | Request::CrossShardCall { request, .. }
+            | Request::Idempotent { request, .. } => {
                 *request = id;
             }
             _ => {}
         }
+    }
+
+    /// Replaces a valid [`Request::Idempotent`] with the equivalent request without a key, so that
+    /// both pass the same checks, and returns the key. Leaves any other request unchanged.
+    pub fn take_claim(&mut self) -> Option<Box<Claim>> {
+        let Request::Idempotent { shard, request, ref claim, ref command, cross_shard } = *self
+        else {
+            return None;
+        };
+        let claim = (claim.result.len() <= IDEMPOTENCY_RESULT_BYTES_MAX).then(|| claim.clone())?;
+        *self = match Command::clone(command) {
+            Command::Call(call) if cross_shard => Request::CrossShardCall { shard, request, call },
+            Command::Transact(transact) if cross_shard => {
+                Request::CrossShard { shard, request, transact }
+            }
+            command @ (Command::Call(_)
+            | Command::Transact(_)
+            | Command::Bind { .. }
+            | Command::Recall) => Request::Write { shard, request: Some(request), command },
+            _ => return None,
+        };
+        Some(claim)
     }
 
     /// Returns the call that the request makes or schedules.
@@ -280,7 +327,9 @@ impl Request {
             Request::Write { command: Command::Call(call), .. }
             | Request::Write { command: Command::Schedule(NewSchedule { call, .. }), .. }
             | Request::CrossShardCall { call, .. } => Some(call),
-            Request::Query(query) | Request::QueryHistorical { query, .. } => Some(&query.call),
+            Request::Query(query)
+            | Request::QueryHistorical { query, .. }
+            | Request::Subscribe { query, .. } => Some(&query.call),
             _ => None,
         }
     }
@@ -288,7 +337,9 @@ impl Request {
     /// Returns true if the request runs a function that may access any shard.
     pub fn is_cross_shard_call(&self) -> bool {
         match self {
-            Request::Query(query) | Request::QueryHistorical { query, .. } => query.cross_shard,
+            Request::Query(query)
+            | Request::QueryHistorical { query, .. }
+            | Request::Subscribe { query, .. } => query.cross_shard,
             other => matches!(other, Request::CrossShardCall { .. }),
         }
     }

@@ -65,7 +65,7 @@ impl World {
     /// Applies an entry to a shard and returns the encoded outcome.
     pub fn apply(&mut self, shard: ShardId, request: Option<RequestId>, command: Command) -> Bytes {
         let (stamp, caller) = (Timestamp::new(self.clock), self.caller);
-        let entry = Entry { stamp, seed: 1, caller, tenant: None, request, command };
+        let entry = Entry { stamp, seed: 1, caller, tenant: None, claim: None, request, command };
         let router = self.router();
         let model = &mut self.models[usize::from(shard.get())];
         let applied = apply(model, &ScriptFunctions, shard, router, &entry);

@@ -86,7 +86,7 @@ impl Plan {
             duplicates: [0.0, 0.01, 0.1][choices.below(3) as usize],
             latency,
             skew_ms: [0, 50, 3_000][choices.below(3) as usize],
-            workloads: some_of(&Workload::ALL[..Workload::ALL.len() - 11], 3, &mut choices),
+            workloads: some_of(&Workload::ALL[..Workload::ALL.len() - 13], 3, &mut choices),
             faults: some_of(&FaultKind::ALL, 5, &mut choices),
             calm: millis([400, 1_500][choices.below(2) as usize]),
             work: millis(6_000 + choices.below(6_000)),
@@ -169,6 +169,12 @@ impl Plan {
             Scenario::Recovery => {
                 (self.nodes, self.shards) = ([5, 7][(self.seed % 2) as usize], 4);
                 (self.loss, self.work) = (self.loss.min(0.01), Duration::from_secs(3));
+            }
+            Scenario::Skew => {
+                // Other clients would carry the fast shard's time to the other shards.
+                self.workloads.clear();
+                (self.nodes, self.shards, self.loss, self.skew_ms) = (3, 3, 0.0, 0);
+                self.latency = (Duration::from_millis(1), Duration::from_millis(5));
             }
             Scenario::Hostile => {
                 self.workloads.extend([Workload::Leases, Workload::Schedules]);

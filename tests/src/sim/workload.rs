@@ -1,7 +1,7 @@
 //! The kinds of client workloads.
 //!
 //! Reordering the kinds changes what a seed does, because the plan picks from [`Workload::ALL`] in
-//! order. The last 11 kinds are added to plans separately or on request. Out of scope: the
+//! order. The last 13 kinds are added to plans separately or on request. Out of scope: the
 //! implementations (`workloads.rs`).
 
 /// A kind of workload.
@@ -56,11 +56,15 @@ pub enum Workload {
     Tables,
     /// Cross-shard queries read counters while they are written.
     Queries,
+    /// Live queries follow counters while they are written.
+    Subscriptions,
+    /// Clients repeat the same requests under idempotency keys.
+    Idempotency,
 }
 
 impl Workload {
     /// All workloads.
-    pub const ALL: [Workload; 24] = [
+    pub const ALL: [Workload; 26] = [
         Workload::Registers,
         Workload::Transactions,
         Workload::Bank,
@@ -85,5 +89,7 @@ impl Workload {
         Workload::Stamps,
         Workload::Tables,
         Workload::Queries,
+        Workload::Subscriptions,
+        Workload::Idempotency,
     ];
 }

@@ -18,9 +18,11 @@ mod batches;
 mod quotas;
 mod restores;
 mod schedules;
+mod idempotency;
 mod queries;
 mod stale;
 mod stamps;
+mod subscriptions;
 mod tables;
 mod uploads;
 mod versions;
@@ -43,7 +45,10 @@ impl Workload {
             Workload::Versions => versions::prepare(client, site).await,
             Workload::Quotas => quotas::prepare(client).await,
             Workload::Batches => batches::prepare(client, site).await,
-            Workload::Stamps | Workload::Queries => stamps::prepare(client, site).await,
+            Workload::Stamps | Workload::Queries | Workload::Subscriptions => {
+                stamps::prepare(client, site).await
+            }
+            Workload::Idempotency => idempotency::prepare(client, site).await,
             Workload::Tables => tables::prepare(client).await,
             _ => {}
         }
@@ -71,7 +76,9 @@ impl Workload {
             Workload::Crowd => crowd::start(site),
             Workload::Batches => batches::start(site),
             Workload::Stamps => stamps::start(site),
+            Workload::Subscriptions => subscriptions::start(site),
             Workload::Queries => queries::start(site),
+            Workload::Idempotency => idempotency::start(site),
             Workload::Tables => tables::start(site),
             Workload::Large => large::start(site),
             Workload::Watches => watches::start(site),

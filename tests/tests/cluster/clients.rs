@@ -105,6 +105,7 @@ fn about_keys() -> Vec<Request> {
         Request::CrossShard { shard, request, transact },
         Request::CrossShardCall { shard, request, call },
         Request::Query(query.clone()),
+        Request::Subscribe { query: query.clone(), seen: None, wait_ms: 0 },
         Request::QueryHistorical { query, at },
         Request::CallLog { shard, request },
     ]
@@ -126,6 +127,13 @@ fn about_the_cluster() -> Vec<Request> {
         Request::Quotas { shard },
         Request::Join { address: "a".into(), version: 3, proof: None },
         Request::Holdings { shard },
+        Request::Idempotent {
+            shard,
+            request: RequestId::default(),
+            claim: Box::default(),
+            command: Command::Recall.into(),
+            cross_shard: false,
+        },
         Request::Place(PlacementChange::Rebalance),
         Request::Access,
         Request::ChangeAccess(AccessChange::RemoveRole { role: name("none") }),

@@ -152,7 +152,8 @@ fn request_id() -> RequestId {
 
 pub fn entries() -> Vec<Entry> {
     let (stamp, caller, request) = (Timestamp::new(300), Caller::LOCAL, Some(request_id()));
-    let entry = |command| Entry { stamp, seed: 5, caller, tenant: None, request, command };
+    let entry =
+        |command| Entry { stamp, seed: 5, caller, tenant: None, claim: None, request, command };
     commands().into_iter().map(entry).collect()
 }
 

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use aspen_client::{CallReply, Client, Key, ReadAt, Val, wave};
+use aspen_client::{CallReply, Client, Invocation, Key, ReadAt, Val, wave};
 use aspen_core::access::RunMode;
 use clap::Args;
 use serde_json::{Value as Json, json};
 
 use crate::commands::dry_run::{effects_json, print_effects};
+use crate::commands::idempotency::Idempotency;
 use crate::commands::names;
 use crate::commands::values::{at, duration, key};
 use crate::failure::Failure;
@@ -31,9 +32,10 @@ pub struct Call {
     /// The function arguments, in the syntax described below.
     #[arg(allow_negative_numbers = true)]
     pub args: Vec<String>,
-    /// Routing key. The function runs on this key's shard and can access only that shard.
+    /// Routing key, for a function that does not declare its routing. The function runs on this
+    /// key's shard and can access only that shard.
     #[arg(long, allow_negative_numbers = true, value_parser = key)]
-    pub key: Key,
+    pub key: Option<Key>,
     /// Allow access to keys on any shard. This is slower because it uses a cross-shard transaction.
     #[arg(long)]
     pub cross_shard: bool,
@@ -41,6 +43,8 @@ pub struct Call {
     /// and its log lines.
     #[arg(long)]
     pub dry_run: bool,
+    #[command(flatten)]
+    pub idempotency: Idempotency,
     /// Print the function's result, the fuel used and the revision as JSON.
     #[arg(long)]
     pub json: bool,
@@ -64,9 +68,10 @@ pub struct Query {
     /// The function arguments, in the syntax described below.
     #[arg(allow_negative_numbers = true)]
     pub args: Vec<String>,
-    /// Routing key. The function runs on this key's shard and can read only that shard.
+    /// Routing key, for a function that does not declare its routing. The function runs on this
+    /// key's shard and can read only that shard.
     #[arg(long, allow_negative_numbers = true, value_parser = key)]
-    pub key: Key,
+    pub key: Option<Key>,
     /// Allow reads on any shard. The function sees one snapshot of all shards.
     #[arg(long, conflicts_with = "stale")]
     pub cross_shard: bool,
@@ -84,32 +89,24 @@ pub struct Query {
 
 /// Calls a function. With `--dry-run`, nothing is committed.
 pub async fn call(client: &Client, options: &Call) -> Result<(), Failure> {
-    let Call { name, function, args, key, cross_shard, json, dry_run: is_dry } = options;
+    let Call { name, function, args, key, cross_shard, json, dry_run: is_dry, idempotency } =
+        options;
+    let mode = if *is_dry { RunMode::DryRun } else { RunMode::Call };
+    let call = invocation(parse(client, mode, name, function, args).await?, function, key);
+    let call = Invocation { cross_shard: *cross_shard, ..call };
     if *is_dry {
-        return dry_run(client, options).await;
+        return dry_run(client, &call, *json).await;
     }
-    let (name, args) = parse(client, RunMode::Call, name, function, args).await?;
-    let key = key.as_bytes();
-    let reply = if *cross_shard {
-        client.call_cross_shard(&name, function, key, &args).await?
-    } else {
-        client.call(&name, function, key, &args).await?
-    };
+    let reply = call.call(&idempotency.client(client)?, vec![]).await?;
     if *json {
         return print_json(&reply_json(&reply));
     }
     reply.value.as_ref().map_or(Ok(()), |value| print_line(&wave::text(value)))
 }
 
-async fn dry_run(client: &Client, options: &Call) -> Result<(), Failure> {
-    let Call { name, function, args, key, json, .. } = options;
-    let (name, args) = parse(client, RunMode::DryRun, name, function, args).await?;
-    let ran = if options.cross_shard {
-        client.dry_run_cross_shard(&name, function, key, &args).await?
-    } else {
-        client.dry_run(&name, function, key, &args).await?
-    };
-    if *json {
+async fn dry_run(client: &Client, call: &Invocation, json: bool) -> Result<(), Failure> {
+    let ran = call.dry_run(client).await?;
+    if json {
         let (reply, error) = match &ran.reply {
             Ok(reply) => (reply_json(reply), Json::Null),
             Err(error) => (Json::Null, json!(error.to_string())),
@@ -133,13 +130,10 @@ async fn dry_run(client: &Client, options: &Call) -> Result<(), Failure> {
 pub async fn query(client: &Client, options: &Query) -> Result<(), Failure> {
     let Query { name, function, args, key, cross_shard, stale: max_age, at, json } = options;
     let mode = if at.is_some() { RunMode::DryRun } else { RunMode::Query };
-    let (name, args) = parse(client, mode, name, function, args).await?;
+    let call = invocation(parse(client, mode, name, function, args).await?, function, key);
+    let call = Invocation { cross_shard: *cross_shard, ..call };
     let at = at.or(max_age.map(ReadAt::Stale)).unwrap_or(ReadAt::Latest);
-    let reply = if *cross_shard {
-        client.query_cross_shard(&name, function, key, &args, at).await?
-    } else {
-        client.query(&name, function, key, &args, at).await?
-    };
+    let reply = call.query(client, at).await?;
     let value = reply.value.as_ref().map(wave::text);
     if *json {
         let (revision, fuel) = (reply.revision.get(), reply.fuel.get());
@@ -166,6 +160,11 @@ pub async fn parse(
     };
     let args = wave::parse_args(signature, args).map_err(Failure::usage)?;
     Ok((component, args))
+}
+
+fn invocation((name, args): (String, Vec<Val>), function: &str, key: &Option<Key>) -> Invocation {
+    let key = key.as_ref().map(|key| key.as_bytes().to_vec());
+    Invocation { key, ..Invocation::new(&name, function, args) }
 }
 
 fn reply_json(reply: &CallReply) -> Json {

@@ -12,6 +12,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
 
+use crate::commands::idempotency::Idempotency;
 use crate::commands::serving::interruptible;
 use crate::commands::values::{at, duration, key, prefix};
 use crate::failure::Failure;
@@ -53,6 +54,8 @@ pub struct Put {
     pub lease: Option<LeaseId>,
     #[command(flatten)]
     pub force: Force,
+    #[command(flatten)]
+    pub idempotency: Idempotency,
     /// Print the key's version and the commit revision as JSON.
     #[arg(long)]
     pub json: bool,
@@ -107,6 +110,8 @@ pub struct Delete {
     pub dry_run: bool,
     #[command(flatten)]
     pub force: Force,
+    #[command(flatten)]
+    pub idempotency: Idempotency,
     /// Print the key's version and the commit revision as JSON; with --prefix, print the number of
     /// keys.
     #[arg(long)]
@@ -184,7 +189,8 @@ const COLUMNS: [&str; 6] = ["key", "value", "version", "create_revision", "mod_r
 
 /// Writes a key.
 pub async fn put(client: &Client, options: &Put) -> Result<(), Failure> {
-    let Put { key, value, ttl, lease, force, json } = options;
+    let Put { key, value, ttl, lease, force, idempotency, json } = options;
+    let client = &idempotency.client(client)?;
     let mut bytes = value.as_bytes().to_vec();
     if value == "-" {
         bytes.clear();
@@ -231,7 +237,8 @@ pub async fn get(client: &Client, options: &Get) -> Result<(), Failure> {
 
 /// Deletes a key or all keys with a prefix.
 pub async fn delete(client: &Client, options: &Delete) -> Result<(), Failure> {
-    let Delete { key, prefix, all, dry_run, force, json } = options;
+    let Delete { key, prefix, all, dry_run, force, idempotency, json } = options;
+    let client = &idempotency.client(client)?;
     let client = &force.client(client);
     if let Some(range) = prefix.clone().or_else(|| all.then(KeyRange::all)) {
         return if *dry_run {

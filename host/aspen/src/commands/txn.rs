@@ -10,6 +10,7 @@ use aspen_core::limits::{TXN_BYTES_MAX, TXN_OPS_MAX};
 use clap::Args;
 use serde_json::{Value as Json, json};
 
+use crate::commands::idempotency::Idempotency;
 use crate::commands::keys::Force;
 use crate::failure::Failure;
 use crate::print::{bytes_json, print_json, print_line, record_json};
@@ -30,6 +31,8 @@ pub struct Txn {
     pub file: Option<PathBuf>,
     #[command(flatten)]
     pub force: Force,
+    #[command(flatten)]
+    pub idempotency: Idempotency,
     /// Print results or conflicts as one JSON object.
     #[arg(long)]
     pub json: bool,
@@ -66,6 +69,7 @@ const TEXT_BYTES_MAX: usize = 4 * TXN_BYTES_MAX + 256 * TXN_OPS_MAX;
 /// Commits the transaction, or prints its conflicts.
 pub async fn run(client: &Client, options: &Txn) -> Result<(), Failure> {
     let transact = parse(&read(options)?).map_err(Failure::usage)?;
+    let client = &options.idempotency.client(client)?;
     match options.force.client(client).commit(transact.clone()).await {
         Ok(committed) => print_done(&transact, &committed, options.json),
         Err(error) => match error.revision() {

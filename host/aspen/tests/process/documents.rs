@@ -34,10 +34,13 @@ pages! {
     getting_started: "docs/getting-started.md", "";
     command_line: "docs/guides/command-line.md", "";
     testing_functions: "docs/guides/testing-functions.md", "";
+    edit_loop: "docs/guides/edit-loop.md", "";
     deploy: "docs/operations/deploy.md", "";
     retention: "docs/operations/retention.md", "";
     calling_functions: "docs/guides/calling-functions.md", CLUSTER;
+    rust_exports: "docs/guides/rust-exports.md", CLUSTER;
     deleting_keys: "docs/guides/deleting-keys.md", CLUSTER;
+    idempotency: "docs/guides/idempotency.md", CLUSTER;
     from_etcd: "docs/guides/from-etcd.md", CLUSTER;
     historical_reads: "docs/guides/historical-reads.md", CLUSTER;
     audit: "docs/operations/audit.md", CLUSTER;

@@ -11,6 +11,7 @@ use serde_json::{Value as Json, json};
 use sha2::{Digest, Sha256};
 
 use crate::backup::ok;
+use crate::follow::{Follower, moment};
 use crate::server::Server;
 use crate::txn::Node;
 
@@ -251,4 +252,29 @@ pub fn with_checksum(mut manifest: Json) -> String {
     let covered = manifest.to_string().strip_suffix('}').unwrap().to_string() + ",\"checksum\":\"";
     let sum = data_encoding::HEXLOWER.encode(&Sha256::digest(&covered));
     covered + &sum + "\"\n}\n"
+}
+
+#[test]
+fn process_idempotency_keys_survive_a_restore_to_more_shards() {
+    let node = Node::start(2);
+    let put = |node: &Node, key| node.does(&format!("put {key} 1 --json --idempotency-key {key}"));
+    let txn = |node: &Node| node.ok(&["txn", "set x 1", "set y 1", "--idempotency-key", "txn"]);
+    let in_full_backup = ["a", "b", "c"].map(|key| put(&node, key));
+    let backup = node.file("backup");
+    let follower = Follower::start(&node, Path::new(&backup), &[]);
+    follower.whole();
+    let in_changes = (["d", "e", "f"].map(|key| put(&node, key)), txn(&node));
+    follower.until(moment(&node).0);
+    follower.terminate();
+    node.does(&format!("backup check {backup}"));
+
+    let new = Node::restore(&format!("{backup} --shards 5"));
+    let before = new.does("scan --json");
+    assert_eq!(before.lines().count(), 8);
+    assert_eq!(["a", "b", "c"].map(|key| put(&new, key)), in_full_backup);
+    assert_eq!((["d", "e", "f"].map(|key| put(&new, key)), txn(&new)), in_changes);
+    new.fails("delete b --idempotency-key a", 12, "use a new key");
+    new.fails("put a 1 --idempotency-key z --idempotency-retention 31d", 2, "valid range");
+    assert_eq!(new.does("scan --json"), before);
+    new.does("cluster verify");
 }

@@ -21,12 +21,14 @@ pub struct Connection {
     is_closed: watch::Sender<bool>,
     /// The runtime used to shut down the store if it is dropped without being closed.
     runtime: Handle,
+    /// The connection that this one was derived from, which owns the store.
+    parent: Option<Arc<Connection>>,
 }
 
 impl Connection {
     fn new(client: Client, store: Option<Embedded>) -> Connection {
         let (store, is_closed) = (Arc::new(Mutex::new(store)), watch::Sender::default());
-        Connection { client, store, is_closed, runtime: Handle::current() }
+        Connection { client, store, is_closed, runtime: Handle::current(), parent: None }
     }
 
     /// Connects with a ticket string. The timeout covers an operation and all its retries.
@@ -55,6 +57,21 @@ impl Connection {
             Ok(Connection::new(store.client(), Some(store)))
         });
         opened.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
+    }
+
+    /// Returns a handle to the same connection whose writes carry an idempotency key.
+    pub fn with_idempotency_key(
+        self: &Arc<Self>,
+        key: &[u8],
+        retention_ms: Option<f64>,
+    ) -> Result<Connection, Error> {
+        let client = match retention_ms {
+            Some(ms) => self.client.with_idempotency_key_for(key, milliseconds(ms)?)?,
+            None => self.client.with_idempotency_key(key)?,
+        };
+        let (store, is_closed) = (self.store.clone(), self.is_closed.clone());
+        let parent = Some(self.parent.as_ref().unwrap_or(self).clone());
+        Ok(Connection { client, store, is_closed, runtime: self.runtime.clone(), parent })
     }
 
     /// Returns the client.
@@ -88,7 +105,9 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         // If the lock is held, `close` is already shutting the store down.
-        if let Some(store) = self.store.try_lock().ok().and_then(|mut store| store.take()) {
+        if self.parent.is_none()
+            && let Some(store) = self.store.try_lock().ok().and_then(|mut store| store.take())
+        {
             self.runtime.spawn(store.close());
         }
     }

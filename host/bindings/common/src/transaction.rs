@@ -64,4 +64,18 @@ impl Attempts {
             Err(error) => Err(error),
         }
     }
+
+    /// Like [`Self::end`], with an idempotency key. `result` is the callback's result as JSON, or
+    /// `None` if it failed. Also returns the result of the first commit, if there was one.
+    pub async fn end_once(
+        &self,
+        transaction: &Transaction,
+        arguments: &[u8],
+        result: Option<String>,
+    ) -> Result<(bool, Option<String>), Error> {
+        let result = result.map(Into::into).ok_or(());
+        let ended = self.0.lock().await.end_once(transaction, arguments, result).await?;
+        let first = ended.iter().flatten().next();
+        Ok((ended.is_some(), first.map(|reply| String::from_utf8_lossy(&reply.value).into())))
+    }
 }

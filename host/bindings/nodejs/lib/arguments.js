@@ -130,6 +130,7 @@ const OPTION_TYPES = {
   reverse: 'boolean',
   everyMs: 'number',
   maxAgeMs: 'number',
+  retentionMs: 'number',
   shards: 'number',
   takeoverTimeoutMs: 'number',
   timeoutMs: 'number',

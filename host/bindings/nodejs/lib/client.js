@@ -16,14 +16,16 @@ import {
   startOf,
   typeError,
 } from './arguments.js';
+import { Component } from './component.js';
 import { FunctionError } from './errors.js';
 import { Functions, Leases } from './namespaces.js';
-import { run, toError, unlessAborted } from './native.js';
+import { run, toError } from './native.js';
 import { Consumer, Watch, paginate } from './streams.js';
 import { Table } from './tables.js';
-import { Transaction, TransactionBuilder } from './transaction.js';
+import { Transaction, TransactionBuilder, transact } from './transaction.js';
 import { decodeResult } from './values.js';
 
+/** @import { Methods } from './component.js' */
 /** @import { Abortable, ChangeSet, Data, DryRun, Expected, Exports, Item } from './types.js' */
 /** @import { Keys, ReadAt, Record, ScanOptions, ScanPage } from './types.js' */
 /** @import { WatchOptions, Written } from './types.js' */
@@ -39,11 +41,11 @@ export class Client {
   /** @type {any} */
   #inner;
 
-  /** Use `connect()` or `open()` instead. @param {unknown} inner */
-  constructor(inner) {
+  /** Use `connect()` or `open()` instead. @param {unknown} inner @param {Functions} [functions] */
+  constructor(inner, functions = new Functions(inner)) {
     this.#inner = inner;
     /** @readonly */
-    this.functions = new Functions(inner);
+    this.functions = functions;
     /** @readonly */
     this.leases = new Leases(inner);
   }
@@ -56,6 +58,25 @@ export class Client {
   /** Supports `await using`. */
   [Symbol.asyncDispose]() {
     return this.close();
+  }
+
+  /**
+   * Returns a client on the same connection, for one call or transaction. Within `retentionMs`
+   * (default 24 hours), a repeat with the same key returns the first outcome, and a request with
+   * other arguments throws `IdempotencyMismatch`.
+   *
+   * @param {Data} key
+   * @param {{ retentionMs?: number }} [options]
+   * @param {[]} extra
+   * @returns {Client}
+   */
+  withIdempotencyKey(key, options = {}, ...extra) {
+    const { retentionMs } = checkOptions('withIdempotencyKey', options, ['retentionMs'], extra);
+    try {
+      return new Client(this.#inner.withIdempotencyKey(bytes(key), retentionMs), this.functions);
+    } catch (error) {
+      throw toError(error);
+    }
   }
 
   /**
@@ -299,54 +320,53 @@ export class Client {
    */
   async transact(work, options = {}, ...extra) {
     const { signal } = checkOptions('transact', options, ['signal'], extra);
-    // A generator's body would not run, so an empty transaction would commit.
-    if (typeof work !== 'function' || types.isGeneratorFunction(work))
-      typeError(work, 'an async function', 'work');
-    const attempts = this.#inner.attempts();
-    for (;;) {
-      const inner = await run(signal, (abort) => attempts.begin(abort));
-      const transaction = new Transaction(inner, signal);
-      /** @type {T} */
-      let value;
-      try {
-        value = await unlessAborted(signal, work(transaction));
-      } catch (error) {
-        signal?.throwIfAborted();
-        // Retry if the reads were invalidated, which may have caused the error.
-        if (await run(signal, (abort) => attempts.end(inner, true, abort))) throw error;
-        continue;
-      } finally {
-        transaction.end();
-      }
-      if (await run(signal, (abort) => attempts.end(inner, false, abort))) return value;
-    }
+    return transact(this.#inner.attempts(), work, signal);
   }
 
   /**
-   * Returns a typed component. Generate `F` with `aspen function client-gen --lang typescript`.
+   * Like {@link Client.transact}, for a client with an idempotency key. `args` identifies the
+   * request. The result of `work` is stored as JSON. A repeat runs `work`, discards its writes and
+   * its result or error, and returns the stored result.
+   *
+   * @template T
+   * @param {Data} args
+   * @param {(transaction: Transaction) => Promise<T>} work
+   * @param {Abortable} [options]
+   * @param {[]} extra
+   * @returns {Promise<T>}
+   */
+  async transactOnce(args, work, options = {}, ...extra) {
+    const { signal } = checkOptions('transactOnce', options, ['signal'], extra);
+    return transact(this.#inner.attempts(), work, signal, bytes(args));
+  }
+
+  /**
+   * Returns an object with a method for each function: `await seats.confirm(flight, id)`.
+   * Generate `F` with `aspen function client-gen --lang typescript`.
    *
    * @template {Exports} F
    * @param {string} name
    * @param {[]} extra
-   * @returns {Component<F>}
+   * @returns {Component<F> & Methods<F>}
    */
   component(name, ...extra) {
     checkNoMore('component', extra);
-    return new Component(this, name);
+    return /** @type {any} */ (new Component(this, name));
   }
 
   /**
-   * Calls a function exactly once, on the shard that owns `key`. With `crossShard`, the function
-   * can access keys on any shard. Throws {@link FunctionError} if the function returns an error.
+   * Calls a function exactly once, routed as it declares. A function without a declaration runs on
+   * the shard that owns `key`, and can access any shard with `crossShard`.
+   * Throws {@link FunctionError} if the function returns an error.
    *
    * @param {string} component
    * @param {string} name
    * @param {readonly unknown[]} args
-   * @param {Abortable & { key: Data, crossShard?: boolean }} options
+   * @param {Abortable & { key?: Data, crossShard?: boolean }} [options]
    * @param {[]} extra
    * @returns {Promise<any>}
    */
-  async call(component, name, args, options, ...extra) {
+  async call(component, name, args, options = {}, ...extra) {
     checkOptions('call', options, ['key', 'crossShard', 'signal'], extra);
     const { key, crossShard, signal } = options;
     return this.#call({ component, name, args, key }, crossShard ? 'cross-shard' : 'call', signal);
@@ -359,7 +379,7 @@ export class Client {
    * @param {string} component
    * @param {string} name
    * @param {readonly unknown[]} args
-   * @param {Abortable & { key: Data, expect: [Data, Expected][] | Map<Data, Expected> }} options
+   * @param {Abortable & { key?: Data, expect: [Data, Expected][] | Map<Data, Expected> }} options
    * @param {[]} extra
    * @returns {Promise<any>}
    */
@@ -376,17 +396,17 @@ export class Client {
   }
 
   /**
-   * Runs a read-only function on the shard that owns `key`. With `crossShard`, it reads one
+   * Runs a read-only function, routed as in {@link Client.call}. A cross-shard query reads one
    * snapshot of all shards.
    *
    * @param {string} component
    * @param {string} name
    * @param {readonly unknown[]} args
-   * @param {Abortable & { key: Data, at?: ReadAt, crossShard?: boolean }} options
+   * @param {Abortable & { key?: Data, at?: ReadAt, crossShard?: boolean }} [options]
    * @param {[]} extra
    * @returns {Promise<any>}
    */
-  async query(component, name, args, options, ...extra) {
+  async query(component, name, args, options = {}, ...extra) {
     checkOptions('query', options, ['key', 'at', 'crossShard', 'signal'], extra);
     const { key, at, crossShard, signal } = options;
     const kind = crossShard ? 'cross-shard-query' : 'query';
@@ -399,11 +419,11 @@ export class Client {
    * @param {string} component
    * @param {string} name
    * @param {readonly unknown[]} args
-   * @param {Abortable & { key: Data, crossShard?: boolean }} options
+   * @param {Abortable & { key?: Data, crossShard?: boolean }} [options]
    * @param {[]} extra
    * @returns {Promise<DryRun>}
    */
-  async dryRun(component, name, args, options, ...extra) {
+  async dryRun(component, name, args, options = {}, ...extra) {
     checkOptions('dryRun', options, ['key', 'crossShard', 'signal'], extra);
     const { key, crossShard, signal } = options;
     const kind = crossShard ? 'cross-shard-dry-run' : 'dry-run';
@@ -411,7 +431,7 @@ export class Client {
   }
 
   /**
-   * @param {{ component: string, name: string, args: readonly unknown[], key: Data }} call
+   * @param {{ component: string, name: string, args: readonly unknown[], key?: Data }} call
    * @param {string} kind
    * @param {AbortSignal | null | undefined} signal
    * @param {ReadAt} [at]
@@ -427,55 +447,6 @@ export class Client {
       if (isError) throw new FunctionError(`${call.component} ${name} returned an error`, returned);
       return effects ? { value: returned, ...effects } : returned;
     });
-  }
-}
-
-/**
- * A component whose calls are checked by the TypeScript compiler.
- *
- * @template {Exports} F
- */
-export class Component {
-  #client;
-  #name;
-
-  /**
-   * Use {@link Client.component}.
-   *
-   * @param {Client} client
-   * @param {string} name
-   */
-  constructor(client, name) {
-    this.#client = client;
-    this.#name = name;
-  }
-
-  /**
-   * Calls a function; see {@link Client.call}.
-   *
-   * @template {keyof F & string} N
-   * @param {N} name
-   * @param {Parameters<F[N]>} args
-   * @param {Abortable & { key: Data, crossShard?: boolean }} options
-   * @param {[]} extra
-   * @returns {Promise<ReturnType<F[N]>>}
-   */
-  call(name, args, options, ...extra) {
-    return this.#client.call(this.#name, name, args, options, ...extra);
-  }
-
-  /**
-   * Runs a read-only function; see {@link Client.query}.
-   *
-   * @template {keyof F & string} N
-   * @param {N} name
-   * @param {Parameters<F[N]>} args
-   * @param {Abortable & { key: Data, at?: ReadAt, crossShard?: boolean }} options
-   * @param {[]} extra
-   * @returns {Promise<ReturnType<F[N]>>}
-   */
-  query(name, args, options, ...extra) {
-    return this.#client.query(this.#name, name, args, options, ...extra);
   }
 }
 

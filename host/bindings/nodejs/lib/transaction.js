@@ -3,6 +3,8 @@
  *
  * @module
  */
+import { types } from 'node:util';
+
 import {
   bytes,
   checkNoMore,
@@ -11,9 +13,10 @@ import {
   limitOf,
   natural,
   rangeOf,
+  typeError,
 } from './arguments.js';
 import { Closed } from './errors.js';
-import { run, toError } from './native.js';
+import { run, toError, unlessAborted } from './native.js';
 
 /** @import { Abortable, Data, Expected, Keys } from './types.js' */
 
@@ -190,5 +193,44 @@ export class Transaction {
   delete(key, ...extra) {
     checkNoMore('delete', extra);
     this.#inner.delete(bytes(key));
+  }
+}
+
+/**
+ * Runs `work` until an attempt commits, or fails with valid reads.
+ *
+ * @internal
+ * @param {any} attempts
+ * @param {(transaction: Transaction) => Promise<any>} work
+ * @param {AbortSignal | null | undefined} signal
+ * @param {Buffer} [args] Identifies a request that has an idempotency key.
+ */
+export async function transact(attempts, work, signal, args) {
+  // A generator's body would not run, so an empty transaction would commit.
+  if (typeof work !== 'function' || types.isGeneratorFunction(work))
+    typeError(work, 'an async function', 'work');
+  for (;;) {
+    const inner = await run(signal, (abort) => attempts.begin(abort));
+    const transaction = new Transaction(inner, signal);
+    /** @type {{ value?: any, error?: unknown }} */
+    let ended;
+    try {
+      ended = { value: await unlessAborted(signal, work(transaction)) };
+    } catch (error) {
+      signal?.throwIfAborted();
+      ended = { error };
+    } finally {
+      transaction.end();
+    }
+    const hasFailed = 'error' in ended;
+    const json = args && !hasFailed ? JSON.stringify(ended.value ?? null) : undefined;
+    const [isDone, first] = args
+      ? await run(signal, (abort) => attempts.endOnce(inner, args, json, abort))
+      : [await run(signal, (abort) => attempts.end(inner, hasFailed, abort))];
+    // Retry if the reads were invalidated, which may also have caused an error.
+    if (!isDone) continue;
+    if (typeof first === 'string') return JSON.parse(first);
+    if (hasFailed) throw ended.error;
+    return ended.value;
   }
 }

@@ -88,6 +88,11 @@ impl Client {
     }
 
     #[napi]
+    pub fn with_idempotency_key(&self, key: Buffer, ms: Option<f64>) -> napi::Result<Client> {
+        Ok(Client(Arc::new(self.0.with_idempotency_key(&key, ms).map_err(to_error)?)))
+    }
+
+    #[napi]
     pub fn get<'env>(
         &self,
         env: &'env Env,

@@ -36,6 +36,21 @@ impl Attempts {
         let (attempts, transaction) = (self.0.clone(), transaction.0.clone());
         run(env, abort, async move { attempts.end(&transaction, has_failed).await })
     }
+
+    /// Like `end`, with an idempotency key. Also resolves to the first commit's result, as JSON.
+    #[napi]
+    pub fn end_once<'env>(
+        &self,
+        env: &'env Env,
+        transaction: &Transaction,
+        request: Buffer,
+        result: Option<String>,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, (bool, Option<String>)> {
+        let (attempts, transaction) = (self.0.clone(), transaction.0.clone());
+        let request = request.to_vec();
+        run(env, abort, async move { attempts.end_once(&transaction, &request, result).await })
+    }
 }
 
 /// A single attempt at a callback transaction.

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, beforeEach, test } from 'node:test';
 
-import { Closed, InvalidArgument, FailedPrecondition, open } from 'aspen';
+import { Closed, IdempotencyMismatch, InvalidArgument, FailedPrecondition, open } from 'aspen';
 
 const directories = mkdtempSync(join(tmpdir(), 'aspen-'));
 after(() => rmSync(directories, { recursive: true }));
@@ -31,6 +31,31 @@ test('data survives reopening', async () => {
   assert.equal((await again.get('a'))?.version, 1);
   assert.equal(await again.query('bank', 'balance', ['ada'], { key: 'account/ada' }), 100n);
   await again.close();
+});
+
+test('idempotency keys survive reopening', async () => {
+  const bank = readFileSync(join(process.env.ASPEN_COMPONENTS ?? '', 'bank'));
+  /** @param {import('aspen').Transaction} t */
+  const book = async (t) => {
+    if (await t.get('seat')) throw new RangeError('taken');
+    t.put('seat', 'ada');
+    return { seat: 7 };
+  };
+  for (let round = 0; round < 2; round += 1) {
+    const client = await open(directory, { shards: 3 });
+    await client.functions.upload('bank', bank);
+    const opening = client.withIdempotencyKey('open');
+    await opening.call('bank', 'open', ['ada', 100n], { key: 'account/ada' });
+    const options = { key: 'account/ada', idempotencyKey: 'open' };
+    await client.component('bank').with(options).open('ada', 100n);
+    await assert.rejects(opening.put('a', '1'), IdempotencyMismatch);
+    const booking = client.withIdempotencyKey('book', { retentionMs: 3_600_000 });
+    assert.deepEqual(await booking.transactOnce('ada', book), { seat: 7 });
+    await assert.rejects(booking.transactOnce('ben', book), IdempotencyMismatch);
+    await assert.rejects(client.withIdempotencyKey('late').transactOnce('ben', book), RangeError);
+    assert.throws(() => client.withIdempotencyKey(''), InvalidArgument);
+    await client.close();
+  }
 });
 
 test('an open error includes the cause', async () => {

@@ -33,7 +33,7 @@ pub struct Client(ProcessLocal<Arc<Connection>>);
 pub struct Signature(FunctionSignature);
 
 /// A component, a signature, a key and the function's arguments.
-type Target<'py> = (String, Bound<'py, Signature>, Data, Bound<'py, PyTuple>);
+type Target<'py> = (String, Bound<'py, Signature>, Option<Data>, Bound<'py, PyTuple>);
 
 /// Connects with a ticket string.
 #[pyfunction]
@@ -73,6 +73,11 @@ impl Client {
             }
             Ok(plain(()))
         })
+    }
+
+    fn with_idempotency_key(&self, key: Data, retention_ms: Option<f64>) -> PyResult<Client> {
+        let connection = self.0.get()?.with_idempotency_key(&key.0, retention_ms);
+        Ok(Client(shared(connection.map_err(exception)?)))
     }
 
     fn get(&self, key: Data, at: At, event_loop: Loop<'_, '_>) -> Reply {
@@ -241,7 +246,7 @@ impl Client {
         expected: Vec<Expected>,
         event_loop: Loop<'_, '_>,
     ) -> Reply {
-        let call = invocation(target)?;
+        let mut call = invocation(target)?;
         let read = |(key, version, revision): Expected| {
             precondition(key.0, expectation(version, revision))
         };
@@ -291,7 +296,7 @@ impl Client {
 fn invocation((component, signature, key, args): Target<'_>) -> PyResult<Invocation> {
     let signature = &signature.get().0;
     let args = arguments(signature, &args)?;
-    Ok(Invocation { component, function: signature.name.clone(), key: key.0, args })
+    Ok(Invocation { component, function: signature.name.clone(), key: key.map(|it| it.0), args })
 }
 
 /// Converts a function's return value. If the function returned `Err`, raises `FunctionError`.

@@ -33,6 +33,20 @@ impl Attempts {
         let transaction = transaction.get().0.get()?.clone();
         run(event_loop, async move { Ok(plain(attempts.end(&transaction, has_failed).await?)) })
     }
+
+    fn end_once(
+        &self,
+        transaction: &Bound<'_, Transaction>,
+        arguments: Data,
+        result: Option<String>,
+        event_loop: Loop<'_, '_>,
+    ) -> Reply {
+        let attempts = self.0.get()?.clone();
+        let transaction = transaction.get().0.get()?.clone();
+        run(event_loop, async move {
+            Ok(plain(attempts.end_once(&transaction, &arguments.0, result).await?))
+        })
+    }
 }
 
 /// A single attempt at a callback transaction.

@@ -26,6 +26,25 @@ class Store(unittest.TestCase):
         args = [sys.executable, "-c", text, str(self.directory)]
         return subprocess.run(args, capture_output=True, text=True, timeout=60)
 
+    def test_idempotency_keys_survive_reopening(self) -> None:
+        def book(t: aspen.Transaction) -> dict[str, int]:
+            if t.get("seat"):
+                raise LookupError("taken")
+            t.put("seat", "ada")
+            return {"seat": 7}
+
+        for _ in range(2):
+            with aspen.open(self.directory, shards=3) as client:
+                client.functions.upload("bank", Path(COMPONENTS) / "bank")
+                once = client.with_idempotency_key
+                once("open").call("bank", "open", "ada", 100, key="account/ada")
+                self.assertRaises(errors.IdempotencyMismatch, once("open").put, "a", "1")
+                booking = once("book", retention=3600)
+                self.assertEqual(booking.transact_once("ada", book), {"seat": 7})
+                self.assertRaises(errors.IdempotencyMismatch, booking.transact_once, "ben", book)
+                self.assertRaises(LookupError, once("late").transact_once, "ben", book)
+                self.assertRaises(errors.InvalidArgument, once, "")
+
     def test_data_survives_reopening(self) -> None:
         def fill(t: aspen.Transaction) -> None:
             for n in range(20):

@@ -82,13 +82,16 @@ impl Client {
         shard: ShardId,
         command: &Command,
     ) -> Result<Outcome, Error> {
+        if self.has_idempotency_key() {
+            return Err(Error::invalid("an idempotency key applies to one call or transaction"));
+        }
         let mut write = Request::Write { shard, request: None, command: command.clone() };
         let min_timeout = match command {
             Command::Upload(_) => UPLOAD_TIMEOUT,
             Command::FinishUpload { .. } => LARGE_UPLOAD_TIMEOUT,
             _ => Duration::ZERO,
         };
-        Ok(self.submit(shard, min_timeout, &mut write).await?.0)
+        Ok(self.submit_in_session(shard, min_timeout, &mut write).await?.0)
     }
 
     /// Like [`Self::propose`], but treats a refusal by the shard as an error.
@@ -107,7 +110,7 @@ impl Client {
     /// and returns it. The node has at least `min_timeout` to respond.
     ///
     /// Every write runs this future, so it is kept small: rarely needed parts are boxed.
-    pub(crate) async fn submit(
+    pub(crate) async fn submit_in_session(
         &self,
         shard: ShardId,
         min_timeout: Duration,

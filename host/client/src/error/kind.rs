@@ -46,10 +46,11 @@ kinds! {
     Conflict: "Data that the request depends on has changed. Read it again and retry.",
     FunctionError: "The function returned an error. Its writes were discarded.",
     FunctionFault: "The function trapped or exceeded a limit. Its writes were discarded.",
-    OutcomeUnknown: "The write may have been applied. Retry it only if it is idempotent.",
+    OutcomeUnknown: "The write may have been applied. Repeat it only with its idempotency key.",
     PermissionDenied: "The client is not authenticated or does not have the required permission.",
     ResourceExhausted: "A quota, budget or capacity limit has been reached.",
     Compacted: "The requested history is no longer retained.",
+    IdempotencyMismatch: "The idempotency key was already used with different arguments.",
     FailedPrecondition: "The operation is not allowed in the current state.",
     Closed: "The client, stream or transaction has already been closed or committed.",
     Internal: "An unexpected error occurred, caused by a bug or a version mismatch.",
@@ -75,7 +76,7 @@ impl ErrorKind {
             ViewLost => Self::FailedPrecondition,
             Compacted { .. } | ValueNotKept { .. } => Self::Compacted,
             Denied { .. } | NoPermission | Unsigned { .. } | JoinUsed => Self::PermissionDenied,
-            OverBudget { .. } => Self::ResourceExhausted,
+            OverBudget { .. } | TooManyLiveQueries => Self::ResourceExhausted,
         }
     }
 
@@ -92,6 +93,7 @@ impl ErrorKind {
             | RevisionInFuture { .. }
             | TtlOutOfRange { .. }
             | BadArguments
+            | Misrouted { .. }
             | ArgumentsTooLarge { .. }
             | ComponentTooLarge { .. }
             | IntervalOutOfRange { .. }
@@ -104,6 +106,8 @@ impl ErrorKind {
             | LeaseElsewhere { .. }
             | CallReadsTooLarge { .. }
             | RevokesTooMany => Self::InvalidArgument,
+            IdempotencyMismatch => Self::IdempotencyMismatch,
+            IdempotencyExpired => Self::Unavailable,
             RevisionTooOld { .. } => Self::Compacted,
             LeaseUnknown { .. } | ComponentUnknown | FunctionUnknown => Self::NotFound,
             LeaseFull { .. }
@@ -115,6 +119,7 @@ impl ErrorKind {
             | TooManyPrepared
             | OverQuota { .. }
             | TooManyQuotas
+            | TooManyIdempotencyKeys
             | OverShare { .. } => Self::ResourceExhausted,
             UploadIncomplete => Self::FailedPrecondition,
             Locked { .. } | AttemptOver | ComponentChanged => Self::Unavailable,

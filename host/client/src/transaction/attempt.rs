@@ -208,23 +208,43 @@ impl Transaction {
 
     /// Commits the closure's writes. On conflict, the inner `Err` holds the current records.
     pub(super) async fn commit(&self) -> Result<Result<Revision, CurrentRecords>, Error> {
-        let transact = {
-            let mut set = self.locked();
-            if let Some(error) = set.error.take() {
-                return Err(error);
-            }
-            let then = set.writes.values().cloned().map(Into::into).collect::<Vec<_>>();
-            let reads = set.read_set(|_| true, self.client.router());
+        if self.client.has_idempotency_key() {
+            return Err(Error::invalid(
+                "a transaction closure with an idempotency key must state its arguments: use \
+                 `transact_once` (`transactOnce` in JavaScript)",
+            ));
+        }
+        let transact = self.build()?;
+        if transact.then.is_empty() {
+            let set = self.locked();
             // On a single shard, each read validated the earlier ones, so together they form a
             // consistent view. Records returned by a conflict still need validation.
             let is_view = set.shards.len() < 2 && set.present.is_empty();
-            if then.is_empty() && (is_view || reads.is_empty()) {
+            if is_view || transact.reads.is_empty() {
                 return Ok(Ok(set.revision));
             }
-            Transact { reads, then, otherwise: None, return_values: true }
-        };
-        let error = match self.client.commit(transact).await {
-            Ok(committed) => return Ok(Ok(committed.revision)),
+        }
+        self.retry_on_conflict(self.client.commit(transact).await.map(|commit| commit.revision))
+    }
+
+    /// Returns the closure's reads and writes.
+    pub(super) fn build(&self) -> Result<Transact, Error> {
+        let mut set = self.locked();
+        if let Some(error) = set.error.take() {
+            return Err(error);
+        }
+        let then = set.writes.values().cloned().map(Into::into).collect();
+        let reads = set.read_set(|_| true, self.client.router());
+        Ok(Transact { return_values: !reads.is_empty(), reads, then, otherwise: None })
+    }
+
+    /// Converts a commit's conflict into the current records for the next attempt.
+    pub(super) fn retry_on_conflict<T>(
+        &self,
+        committed: Result<T, Error>,
+    ) -> Result<Result<T, CurrentRecords>, Error> {
+        let error = match committed {
+            Ok(committed) => return Ok(Ok(committed)),
             Err(error) => error,
         };
         let outcome = match (error.revision(), error.refusal()) {

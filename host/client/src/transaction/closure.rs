@@ -8,8 +8,10 @@ use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
+use aspen_core::entry::Fingerprint;
 use aspen_core::ids::Revision;
 use aspen_net::Backoff;
+use bytes::Bytes;
 
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
@@ -74,6 +76,36 @@ impl Client {
         }
     }
 
+    /// Like [`Self::transact`], for a client [with an idempotency key](Self::with_idempotency_key).
+    ///
+    /// A closure may read and write different data each time, so `arguments` identifies the
+    /// request. The closure's result, at most 64 KiB, is stored with the commit. A repeat runs
+    /// `work`, discards its writes and its result or error, and returns the stored result.
+    ///
+    /// # Errors
+    /// `IdempotencyMismatch` if the key was used with other arguments, and `InvalidArgument` if the
+    /// client has no key. Otherwise the same as [`Self::transact`].
+    pub async fn transact_once<T, F, W>(
+        &self,
+        arguments: impl AsRef<[u8]>,
+        work: W,
+    ) -> Result<TransactionReply<Bytes>, Error>
+    where
+        T: Into<Bytes>,
+        W: Fn(Transaction) -> F,
+        F: Future<Output = Result<T, Error>>,
+    {
+        let mut attempts = self.attempts();
+        loop {
+            let transaction = attempts.begin().await?;
+            let result = work(transaction.clone()).await.map(Into::into);
+            if let Some(reply) = attempts.end_once(&transaction, arguments.as_ref(), result).await?
+            {
+                return reply;
+            }
+        }
+    }
+
     /// Returns a caller-driven retry loop, for language bindings that cannot pass a Rust closure.
     pub fn attempts(&self) -> Attempts {
         let backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
@@ -134,6 +166,28 @@ impl Attempts {
                 None
             }
         })
+    }
+
+    /// Like [`Self::end`], for [`Client::transact_once`]. The closure's error is returned as the
+    /// inner `Err` if no earlier request has used the idempotency key.
+    pub async fn end_once<E>(
+        &mut self,
+        transaction: &Transaction,
+        arguments: &[u8],
+        result: Result<Bytes, E>,
+    ) -> Result<Option<Result<TransactionReply<Bytes>, E>>, Error> {
+        let (attempts, arguments) = (self.started, Fingerprint::of(&("closure", arguments)));
+        let ended = match (transaction.take_changed(), result) {
+            (Some(changed), _) => Err(changed),
+            // The first request's own writes may be the reason that this one failed.
+            (None, Err(error)) => Ok(self.client.recall(arguments).await?.ok_or(error)),
+            (None, Ok(result)) => {
+                let committed = self.client.commit_once(transaction.build()?, arguments, result);
+                transaction.retry_on_conflict(committed.await)?.map(Ok)
+            }
+        };
+        let reply = |(revision, value)| TransactionReply { value, revision, attempts };
+        Ok(ended.map(|first| first.map(reply)).map_err(|now| self.known = now).ok())
     }
 }
 

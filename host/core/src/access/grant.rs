@@ -100,6 +100,12 @@ impl Grant {
         if self.permissions.iter().any(writes) { Ok(()) } else { self.write_all() }
     }
 
+    /// Fails unless the client may write at least one key or call at least one function.
+    pub fn write_or_call_any(&self) -> Result<(), Permission> {
+        let calls = |held: &Permission| matches!(held, Permission::Run { mode: RunMode::Call, .. });
+        if self.permissions.iter().any(calls) { Ok(()) } else { self.write_any() }
+    }
+
     /// Fails unless the client may run a function in this mode.
     pub fn run(
         &self,

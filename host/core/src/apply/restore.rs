@@ -57,6 +57,9 @@ pub fn restore<S: State>(
     header.last_lease = header.last_lease.max(part.last_lease);
     header.digest = digest.finish();
     state.set_header(header);
+    if part.is_last || part.records.iter().any(|(key, _)| is_internal(key.as_bytes())) {
+        Internal::set_restoring(state, !part.is_last)?;
+    }
     let resident = state.resident_mut();
     // The shard has no history of deletes or changes from before the restore.
     resident.tombstones.forget(header.revision);

@@ -43,10 +43,11 @@ impl EntryBatch {
     pub fn push(&mut self, entry: &Entry) {
         let shared = Some((entry.stamp, entry.caller, entry.tenant.clone()));
         let put = as_put(entry);
-        if self.previous != shared {
+        if self.previous != shared || entry.claim.is_some() {
             self.encoded.reserve(256);
             append(&mut self.encoded, &(FORMAT, entry));
-            self.previous = shared;
+            // The next entry must not inherit an idempotency key.
+            self.previous = shared.filter(|_| entry.claim.is_none());
         } else if let Some(put) = put.filter(|_| self.ends_with_put) {
             append(&mut self.encoded, &(NEXT_PUT, &entry.request, put));
         } else {
@@ -169,7 +170,15 @@ mod tests {
 
     fn entry(seed: u64) -> Entry {
         let (stamp, caller) = (Timestamp::new(7), Caller::LOCAL);
-        Entry { stamp, seed, caller, tenant: None, request: None, command: Command::Tick }
+        Entry {
+            stamp,
+            seed,
+            caller,
+            tenant: None,
+            claim: None,
+            request: None,
+            command: Command::Tick,
+        }
     }
 
     fn batch(entries: &[Entry]) -> EntryBatch {
@@ -190,6 +199,7 @@ mod tests {
     fn entries_keep_their_own_stamp_caller_and_tenant() {
         let others = [
             Entry { stamp: Timestamp::new(8), ..entry(2) },
+            Entry { claim: Some(Box::default()), ..entry(2) },
             Entry { caller: Caller::new([9; 32]), ..entry(2) },
             Entry { tenant: Some(Owner::new(5).into()), ..entry(2) },
         ];

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Tenant;
 use crate::bug::{Bug, is_injected};
+use crate::entry::claim::Claim;
 use crate::entry::outcome::Outcome;
 use crate::function::Call;
 use crate::ids::{
@@ -38,6 +39,8 @@ pub struct Entry {
     /// The id used to deduplicate retries. `None` only for inherently idempotent commands.
     pub request: Option<RequestId>,
     pub command: Command,
+    /// The idempotency key of the request, if it has one.
+    pub claim: Option<Box<Claim>>,
 }
 
 /// The operation that an entry performs.
@@ -139,6 +142,11 @@ pub enum Command {
         /// If true, also expires the tenant's leases and TTLs, which deletes the attached keys.
         leases: bool,
     },
+    /// Binds the entry's idempotency key to its anchor unless the key is already bound, and keeps
+    /// the binding for at least `retention_ms`.
+    Bind { retention_ms: u64 },
+    /// Returns the outcome stored for the entry's idempotency key, if there is one.
+    Recall,
 }
 
 impl Command {
@@ -154,7 +162,7 @@ impl Command {
             Command::Decide(_) | Command::Finish(_) | Command::Noop => false,
             Command::Forget(_) | Command::Conclude(_) => false,
             Command::Verify | Command::Resume { .. } | Command::Restore(_) => false,
-            Command::Release { .. } => true,
+            Command::Release { .. } | Command::Bind { .. } | Command::Recall => true,
             Command::RunSchedule(_) => false,
         }
     }
@@ -202,6 +210,8 @@ impl fmt::Display for Command {
             Command::Prepare(_) => "prepare a cross-shard transaction",
             Command::Decide(_) => "decide a cross-shard transaction",
             Command::Finish(_) => "finish a cross-shard transaction",
+            Command::Bind { .. } => "bind an idempotency key",
+            Command::Recall => "look up an idempotency key",
             Command::Noop => "a no-op",
             Command::Conclude(_) => "conclude a cross-shard transaction that had no effect",
             Command::Forget(_) => "discard finished cross-shard transactions",

@@ -112,6 +112,15 @@ pub enum Outcome {
     QuotaSet,
     /// The owner's resources were released.
     Released,
+    /// The idempotency key is bound. The fields are those of [`crate::entry::Claim`].
+    Bound { anchor: u64, expires: Timestamp },
+    /// An earlier request used the idempotency key; nothing was written.
+    Repeated {
+        /// The encoded outcome of that request.
+        outcome: Bytes,
+        /// The result of its transaction closure.
+        result: Bytes,
+    },
 }
 
 impl Outcome {

@@ -80,6 +80,11 @@ impl ShardRouter {
         self.only().unwrap_or_else(|| ShardId::new(jump(tag_hash(key), self.shards)))
     }
 
+    /// Returns the shard of the keys whose [`tag_hash`] is `hash`.
+    pub fn shard_of_hash(&self, hash: u64) -> ShardId {
+        ShardId::new(jump(hash, self.shards))
+    }
+
     /// Returns the shard that holds all of `range`. That shard is known in three cases: the cluster
     /// has only one shard, the range is a single key, or the range's common prefix contains a
     /// complete `{tag}`.

@@ -86,6 +86,20 @@ impl Internal {
         decode(record.value.as_bytes()).map_err(|error| HostError::new(READING, error))
     }
 
+    /// True while a restore is loading internal records. They must not change until the restore has
+    /// verified them, even if they are due.
+    pub fn is_restoring(view: &(impl View + ?Sized)) -> Result<bool, HostError> {
+        Ok(view.get(&restoring_key())?.is_some())
+    }
+
+    /// Sets the result of [`Internal::is_restoring`].
+    pub(crate) fn set_restoring<S: State>(state: &mut S, is_on: bool) -> Result<(), HostError> {
+        if Internal::is_restoring(state)? != is_on {
+            put(state, &restoring_key(), is_on.then(Bytes::new), state.header().revision);
+        }
+        Ok(())
+    }
+
     /// Updates the derived records for a write that changes the value of `key` at `revision`.
     pub(crate) fn derive<S: State>(
         state: &mut S,
@@ -124,6 +138,10 @@ fn index_key(kind: Kind, key: &Key, due: Timestamp) -> Result<Key, HostError> {
     let (due, rest) = (due.get().to_be_bytes(), &key.as_bytes()[INTERNAL_PREFIX.len() + 1..]);
     Key::new([INTERNAL_PREFIX, &[DUE_INDEX, kind as u8], &due, rest].concat())
         .map_err(|error| HostError::new(READING, error))
+}
+
+fn restoring_key() -> Key {
+    Key::new([INTERNAL_PREFIX, &[USAGE]].concat()).expect("the key is short")
 }
 
 fn usage_key(kind: Kind, owner: Option<Owner>) -> Key {

@@ -27,6 +27,7 @@ use aspen_protocol::{
 };
 use proptest::prelude::*;
 
+mod idempotency;
 mod list;
 mod quotas;
 mod redact;
@@ -213,6 +214,10 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
             vec!["call:shop:sell"],
         ),
         (Request::Query(Query { dry_run: false, ..query.clone() }), vec!["query:shop:sell"]),
+        (
+            Request::Subscribe { query: query.clone(), seen: None, wait_ms: 0 },
+            vec!["query:shop:sell"],
+        ),
         (Request::Query(query.clone()), vec!["dry-run:shop:sell"]),
         (
             Request::QueryHistorical { query: Query { dry_run: false, ..query }, at },
@@ -237,8 +242,14 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         (Request::OpenHistorical { shard, range: range.clone(), at }, vec!["read:p/*"]),
         (Request::Watermark { shard, range, time: Timestamp::new(1) }, vec!["read:p/*"]),
         (Request::ReplayCall { shard, revision, component: hash() }, vec!["read"]),
+        (idempotent(Command::Call(call("shop", vec![]))), vec!["call:shop:sell"]),
         (Request::ChangeAccess(removal), vec!["admin"]),
     ]
+}
+
+fn idempotent(command: Command) -> Request {
+    let (request, claim) = Default::default();
+    Request::Idempotent { shard: SHARD, request, claim, command: command.into(), cross_shard: true }
 }
 
 /// The index of a request's variant. New variants are appended and must be added to this file's

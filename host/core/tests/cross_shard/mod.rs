@@ -56,7 +56,15 @@ impl World {
 
     pub fn apply(&mut self, shard: u16, request: Option<RequestId>, command: Command) -> Bytes {
         let stamp = Timestamp::new(self.clock + self.ahead[usize::from(shard)]);
-        let entry = Entry { stamp, seed: 1, caller: Caller::LOCAL, tenant: None, request, command };
+        let entry = Entry {
+            stamp,
+            seed: 1,
+            caller: Caller::LOCAL,
+            tenant: None,
+            claim: None,
+            request,
+            command,
+        };
         let (model, shard) = (&mut self.models[usize::from(shard)], ShardId::new(shard));
         let applied = apply(model, &NoFunctions, shard, router(), &entry).unwrap();
         model.check();

@@ -8,7 +8,7 @@ use aspen_core::access::Tenant;
 use aspen_core::apply::apply;
 use aspen_core::change::{Change, Image};
 use aspen_core::codec::decode;
-use aspen_core::entry::{Command, Entry, Outcome, Upload};
+use aspen_core::entry::{Claim, Command, Entry, Outcome, Upload};
 use aspen_core::function::{Call, CallEnd, CallInput, CallResult, Functions, GuestFault};
 use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, Fuel, Name, ProfileId, RequestId, Revision, SessionId,
@@ -48,7 +48,14 @@ impl Functions for Native {
             "break" => return Err(HostError::new("reading a key", "the disk is gone")),
             _ => (CallEnd::Refused(Refusal::FunctionUnknown), vec![]),
         };
-        Ok(CallResult { end, fuel: Fuel::new(7), writes, log: vec![], cause: None })
+        Ok(CallResult {
+            end,
+            fuel: Fuel::new(7),
+            writes,
+            log: vec![],
+            cause: None,
+            observed: Default::default(),
+        })
     }
 
     fn runs(&self, profile: ProfileId) -> bool {
@@ -86,6 +93,8 @@ pub struct Shard {
     pub sequence: u64,
     /// The principal used for subsequent entries.
     pub tenant: Option<Tenant>,
+    /// The idempotency key of subsequent entries.
+    pub claim: Option<Box<Claim>>,
 }
 
 impl Shard {
@@ -95,8 +104,14 @@ impl Shard {
 
     pub fn of(shards: u16) -> Self {
         let router = ShardRouter::new(shards).unwrap();
-        let mut shard =
-            Self { model: Model::new(), router, clock: 1_000, sequence: 0, tenant: None };
+        let mut shard = Self {
+            model: Model::new(),
+            router,
+            clock: 1_000,
+            sequence: 0,
+            tenant: None,
+            claim: None,
+        };
         let opened = shard.entry(None, Command::OpenSession);
         assert_eq!(opened, Outcome::SessionOpened { session: SessionId::new(1) });
         let (name, bytes) = (Name::new("native").unwrap(), Bytes::from_static(NATIVE));
@@ -114,7 +129,15 @@ impl Shard {
         command: Command,
     ) -> Result<Outcome, HostError> {
         let (stamp, caller) = (Timestamp::new(self.clock), Caller::LOCAL);
-        let entry = Entry { stamp, seed: 1, caller, tenant: self.tenant.clone(), request, command };
+        let entry = Entry {
+            stamp,
+            seed: 1,
+            caller,
+            tenant: self.tenant.clone(),
+            claim: self.claim.clone(),
+            request,
+            command,
+        };
         let before = (self.model.header().revision, self.records());
         let applied = apply(&mut self.model, &Native, ShardId::new(0), self.router, &entry)?;
         self.model.check();
@@ -130,7 +153,7 @@ impl Shard {
             true
         };
         let is_small = self.model.header().keys <= 200;
-        is_small.then(|| self.model.scan(&KeyRange::all(), false, &mut visit).unwrap())?;
+        is_small.then(|| self.model.scan(&KeyRange::backed_up(), false, &mut visit).unwrap())?;
         Some(records)
     }
 

@@ -1,9 +1,10 @@
 //! The sender of a request, and the quotas and resources of each tenant.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use aspen_core::access::{Grant, Ledger, Permission, Tenant};
-use aspen_core::entry::Command;
+use aspen_core::entry::{Claim, Command};
 use aspen_core::ids::{Caller, Owner, RequestId, ShardId};
 use aspen_core::state::{Quota, Resident};
 use aspen_core::view::View;
@@ -50,12 +51,14 @@ pub async fn holdings(
 }
 
 /// The client that sent a request.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub struct Sender<'a> {
     pub origin: Origin,
     pub grant: &'a Grant,
     /// The client's permissions and account, or `None` if the sender is a node or its operator.
     pub client: Option<&'a KnownClient>,
+    /// The idempotency key of the request.
+    pub claim: Option<Arc<Claim>>,
 }
 
 impl<'a> Sender<'a> {
@@ -74,7 +77,7 @@ impl<'a> Sender<'a> {
     }
 
     pub fn requester(&self, request: RequestId) -> Requester {
-        Requester { caller: self.caller(), owner: self.owner(), request }
+        Requester { caller: self.caller(), owner: self.owner(), request, claim: self.claim.clone() }
     }
 
     /// Returns the client's key if it is not an administrator and therefore needs an invitation to

@@ -6,8 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aspen_core::codec::encode;
 use aspen_core::cross_shard::{Action, Coordinator, CoordinatorReply, Event};
-use aspen_core::entry::Command;
+use aspen_core::entry::{Claim, Command, Entry};
 use aspen_core::ids::{Caller, Owner, RequestId, ShardId, Timestamp, TxnId};
 use aspen_core::two_phase::Decision;
 use bytes::Bytes;
@@ -17,15 +18,25 @@ use tokio::sync::oneshot;
 use crate::cross_shard::attempts::AttemptGuard;
 use crate::limits::{FINISH_WAIT, PREPARE_WAIT};
 use crate::peer::{LeaderReply, LeaderRequest};
-use crate::replica::ReplicaError;
+use crate::replica::{Replica, ReplicaError};
 use crate::replication::{LocalNode, local_replica, send_to_leader};
 
 /// The client of a transaction, and its request.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub struct Requester {
     pub caller: Caller,
     pub owner: Owner,
     pub request: RequestId,
+    pub claim: Option<Arc<Claim>>,
+}
+
+impl Requester {
+    /// Encodes a step of the request for the coordinator's log.
+    pub fn entry(&self, replica: &Replica, command: Command) -> Bytes {
+        let (stamp, seed, request) = (replica.now(), rand::random(), Some(self.request));
+        let claim = self.claim.as_deref().cloned().map(Box::new);
+        encode(&Entry { stamp, seed, caller: self.caller, tenant: None, request, command, claim })
+    }
 }
 
 /// An attempt that this node drives.
@@ -104,9 +115,7 @@ impl Attempt {
     ) -> Result<(Bytes, Timestamp), ReplicaError> {
         let replica = local_replica(&self.node, shard);
         let replica = replica.map_err(|refused| ReplicaError::Stopped(refused.to_string()))?;
-        let Requester { caller, request, .. } = self.requester;
-        let outcome =
-            replica.propose(replica.encoded_entry(caller, Some(request), command)).await?;
+        let outcome = replica.propose(self.requester.entry(&replica, command)).await?;
         Ok((outcome, replica.reader.entry_time()))
     }
 }

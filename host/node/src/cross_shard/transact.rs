@@ -35,8 +35,12 @@ pub async fn transact(
     transact: &Transact,
 ) -> Result<Bytes, ErrorReply> {
     let split = match Split::new(&node.router(), transact) {
+        // The shard that stores an idempotency key's outcome need not own any of the keys.
+        Ok(split) if requester.claim.is_some() => split.with(shard),
         Ok(split) => split,
-        Err(refusal) => return Ok(encode(&Outcome::Refused(refusal))),
+        Err(refusal) => {
+            return conclude(node, shard, &requester, encode(&Outcome::Refused(refusal))).await;
+        }
     };
     let shards: Vec<ShardId> = split.shards().collect();
     if shards.len() < 2 || !shards.contains(&shard) {
@@ -61,13 +65,13 @@ pub async fn conclude(
         // These requests can never be applied, so the refusal need not be recorded.
         Ok(Outcome::Refused(Refusal::SessionUnknown | Refusal::SequenceForgotten)) => None,
         Ok(reported @ (Outcome::Conflict { .. } | Outcome::Refused(_))) => Some(reported),
+        Ok(reported @ Outcome::Repeated { .. }) => Some(reported),
         _ => None,
     };
     let Some(reported) = nothing_done else { return Ok(outcome) };
-    let Requester { caller, request, .. } = *requester;
     let command = Command::Conclude(Box::new(reported));
     let replica = local_leader(node, shard)?;
-    Ok(replica.propose(replica.encoded_entry(caller, Some(request), command)).await?)
+    Ok(replica.propose(requester.entry(&replica, command)).await?)
 }
 
 /// Retries the commit until no other transaction blocks it. Returns the encoded outcome.
@@ -88,7 +92,7 @@ pub async fn commit(
         let coordinator =
             Coordinator::new(txn, split.clone(), answer.clone()).owned_by(requester.owner);
         let guard = attempts.begin(txn).await;
-        let attempt = Attempt { node: node.clone(), guard, requester: *requester };
+        let attempt = Attempt { node: node.clone(), guard, requester: requester.clone() };
         tokio::spawn(attempt.drive(coordinator, reply));
         let (at, by) = match replied.await {
             Ok(CoordinatorReply::Outcome(outcome)) if !is_over(&outcome) => return Ok(outcome),

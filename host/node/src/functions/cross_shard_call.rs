@@ -66,7 +66,8 @@ async fn try_call(
     let node = &runner.node;
     call.check()?;
     let home_of = node.router().shard(call.key.as_bytes());
-    if home_of != shard {
+    // A call with an idempotency key is coordinated by the shard that stores the key's outcome.
+    if home_of != shard && requester.claim.is_none() {
         return Err(Refusal::WrongShard { shard: home_of }.into());
     }
     let until = Instant::now() + CROSS_SHARD_WAIT;

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use crate::access::{AccessControl, Sender, audit, budgets};
 use crate::cross_shard::{Attempts, transact};
 use crate::functions::{FunctionRunner, call_cross_shard, query_historical};
+use crate::live::LiveQueries;
 use crate::monitoring::{RequestRecorder, Waits};
 use crate::reads::WatchLag;
 use crate::replication::{LocalNode, start_verification, synced_leader, verification};
@@ -23,6 +24,7 @@ pub struct Features {
     pub access: Arc<AccessControl>,
     pub runner: Arc<FunctionRunner>,
     pub attempts: Arc<Attempts>,
+    pub live: Arc<LiveQueries>,
     pub watch_lag: WatchLag,
     pub recorder: RequestRecorder,
     /// The newest protocol version that this node supports.
@@ -78,6 +80,8 @@ async fn dispatch_one(
     Ok(match request {
         #[expect(clippy::unreachable, reason = "`dispatch` handles these")]
         Write(..) | Get(..) => unreachable!(),
+        // `serve` has unwrapped the valid ones.
+        Idempotent(..) => Err(ErrorReply::Invalid { reason: "invalid idempotent request".into() })?,
         CrossShard(it, reply) => reply(Box::pin(run_transaction(features, sender, it)).await?),
         Scan(it, reply) => reply(reads::scan(node, it).await?),
         OpenView(it, reply) => reply(Box::pin(reads::open_view(node, it, sender.viewer())).await?),
@@ -98,6 +102,7 @@ async fn dispatch_one(
         CrossShardCall(it, reply) => reply(Box::pin(run_call(features, sender, it)).await?),
         Query(it, reply) => reply(Box::pin(functions::query(runner, from, it)).await?),
         QueryHistorical(it, reply) => reply(Box::pin(query_historical(runner, sender, it)).await?),
+        Subscribe(it, reply) => reply(Box::pin(features.live.poll(runner, from, it)).await?),
         ReplayCall(it, reply) => reply(Box::pin(functions::replay_call(runner, sender, it)).await?),
         Components(_, reply) => reply(Box::pin(functions::aliases(node)).await?),
         Component(it, reply) => reply(Box::pin(functions::component_part(node, it)).await?),

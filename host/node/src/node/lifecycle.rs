@@ -111,6 +111,7 @@ impl ShardedRaftNode {
             node,
             access,
             attempts,
+            live: Arc::default(),
             watch_lag: WatchLag::default(),
             recorder: RequestRecorder::new(),
             protocol: AtomicU32::new(PROTOCOL_VERSION),
@@ -331,6 +332,7 @@ fn spawn_tasks(features: &Features, timing: &Timing, heartbeat: Duration) {
     tasks.spawn(replication::send_heartbeats(weak(), heartbeat));
     tasks.spawn(replication::compare_clocks(weak()));
     tasks.spawn(functions::tick(Arc::downgrade(runner)));
+    tasks.spawn(crate::idempotency::expire(weak()));
     tasks.spawn(runner.admission.clone().run());
     tasks.spawn(cross_shard::sweep(weak(), attempts.clone()));
     tasks.spawn(replication::check_digests(weak(), timing.digest_check));

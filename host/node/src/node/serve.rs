@@ -31,6 +31,7 @@ use tracing::{Instrument, Span};
 
 use crate::access;
 use crate::access::{KnownClient, Meter, Sender, administration, audit, audit_range, budgets};
+use crate::idempotency::take_claim;
 use crate::limits::{CLIENT_AHEAD_MAX, TENANT_AHEAD_MAX};
 use crate::monitoring::{
     SlowRequest, Waits, add_elapsed, end_of, function_of, kind_of, record_conflicts, span_of,
@@ -70,7 +71,7 @@ type Results = Result<Vec<Result<Response, ErrorReply>>, ErrorReply>;
 
 /// Handles a batch of client requests.
 pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
-    let Timed { time, message: requests } = match batch::decode_requests(&body) {
+    let Timed { time, message: mut requests } = match batch::decode_requests(&body) {
         Ok(batch) => batch,
         Err(error) => return Box::pin(malformed(features, origin, body.len(), error)).await,
     };
@@ -91,9 +92,12 @@ pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
         Some(client) => &client.grant,
         None => &Grant::admin(),
     };
+    // A request with an idempotency key is never part of a larger batch.
+    let claim = take_claim(&mut requests[0].0, client);
+    let first = &requests[0].0;
     let mut batch = Batch {
         features,
-        sender: Sender { origin, grant, client },
+        sender: Sender { origin, grant, client, claim },
         time,
         shard: first.shard(),
         is_mutation: first.is_mutation(),
@@ -178,6 +182,9 @@ impl<'a> Batch<'a> {
             {
                 account.denied.fetch_add(1, Ordering::Relaxed);
                 return Err(ErrorReply::Denied { needs });
+            }
+            if self.sender.claim.is_some() {
+                grant.write_or_call_any().map_err(|needs| ErrorReply::Denied { needs })?;
             }
             prefixes = budgets::of_request(access, request);
             // The first request in a batch is not refunded. Deferrals return immediately, so a full

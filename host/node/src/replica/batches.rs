@@ -157,7 +157,15 @@ mod tests {
         let write = WriteOp::set(Key::first(), Value::new(vec![0; bytes]).unwrap());
         let command = Command::Transact(Transact::writes([write]));
         let (stamp, caller, mut batch) = (Timestamp::new(1), Caller::LOCAL, EntryBatch::default());
-        batch.push(&Entry { stamp, seed: 0, caller, tenant: None, request: None, command });
+        batch.push(&Entry {
+            stamp,
+            seed: 0,
+            caller,
+            tenant: None,
+            claim: None,
+            request: None,
+            command,
+        });
         batch
     }
 

@@ -43,7 +43,7 @@ impl Replica {
         command: Command,
     ) -> Bytes {
         let (stamp, seed) = (self.now(), rand::random());
-        encode(&Entry { stamp, seed, caller, tenant: None, request, command })
+        encode(&Entry { stamp, seed, caller, tenant: None, claim: None, request, command })
     }
 
     /// Proposes an encoded entry and waits for its encoded outcome.

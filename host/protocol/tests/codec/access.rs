@@ -136,3 +136,25 @@ fn tenants_are_pinned() {
     // Owners are stored and backed up, so the hash must not change.
     assert_eq!(Owner::of(&Name::new("ada").unwrap()).to_string(), "0x6deceb532a82ef64");
 }
+
+#[test]
+fn routing_encoding_is_pinned() {
+    use aspen_core::placement::{Routing, TagSource};
+    let tag = Some(TagSource::Argument { index: 2, fields: vec!["a".into()] });
+    check(Routing { tag, read_only: true, cross_shard: false }, "010100020101610100");
+    check(TagSource::Literal("a".into()), "01010161");
+}
+
+#[test]
+fn idempotency_claim_is_pinned() {
+    let claim = aspen_core::entry::Claim {
+        key: aspen_core::entry::Fingerprint::of(&"k"),
+        anchor: 5,
+        expires: Timestamp::new(300),
+        result: "r".into(),
+        principal: Owner::new(6),
+        owner: Owner::new(7),
+        ..Default::default()
+    };
+    check(claim, &format!("0178053ef6ee4d70cd1ad188a0cc6ef183{}05ac0201720607", "00".repeat(16)));
+}

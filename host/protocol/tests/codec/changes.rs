@@ -125,7 +125,7 @@ fn change_sets_are_pinned() {
     check(
         entry(Command::Retain(Retention { ms: 300, bytes: 301 })),
         "01ac0205000000000000000000000000000000000000000000000000000000000000000000010102\
-         0114ac02ad02",
+         0114ac02ad0200",
     );
     check(Outcome::Retained, "0112");
 }

@@ -64,6 +64,7 @@ fn entry(command: Command) -> Entry {
         seed: 5,
         caller: Caller::LOCAL,
         tenant: None,
+        claim: None,
         request: Some(RequestId { session: SessionId::new(1), sequence: 2, acknowledged: 1 }),
         command,
     }
@@ -255,7 +256,7 @@ fn entries_are_pinned() {
     for (command, tail) in commands().into_iter().zip(tails) {
         let entry = entry(command);
         let bytes = encode(&entry);
-        assert_eq!(hex(&bytes), format!("{start}{tail}"));
+        assert_eq!(hex(&bytes), format!("{start}{tail}00"));
         assert_eq!(decode::<Entry>(&bytes).unwrap(), entry);
     }
 }

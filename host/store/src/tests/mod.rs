@@ -93,8 +93,15 @@ pub fn put(index: u64, sequence: Option<u64>, key: &str, value: &str) -> RaftEnt
 
 pub fn proposal(index: u64, request: Option<RequestId>, command: Command) -> RaftEntry {
     let (stamp, caller) = (Timestamp::new(index * 10), Caller::LOCAL);
-    let entry =
-        aspen_core::entry::Entry { stamp, seed: index, caller, tenant: None, request, command };
+    let entry = aspen_core::entry::Entry {
+        stamp,
+        seed: index,
+        caller,
+        tenant: None,
+        claim: None,
+        request,
+        command,
+    };
     normal(1, index, aspen_core::codec::encode(&entry))
 }
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import copy
+import json
 import os
 from collections.abc import Iterable, Mapping
 from datetime import datetime
@@ -9,6 +11,7 @@ from typing import Any, AsyncGenerator, Awaitable, Callable, TypeVar, cast
 
 from . import _arguments, _aspen
 from ._arguments import Expected, Keys, ReadAt, WatchFrom
+from ._async_component import AsyncDynamicComponent
 from ._async_feed import _AsyncFeed, _AsyncWatch
 from ._async_tables import AsyncTable
 from .errors import Closed, InvalidArgument, NotFound
@@ -16,6 +19,7 @@ from .types import ChangeSet, Data, DryRun, Duration, Item, Record, ScanPage, Sc
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Data)
+_Key = Data | None
 
 
 class AsyncClient:
@@ -43,6 +47,17 @@ class AsyncClient:
     async def close(self) -> None:
         """Closes the connection or the embedded store. In-flight requests fail."""
         await self._inner.close(self._loop)
+
+    def with_idempotency_key(self, key: Data, *, retention: Duration | None = None) -> AsyncClient:
+        """Returns a client on the same connection, for one call or transaction.
+
+        Within ``retention`` (default 24 hours), a repeat with the same key returns the first
+        outcome, and a request with other arguments raises ``IdempotencyMismatch``.
+        """
+        client = copy.copy(self)
+        retention_ms = _arguments.optional_milliseconds("retention", retention)
+        client._inner = self._inner.with_idempotency_key(key, retention_ms)
+        return client
 
     async def get(self, key: Data, *, at: ReadAt = None) -> Record | None:
         """Returns a key's record, or ``None`` if the key does not exist."""
@@ -199,18 +214,53 @@ class AsyncClient:
             if await attempts.end(inner, False, self._loop):
                 return value
 
-    async def call(
-        self, component: str, function: str, *args: Any, key: Data, cross_shard: bool = False
+    async def transact_once(
+        self, arguments: Data, work: Callable[[AsyncTransaction], Awaitable[T]]
     ) -> Any:
-        """Calls a function exactly once, on the shard that owns ``key``.
+        """Like :meth:`transact`, for a client with an idempotency key.
 
-        With ``cross_shard``, the function can access keys on any shard.
+        ``arguments`` identifies the request. The result of ``work`` is stored as JSON. A repeat
+        runs ``work``, discards its writes and its result or exception, and returns that result.
+        """
+        attempts = self._inner.attempts()
+        while True:
+            inner = await attempts.begin(self._loop)
+            transaction = AsyncTransaction(inner, self._loop)
+            result, failure = None, None
+            try:
+                value = await work(transaction)
+                _arguments.check_ran(work, value)
+                result = json.dumps(value)
+            except Exception as error:
+                failure = error
+            finally:
+                transaction._inner = _Finished()
+            is_done, first = await attempts.end_once(inner, arguments, result, self._loop)
+            if first is not None:
+                return json.loads(first)
+            if is_done and failure is not None:
+                raise failure
+
+    def component(self, name: str) -> AsyncDynamicComponent:
+        """Returns an object with a method for each function: ``seats.confirm(flight, 7)``."""
+        return AsyncDynamicComponent(self, name)
+
+    async def call(
+        self, component: str, function: str, *args: Any, key: _Key = None, cross_shard: bool = False
+    ) -> Any:
+        """Calls a function exactly once, routed as it declares. A function without a declaration
+        runs on the shard that owns ``key``, and can access any shard with ``cross_shard``.
         """
         kind = "cross-shard" if _arguments.flag("cross_shard", cross_shard) else "call"
         return await self._call((component, function, key, args), kind)
 
     async def call_if(
-        self, component: str, function: str, *args: Any, key: Data, expect: Mapping[K, Expected]
+        self,
+        component: str,
+        function: str,
+        *args: Any,
+        key: _Key = None,
+        expect: Mapping[K, Expected],
     ) -> Any:
         """Calls a function if every expectation holds, and raises ``Conflict`` otherwise.
 
@@ -224,17 +274,17 @@ class AsyncClient:
         component: str,
         function: str,
         *args: Any,
-        key: Data,
+        key: _Key = None,
         at: ReadAt = None,
         cross_shard: bool = False,
     ) -> Any:
-        """Runs a read-only function on the shard that owns ``key``. With ``cross_shard``, it reads
+        """Runs a read-only function, routed as in :meth:`call`. A cross-shard query reads
         one snapshot of all shards."""
         kind = "cross-shard-query" if _arguments.flag("cross_shard", cross_shard) else "query"
         return await self._call((component, function, key, args), kind, at)
 
     async def dry_run(
-        self, component: str, function: str, *args: Any, key: Data, cross_shard: bool = False
+        self, component: str, function: str, *args: Any, key: _Key = None, cross_shard: bool = False
     ) -> DryRun:
         """Returns the result and effects that :meth:`call` would have, without applying them."""
         kind = "cross-shard-dry-run" if _arguments.flag("cross_shard", cross_shard) else "dry-run"
@@ -248,7 +298,7 @@ class AsyncClient:
 
 
 #: A component, a function, a key and the function's arguments.
-_Target = tuple[str, str, Data, tuple[Any, ...]]
+_Target = tuple[str, str, _Key, tuple[Any, ...]]
 
 
 class AsyncFunctions:
@@ -438,17 +488,3 @@ class AsyncConsumer(_AsyncFeed[ChangeSet]):
         await self._inner.release(self._loop)
 
     aclose = close
-
-
-class AsyncComponent:
-    """The base class of clients generated by ``aspen function client-gen --lang python``."""
-
-    def __init__(self, client: AsyncClient, name: str) -> None:
-        self._client = client
-        self._name = name
-
-    async def _run(
-        self, function: str, args: tuple[Any, ...], key: Data, cross_shard: bool, query: bool
-    ) -> Any:
-        run = self._client.query if _arguments.flag("query", query) else self._client.call
-        return await run(self._name, function, *args, key=key, cross_shard=cross_shard)

@@ -26,7 +26,7 @@ class NotFound(AspenError):
 
 
 class OutcomeUnknown(AspenError):
-    """The write may or may not have been applied. Retry only if it is idempotent."""
+    """The write may or may not have been applied. Repeat it only with its idempotency key."""
 
 
 class PermissionDenied(AspenError):
@@ -39,6 +39,10 @@ class ResourceExhausted(AspenError):
 
 class Compacted(AspenError):
     """The requested history is no longer retained. Restart from a new scan."""
+
+
+class IdempotencyMismatch(AspenError):
+    """The idempotency key was already used with different arguments."""
 
 
 class FailedPrecondition(AspenError):
