@@ -8,13 +8,15 @@ SEEDS ?= 600
 PROFILE ?= dev
 # Huge pages make rustc about 5% faster.
 export MALLOC_CONF ?= thp:always,metadata_thp:always
+# The demo and the benchmarks use the same code cache as the tests (.cargo/config.toml).
+export ASPEN_CACHE_DIR ?= $(CURDIR)/target/cache
 
 # `--workspace` selects the same dependency features in every build, so nothing is compiled twice.
 ALL_PROGRAMS = --workspace --bins --tests
 DEMO_PROGRAMS = --workspace --bin aspen --bin aspen-demo
 LOAD_PROGRAMS = --bin aspen --bin aspen-load
 # Empty if the selected benchmarks need no other programs. Linking each other program takes minutes.
-OTHER_PARTS = $(filter-out path transfers large-state tables queries,$(or $(PARTS),$(if $(BASE),path,all)))
+OTHER_PARTS = $(filter-out path transfers large-state tables queries live,$(or $(PARTS),$(if $(BASE),path,all)))
 BASE_DIR = target/base/$(shell git rev-parse --short=12 $(BASE))
 
 # cargo-nextest runs test binaries in parallel; `cargo test` runs them one at a time.
@@ -126,9 +128,13 @@ language-toolchains:
 	  && target/python-tools/bin/pip install --quiet --disable-pip-version-check mypy==2.4.1 fastapi==0.168.3 \
 	       uvicorn==0.58.0; } \
 	|| echo "no mypy or uvicorn: types and services in Python are not tested"
-	@test -x target/node-tools/node_modules/.bin/tsc || npm install --prefix target/node-tools --no-audit --no-fund \
+	@test -d target/node-tools/node_modules/playwright-core || npm install --prefix target/node-tools --no-audit --no-fund \
 	       --loglevel error typescript@5.9.3 @types/node@20.19.43 express@5.3.0 @types/express@5.0.6 pyright@1.1.414 \
+	       playwright-core@1.64.1 \
 	|| echo "no tsc, express or pyright: types and services in JavaScript are not tested"
+	@command -v chromium >/dev/null || { apt-get update -qq && DEBIAN_FRONTEND=noninteractive \
+	  apt-get install -y -qq --no-install-recommends chromium fonts-dejavu-core >/dev/null 2>&1; } \
+	|| echo "no Chromium: the shop's page is not tested"
 
 # Installs Debian's monitoring tools. Without them, the tests that use them are skipped.
 monitoring-tools:

@@ -47,6 +47,8 @@ fn process_example_scripts_produce_the_expected_output() {
     // Examples in other languages are covered below and by the package tests in `process`.
     let is_rust = |path: &PathBuf| path.join("run.sh").exists() && path.join("Cargo.toml").exists();
     let mut directories: Vec<_> = entries.filter(is_rust).collect();
+    // The package tests run the shop, which needs a web server.
+    directories.retain(|path| !path.ends_with("shop"));
     directories.sort();
     assert_eq!(directories.len(), 9);
     directories.iter().for_each(|directory| run(directory, &dir));
@@ -187,13 +189,13 @@ fn process_typescript_function_behaves_the_same_in_tests_and_on_a_node() {
     let (_, rows, errors) = aspen(&["table", "export", "passenger"]);
     assert_eq!(rows.matches(r#""names":["Ann","Lee"],"miles":0"#).count(), 150, "{rows}{errors}");
     let call = |args: &[&str]| aspen(&[&["call", "ts", "--key", "{t}"], args].concat());
-    assert_eq!(call(&["add", "{t}", "5"]).1, "5");
+    assert_eq!(aspen(&["call", "ts", "add", "t", "5"]).1, "5");
     assert_eq!(call(&["same-u32", "2147483648"]).1, "2147483648");
     assert_eq!(call(&["same-s64", "--", "-5"]).1, "-5");
     assert_eq!(call(&["evaluate", "tables.book('t', 'p1', '7A', 90)"]).1, "1");
     let ids = [(); 2].map(|()| call(&["evaluate", "crypto.randomUUID()"]).1);
     assert_ne!(ids[0], ids[1]);
-    assert_eq!(aspen(&["delete", "{t}"]).0, Some(0));
+    assert_eq!(aspen(&["delete", "t"]).0, Some(0));
     let results: Vec<String> = serde_json::from_str(TOUR).unwrap();
     for (step, result) in (1..).zip(results) {
         let (_, returned, refused) = call(&["tour", "t", &step.to_string()]);
@@ -201,8 +203,8 @@ fn process_typescript_function_behaves_the_same_in_tests_and_on_a_node() {
     }
     assert_eq!(aspen(&["auth", "role", "reader", "read"]).0, Some(0));
     assert_eq!(call(&["tour", "t", "0"]).1, "founder admin");
-    assert_eq!(aspen(&["put", "{t}", "x"]).0, Some(0));
-    let (_, _, fault) = call(&["add", "{t}", "5"]);
+    assert_eq!(aspen(&["put", "t", "x"]).0, Some(0));
+    let (_, _, fault) = aspen(&["call", "ts", "add", "t", "5"]);
     assert!(fault.contains("app.ts:5: RangeError: value is not 8 bytes long"), "{fault}");
 
     let source = std::fs::read_to_string(project.join("app.ts")).unwrap();
