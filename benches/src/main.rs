@@ -27,6 +27,7 @@ mod failure;
 mod functions;
 mod idle;
 mod languages;
+mod live;
 mod load;
 mod machine;
 mod moving;
@@ -43,6 +44,7 @@ mod queries;
 mod tables;
 mod tenants;
 mod timeline;
+mod timers;
 mod transactions;
 mod valkey;
 
@@ -94,6 +96,8 @@ enum Part {
     Tables,
     /// Cross-shard queries, idle and beside writers.
     Queries,
+    /// Live queries: delivery latency, and the cost of subscribers to unrelated writes.
+    Live,
     /// Puts and calls from Python and Node.js, compared with the Rust client.
     Clients,
     /// The costs of permissions and quotas.
@@ -138,6 +142,8 @@ enum Part {
     Churn,
     /// Memory usage and expiration rate of a million keys with a TTL.
     Expiry,
+    /// Memory usage of a million timers, and their firing rate beside other writes.
+    Timers,
     /// Scans of a million keys over one shard and eight, and their memory usage.
     Scan,
     /// The cost of applying one entry, with 10,000 and with 10 million keys.
@@ -257,6 +263,9 @@ fn measure_calls(wanted: &dyn Fn(Part) -> bool, bank: &[u8]) -> Result<(), Failu
         let echo = aspen_toolchain::build::build("examples/echo".as_ref(), &Default::default())?;
         call::measure(bank, &echo.component)?;
     }
+    if wanted(Part::Live) {
+        live::measure()?;
+    }
     if wanted(Part::Queries) {
         queries::measure()?;
     }
@@ -289,6 +298,9 @@ fn measure_large(
     }
     if wanted(Part::Removal) {
         churn::removal()?;
+    }
+    if wanted(Part::Timers) {
+        timers::measure()?;
     }
     if wanted(Part::Expiry) {
         expiry::measure()?;

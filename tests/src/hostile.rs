@@ -15,7 +15,7 @@ use aspen_core::function::{Call, CallScope};
 use aspen_core::ids::*;
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::{ShardRouter, tag_hash};
-use aspen_core::state::{FirstRun, NewSchedule, QuotaLimit, Retention};
+use aspen_core::state::{FirstRun, NewTimer, QuotaLimit, Retention, TimerFilter, TimerId};
 use aspen_core::transaction::{
     Expectation, Expiry, Operation, OperationResult, Read, Transact, WriteOp,
 };
@@ -282,8 +282,11 @@ impl Hostile {
         let limit = Some(QuotaLimit { keys: Some(number), bytes: Some(other) });
         let command = match self.choices.below(16) {
             0..4 => Command::Point { name, component, source: Name::new("vault").ok() },
-            4..7 => Command::Schedule(NewSchedule { name, call, first, every_ms: Some(other) }),
-            7 => Command::Unschedule { name },
+            4..7 => Command::SetTimer(NewTimer { call, first, every_ms: Some(other) }),
+            7 => self.pick(&[Command::CancelTimer as fn(_) -> _, Command::RetryTimer])(TimerId {
+                component: call.component,
+                name: call.key,
+            }),
             8 => Command::RemoveName { name },
             9 => Command::Canary {
                 name,
@@ -370,7 +373,11 @@ impl Hostile {
             Request::CallLogs { shard, after: index, of: None },
             Request::CallLog { shard, request: self.id(shard) },
             Request::Statistics { shard },
-            Request::Schedules { shard },
+            Request::Timers {
+                shard,
+                filter: TimerFilter { component: Some(self.call().component), failed: false },
+                after: Some(self.call().key),
+            },
             Request::Quotas { shard },
             Request::ChangeLog { shard },
             Request::Time { shard },

@@ -332,7 +332,9 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::MixedBatch => "--workload batches",
         Bug::SharedPermission => HOSTILE,
         Bug::StaleCache => "--workload leases",
-        Bug::RunAgain => "--workload schedules",
+        Bug::RunAgain | Bug::StaleTimer | Bug::DropFailedTimer | Bug::LocalTimers => {
+            "--workload timers"
+        }
         Bug::OldComponent => "--workload versions",
         Bug::ShortScan => "--workload numbers",
         // Requires leases with the same ID on two shards.
@@ -371,7 +373,7 @@ fn conditions(bug: Bug) -> &'static str {
             "--workload restores"
         }
         Bug::LateCatalog | Bug::TrustChecksums => "--workload restores",
-        Bug::ClientMovesClock | Bug::OwnerlessLease | Bug::OrphanSchedule => HOSTILE,
+        Bug::ClientMovesClock | Bug::OwnerlessLease | Bug::OrphanTimer => HOSTILE,
         Bug::UnsharedViews | Bug::RawErrors => HOSTILE,
         Bug::AbortOnRecovery => "--scenario recovery",
         Bug::UnsafeAddVoter => "--scenario replace",

@@ -3,7 +3,7 @@
 //! Guarantees one case for each import of `aspen:function`. A case returns the same text on every
 //! path on which the import works.
 
-use aspen_guest::{Table, context, random, store};
+use aspen_guest::{Table, context, random, store, timer};
 
 aspen_guest::function!({ world: "probe", path: "wit" });
 
@@ -41,6 +41,10 @@ impl Guest for Probe {
                 format!("{seen:?}")
             }
             "delete" => store::delete(key("absent")).to_string(),
+            "expire" => store::expire(key("absent"), 1).to_string(),
+            "set" | "cancel" | "ttl" | "wrong-export" | "wrong-type" => {
+                write_timer(&case, &key("t"))
+            }
             "execute" => format!("{:?}", through_table(prefix.trim_matches(['{', '}', '/']))),
             "revision" => (context::revision() > last_revision(&key("a"))).to_string(),
             "time-ms" => (context::time_ms() > 1_600_000_000_000).to_string(),
@@ -48,13 +52,33 @@ impl Guest for Probe {
             "caller" => format!("{:02x?}", context::caller()),
             "principal" => format!("{:?}", context::principal()),
             "roles" => format!("{:?}", context::roles()),
+            "evaluation" => format!("{} {}", last_revision(&key("a")), context::seed()),
+            "clock" => context::time_ms().to_string(),
             "log" => "logged".to_string(),
             "random" => (draw() != draw()).to_string(),
             _ => format!("no case {case}"),
         };
-        // A schedule has no caller to return the text to.
+        // A timer has no caller to return the text to.
         context::log(&seen);
         seen
+    }
+
+    fn arm(names: Vec<String>, id: u32, delay_ms: u64, jams: bool) {
+        let due = context::time_ms() + delay_ms;
+        for name in names {
+            timer::set(&name, due, timer::call("ring", (&name, id, jams)));
+            append(&name, &format!("set {id} {due}"));
+        }
+    }
+
+    fn disarm(name: String) {
+        timer::cancel(&name);
+        append(&name, "cancel");
+    }
+
+    fn ring(name: String, id: u32, jams: bool) {
+        append(&name, &format!("ring {id} {}", context::time_ms()));
+        assert!(!jams || store::exists(format!("{name}/oil")), "jammed");
     }
 
     fn count(count: u32, together: bool) -> u32 {
@@ -73,6 +97,10 @@ impl Guest for Probe {
             store::prefix(&prefix, count);
         }
         (0..count).map(|number| store::get_u64(format!("{prefix}{number}")).unwrap_or(0)).collect()
+    }
+
+    fn sizes(prefixes: Vec<String>) -> Vec<u32> {
+        prefixes.iter().map(|prefix| store::prefix_iter(prefix).count() as u32).collect()
     }
 
     fn stamp(prefix: String, source: String, id: String) -> Result<u64, String> {
@@ -104,6 +132,21 @@ fn through_table(place: &str) -> Option<u32> {
     Note { place: place.into(), id: 7, text: "a".into() }.insert().ok()?;
     let note = Note::by_text(place).eq("a").first()?;
     note.remove().then_some(note.id)
+}
+
+fn write_timer(case: &str, name: &str) -> String {
+    match case {
+        "set" => timer::repeat(name, u64::MAX, 1000, timer::call("disarm", (name,))),
+        "cancel" => timer::cancel(name),
+        "ttl" => store::put_with_ttl(name, "", 1),
+        "wrong-export" => timer::set(name, 0, timer::call("nothing", ())),
+        _ => timer::set(name, 0, timer::call("disarm", (7,))),
+    }
+    "written".into()
+}
+
+fn append(key: &str, line: &str) {
+    store::put(key, [&store::get(key).unwrap_or_default(), line.as_bytes(), b"\n"].concat());
 }
 
 fn text(bytes: &[u8]) -> String {

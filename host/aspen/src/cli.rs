@@ -19,8 +19,8 @@ use crate::commands::import::Import;
 use crate::commands::values::timeout;
 use crate::commands::{
     audit, auth, backup, build, calls, changes, client_gen, cluster, components, dev, doctor,
-    from_node, import, keys, leases, logs, node, replay, replay_call, restore, schedules, sign,
-    status, table, test, top, txn,
+    from_node, import, keys, leases, logs, node, replay, replay_call, restore, sign, status, table,
+    test, timers, top, txn,
 };
 use crate::failure::{EXIT_CODES, Failure};
 
@@ -122,7 +122,7 @@ pub enum Command {
     Call(calls::Call),
     /// Run a read-only function.
     Query(calls::Query),
-    /// Manage aliases, rollouts and schedules, and inspect calls.
+    /// Manage aliases, rollouts and timers, and inspect calls.
     #[command(subcommand)]
     Function(FunctionCommand),
     /// Run a local development cluster.
@@ -152,7 +152,7 @@ pub enum Command {
         seconds: u64,
         /// Memory limit in MiB.
         mib: u64,
-        /// Output file for the compiled code.
+        /// The code cache directory.
         output: Option<PathBuf>,
     },
 }
@@ -191,12 +191,9 @@ pub enum FunctionCommand {
     ClientGen(client_gen::ClientGen),
     /// Replay past calls against another component without side effects, and report differences.
     Replay(replay_call::DryRun),
-    /// Schedule a one-time or recurring function call.
-    Schedule(schedules::Schedule),
-    /// List schedules with their function, next run time and last result.
-    Schedules(schedules::Schedules),
-    /// Remove a schedule.
-    Unschedule(schedules::Unschedule),
+    /// Set, list, cancel and retry timers, which call functions later.
+    #[command(subcommand)]
+    Timer(timers::Timers),
     /// Print function log output and faults.
     Logs(logs::Logs),
     /// Show call counts, results, fuel usage and execution time for each function.
@@ -314,6 +311,10 @@ impl Cli {
             Command::Table(command) => self.read(table::run, command).await,
             Command::Upload(options) => self.write(components::upload, options).await,
             Command::Call(options) => self.write(calls::call, options).await,
+            Command::Query(options) if options.follow => {
+                self.connected(async |client| calls::follow(client, options, self.timeout).await)
+                    .await
+            }
             Command::Query(options) => self.read(calls::query, options).await,
             Command::Watch(options) => {
                 self.connected(async |client| changes::watch(client, options, self.timeout).await)
@@ -392,9 +393,8 @@ impl Cli {
             Action::Canary(options) => self.write(components::canary, options).await,
             Action::Remove(options) => self.write(components::remove, options).await,
             Action::Replay(options) => self.read(replay_call::run, options).await,
-            Action::Schedule(options) => self.write(schedules::schedule, options).await,
-            Action::Schedules(options) => self.read(schedules::list, options).await,
-            Action::Unschedule(options) => self.write(schedules::unschedule, options).await,
+            Action::Timer(it @ timers::Timers::List(_)) => self.read(timers::run, it).await,
+            Action::Timer(command) => self.write(timers::run, command).await,
             Action::Logs(options) => self.read(logs::logs, options).await,
             Action::Stats(options) => self.read(logs::statistics, options).await,
         }

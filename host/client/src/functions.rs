@@ -1,13 +1,16 @@
-//! Functions: components, aliases, calls, schedules and call logs.
+//! Functions: components, aliases, calls, timers and call logs.
 
 pub(crate) mod calls;
 
 mod aliases;
+mod live;
 mod logs;
-mod schedules;
+pub(crate) mod routing;
+mod timers;
 mod upload;
 
 pub use calls::{CallReply, DryRunReply, QueryReply};
+pub use live::Subscription;
 pub use logs::LogPosition;
-pub use schedules::ScheduledCall;
+pub use routing::{Invocation, Route};
 pub use upload::UploadProgress;

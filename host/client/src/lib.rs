@@ -22,6 +22,7 @@
 //! - `arguments`: validation of keys, values and names
 //! - `options`: timeouts, read modes and scan options
 //! - `link`, `session`: request routing and request ids
+//! - `feeds`: the results that identical subscriptions share
 //! - `client`: connecting, and requests to one shard or to every shard
 //! - `handles`: the entry points for leases, tables, functions and administration
 //! - `writes`, `reads`: commits and snapshot reads
@@ -32,7 +33,7 @@
 //! - `leases`: keys that are removed together
 //! - `consumer`: exactly-once change processing
 //! - `tables`: typed rows and schema changes
-//! - `functions`: components, calls, schedules and call logs
+//! - `functions`: components, calls, timers and call logs
 //! - `admin`: nodes, placement, access, quotas, profiles, verification
 //! - `store`: the operations common to all Aspen stores
 //! - `typed`: statically typed calls
@@ -49,6 +50,7 @@ mod arguments;
 mod options;
 mod link;
 mod session;
+mod feeds;
 
 mod client;
 mod handles;
@@ -95,11 +97,11 @@ pub use aspen_core::ids::{
     Revision, ShardId, Timestamp, Version,
 };
 pub use aspen_core::key::{Key, KeyRange, Pattern, Value};
-pub use aspen_core::placement::{Placement, ShardRouter};
+pub use aspen_core::placement::{Placement, Routing, ShardRouter, TagSource};
 pub use aspen_core::refusal::Refusal;
 pub use aspen_core::state::{
-    Amount, CatalogChange, ChangeLogStatus, FirstRun, LastRun, LeaseImage, QuotaLimit, Retention,
-    Schedule, StateHash,
+    Amount, Authority, CatalogChange, ChangeLogStatus, FirstRun, KeyLimit, LastRun, LeaseImage,
+    QuotaLimit, Retention, StateHash, Timer, TimerChange, TimerFilter, TimerId, TimerState,
 };
 pub use aspen_core::transaction::{
     Actual, BuildError, Compare, ConflictError, Expectation, Expiry, Operation, OperationResult,
@@ -118,9 +120,10 @@ pub use client::Client;
 pub use consumer::{Consumer, ConsumerOptions, ConsumerProgress, PausedConsumer};
 pub use error::{Error, ErrorKind};
 pub use functions::{
-    CallReply, DryRunReply, LogPosition, QueryReply, ScheduledCall, UploadProgress,
+    CallReply, DryRunReply, Invocation, LogPosition, QueryReply, Route, Subscription,
+    UploadProgress,
 };
-pub use handles::{Admin, Functions, Leases};
+pub use handles::{Admin, Functions, Leases, Timers};
 pub use leases::{Lease, ttl};
 pub use options::{Options, ReadAt, SCAN_BUFFER_BYTES, ScanOptions};
 pub use reads::Records;

@@ -33,8 +33,14 @@ pub enum Bug {
     DeleteReplicaEarly,
     /// A multi-shard view is opened without first pausing the shards.
     OpenGate,
-    /// A one-time schedule is not removed after it runs.
+    /// A one-time timer is not removed after it runs.
     RunAgain,
+    /// A timer fires although it was replaced after the leader read it.
+    StaleTimer,
+    /// A one-time timer is deleted when its call fails.
+    DropFailedTimer,
+    /// A cross-shard call commits without its changes to timers.
+    LocalTimers,
     /// A cross-shard call commits even though its alias now points to another component.
     OldComponent,
     /// A replica that lost its data votes before it has recovered the entries that it previously
@@ -118,7 +124,7 @@ pub enum Bug {
     UnsafeAddVoter,
     /// A leader does not repair a follower that has lost log entries.
     IgnoreRollback,
-    /// A restore uses the schedules and quotas as of the end of a backup segment instead of as of
+    /// A restore uses the aliases and quotas as of the end of a backup segment instead of as of
     /// the restore time.
     LateCatalog,
     /// A backup passes verification if its existing files match their checksums, even if other
@@ -129,8 +135,8 @@ pub enum Bug {
     ClientMovesClock,
     /// Any writer may use another principal's lease.
     OwnerlessLease,
-    /// A schedule runs after the principal that created it was removed.
-    OrphanSchedule,
+    /// A timer runs after the principal that created it was removed.
+    OrphanTimer,
     /// One tenant may hold all read views of a shard.
     UnsharedViews,
     /// Errors bypass the response filter.
@@ -166,7 +172,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 72] = [
+    pub const ALL: [Bug; 75] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -180,6 +186,9 @@ impl Bug {
         Bug::DeleteReplicaEarly,
         Bug::OpenGate,
         Bug::RunAgain,
+        Bug::StaleTimer,
+        Bug::DropFailedTimer,
+        Bug::LocalTimers,
         Bug::OldComponent,
         Bug::ForgetPromise,
         Bug::ShortScan,
@@ -222,7 +231,7 @@ impl Bug {
         Bug::TrustChecksums,
         Bug::ClientMovesClock,
         Bug::OwnerlessLease,
-        Bug::OrphanSchedule,
+        Bug::OrphanTimer,
         Bug::UnsharedViews,
         Bug::RawErrors,
         Bug::ForgetLostReply,
@@ -257,6 +266,9 @@ impl Bug {
             Bug::DeleteReplicaEarly => "delete-replica-early",
             Bug::OpenGate => "open-gate",
             Bug::RunAgain => "run-again",
+            Bug::StaleTimer => "stale-timer",
+            Bug::DropFailedTimer => "drop-failed-timer",
+            Bug::LocalTimers => "local-timers",
             Bug::OldComponent => "old-component",
             Bug::ForgetPromise => "forget-promise",
             Bug::ShortScan => "short-scan",
@@ -299,7 +311,7 @@ impl Bug {
             Bug::TrustChecksums => "trust-checksums",
             Bug::ClientMovesClock => "client-moves-clock",
             Bug::OwnerlessLease => "ownerless-lease",
-            Bug::OrphanSchedule => "orphan-schedule",
+            Bug::OrphanTimer => "orphan-timer",
             Bug::UnsharedViews => "unshared-views",
             Bug::RawErrors => "raw-errors",
             Bug::ForgetLostReply => "forget-lost-reply",

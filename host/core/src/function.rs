@@ -3,6 +3,7 @@
 //! Out of scope: running functions (`aspen-functions`) and applying calls (`apply/call.rs`).
 
 mod signature;
+mod directives;
 mod call;
 mod fault;
 mod functions;
@@ -12,8 +13,9 @@ mod call_log;
 
 pub use call::{Call, CallScope};
 pub use call_log::{CallEndKind, CallLog, CallRecord, CallReport};
+pub use directives::{ROUTING_SECTION, is_directive};
 pub use fault::{CAUSE, FUEL_CAUSE, GuestFault};
-pub use functions::{CallEnd, CallInput, CallResult, Functions, NoFunctions};
+pub use functions::{CallEnd, CallInput, CallResult, Functions, NoFunctions, Observed};
 pub use histogram::Histogram;
 pub use signature::{Field, FunctionSignature, Manifest, Type};
 pub use statistics::FunctionStatistics;

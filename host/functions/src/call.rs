@@ -44,7 +44,7 @@ pub(crate) fn run(
 ) -> Result<CallResult, HostError> {
     let (component, limits) = (slot.component, slot.component.class.limits());
     // SAFETY: guest code runs only within this function, and always with new data.
-    let mut data = unsafe { CallData::new(view, input, limits) };
+    let mut data = unsafe { CallData::new(view, input, limits, component.manifest.clone()) };
     data.tables.clone_from(&component.tables);
     let (store, kept) = match slot.idle.take() {
         Some(IdleInstance { mut store, kept }) => {
@@ -231,6 +231,12 @@ impl Call<'_> {
         let left =
             left.map_err(|error| HostError::new("reading fuel", error.into_boxed_dyn_error()))?;
         let data = self.store.data_mut();
+        let (writes, log) = (data.overlay.take_writes(), std::mem::take(&mut data.log));
+        let is_forbidden = self.function.signature.routing.read_only && !writes.is_empty();
+        let end = match end {
+            CallEnd::Returned(_) if is_forbidden => CallEnd::Faulted(GuestFault::ReadOnly),
+            end => end,
+        };
         let is_returned = matches!(end, CallEnd::Returned(_));
         let fuel = match &end {
             // Only a host call raises these, so the counter is exact. They are routine, and the
@@ -242,9 +248,8 @@ impl Call<'_> {
             CallEnd::Faulted(_) => self.fuel,
             _ => self.fuel - left,
         };
-        let (writes, log) = (data.overlay.take_writes(), std::mem::take(&mut data.log));
         let writes = if is_returned { writes } else { vec![] };
-        Ok(CallResult { end, fuel: Fuel::new(fuel), writes, log, cause })
+        Ok(CallResult { end, fuel: Fuel::new(fuel), writes, log, cause, observed: data.observed })
     }
 }
 

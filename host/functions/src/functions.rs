@@ -4,8 +4,6 @@
 //! unknown ones. Out of scope: aliases, sessions and committing writes (`apply`). `call.rs` runs
 //! calls, and `compile.rs` prepares components.
 
-use std::path::PathBuf;
-
 use aspen_core::function::{CallEnd, CallInput, CallResult, Functions, Manifest};
 use aspen_core::ids::{ComponentHash, Fuel, ProfileId};
 use aspen_core::refusal::Refusal;
@@ -18,18 +16,19 @@ use crate::call::pool::InstancePool;
 use crate::call::run;
 use crate::check::{ComponentError, check};
 use crate::compile::cache::Cache;
-use crate::compile::compiler::Compilers;
+use crate::compile::code_cache::CodeCache;
+use crate::compile::compiler::{Compilers, Lookup};
 use crate::compile::engine::{EngineError, EngineSnafu, Level, ThreadSnafu};
 use crate::compile_check::{CompileCheck, CompileError};
+use crate::instrument;
 use crate::profile::PROFILE;
 use crate::profile::class::Class;
 
 /// Per-node options. None of them affects outcomes.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// The cache directory that avoids recompilation after a restart. It must be private to this
-    /// node.
-    pub cache: Option<PathBuf>,
+    /// Avoids recompilation in other processes and after a restart.
+    pub cache: Option<CodeCache>,
     /// The level of optimization.
     pub level: Level,
     /// The subprocess for trial compilation of uploads. If `None`, uploads are compiled in-process
@@ -38,6 +37,13 @@ pub struct Options {
     pub check: Option<CompileCheck>,
     /// If true, every call gets a new instance. This is slower, and is the reference for tests.
     pub fresh_instances: bool,
+}
+
+impl Options {
+    /// Returns the default options with the user's [shared code cache](CodeCache::shared).
+    pub fn cached() -> Options {
+        Options { cache: CodeCache::shared(), ..Options::default() }
+    }
 }
 
 /// Runs functions in wasmtime.
@@ -77,10 +83,9 @@ impl WasmFunctions {
         &self.injected
     }
 
-    /// Returns whether a component can run, or `None` if it has not been compiled yet.
+    /// Returns whether a component can run, or `None` if it is not loaded.
     pub fn is_compiled(&self, hash: &ComponentHash) -> Option<bool> {
-        let known = self.cache.peek(hash).map(|ready| ready.is_some());
-        known.or_else(|| self.cache.compilers().has_code(hash).then_some(true))
+        self.cache.peek(hash).map(|ready| ready.is_some())
     }
 
     /// Returns the number of calls that have run on a reused instance.
@@ -102,12 +107,12 @@ impl WasmFunctions {
     pub fn describe(&self, bytes: &Bytes) -> Result<Manifest, ComponentError> {
         let component = ComponentHash::of(bytes);
         let Some(ready) = self.cache.peek(&component).flatten() else { return check(bytes) };
-        Ok(ready.manifest.clone())
+        Ok(Manifest::clone(&ready.manifest))
     }
 
-    /// Compiles a component in a subprocess before an entry needs it. This process then loads the
-    /// code, or recompiles it if there is no cache directory. Blocks, polling `is_given_up` for
-    /// cancellation.
+    /// Compiles a component that passed the upload check before an entry needs it, unless it is in
+    /// the code cache. A subprocess compiles; this process then loads the code, or recompiles it if
+    /// there is no cache. Blocks, polling `is_given_up` for cancellation.
     pub fn compile(
         &self,
         hash: &ComponentHash,
@@ -121,8 +126,13 @@ impl WasmFunctions {
             let turn = turn.insert(check.turn(bytes.len(), is_given_up)?);
             // A request from another shard or node may already have compiled the component.
             if self.is_compiled(hash).is_none() {
-                let keep = self.cache.compilers().of(Class::Small).dir.as_deref();
-                check.run(turn, self.level, bytes, keep, is_given_up)?;
+                let compiler = self.cache.compilers().of(Class::of(bytes.len()));
+                let instrumented = instrument::component(bytes)
+                    .map_err(|error| CompileError::Uncompilable { reason: error.to_string() })?;
+                if let Lookup::Miss(_locked) = compiler.lookup(&instrumented, is_given_up) {
+                    let keep = compiler.cache.as_ref().map(CodeCache::dir);
+                    check.run(turn, self.level, bytes, keep, is_given_up)?;
+                }
             }
         }
         let ready = self.cache.get(hash, || Ok(Some(bytes.clone())))?;
@@ -149,8 +159,9 @@ impl Functions for WasmFunctions {
         let Some(function) = ready.functions.get(input.function) else {
             return Ok(refused(Refusal::FunctionUnknown));
         };
-        let Some(args) = arguments(function, input.args) else {
-            return Ok(refused(Refusal::BadArguments));
+        let args = match arguments(function, input) {
+            Ok(args) => args,
+            Err(refusal) => return Ok(refused(refusal)),
         };
         let mut slot = self.pools[ready.class as usize].take(&ready);
         let result = run(&mut slot, !self.fresh_instances, function, &args, view, input);
@@ -180,5 +191,6 @@ fn refused(refusal: Refusal) -> CallResult {
         writes: vec![],
         log: vec![],
         cause: None,
+        observed: Default::default(),
     }
 }

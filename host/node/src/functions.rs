@@ -1,4 +1,4 @@
-//! Functions: uploads, admission control, queries, cross-shard calls and schedules.
+//! Functions: uploads, admission control, queries, cross-shard calls and timers.
 //!
 //! [`FunctionRunner`] runs functions outside apply. Out of scope: single-shard calls, which are
 //! proposed like any other write (`writes.rs`), and the engine (`aspen-functions`).
@@ -8,11 +8,13 @@ mod compile_ahead;
 mod components;
 mod cross_shard_call;
 mod cross_shard_query;
+mod dependencies;
 mod query;
 mod read_ahead;
 mod replay_call;
 mod runner;
-mod schedules;
+mod expiry;
+mod timers;
 
 pub use admission::{AdmissionControl, Executor, Pass};
 pub use compile_ahead::{check_staged, compile, compile_everywhere};
@@ -20,7 +22,9 @@ pub use components::{
     aliases, call_log, call_logs, component_part, describe, history, statistics, switch_profile,
 };
 pub use cross_shard_call::call_cross_shard;
-pub use query::{query, query_historical};
+pub use dependencies::Dependencies;
+pub use expiry::tick;
+pub use query::{answer, query, query_historical, query_tracked};
 pub use replay_call::replay_call;
 pub use runner::FunctionRunner;
-pub use schedules::{schedules, tick};
+pub use timers::{fire_timers, timers};

@@ -17,7 +17,7 @@
 //! - `cross_shard`: two-phase commit
 //! - `reads`: gets, scans, watches and views
 //! - `access`: RBAC, budgets and the audit log
-//! - `functions`: uploads, admission control, queries and schedules
+//! - `functions`: uploads, admission control, queries and timers
 //! - `live`: live queries
 //! - `monitoring`: status, metrics and request logs
 //! - `writes`: validating and proposing client commands

@@ -203,7 +203,21 @@ pub const VIEW_STEP_PAUSES: [Duration; 3] =
 /// consecutive sweeps is considered abandoned.
 pub const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often a leader checks for expired leases and due schedules. An expiry or scheduled call may
+/// Maximum number of timers that a leader proposes together. Other requests wait for one batch.
+pub const TIMER_BATCH_MAX: usize = 64;
+
+/// The size at which a batch of timers ends. Only large key scopes reach it.
+pub const TIMER_BATCH_BYTES: usize = 64 << 10;
+
+/// How far ahead a leader looks for the next timer, in milliseconds. Looking further would read
+/// the tombstones of more canceled timers.
+pub const TIMER_LOOKAHEAD_MS: u64 = 10_000;
+
+/// How often a leader rereads the timer index from its start. A timer that met a lock, was retried
+/// or was set in the past may wait this long.
+pub const TIMER_REWIND_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How often a leader checks for expired leases and due timers. An expiry or timer may
 /// be late by this interval plus the time needed to commit its entry.
 pub const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -227,7 +241,7 @@ pub const CLIENT_AHEAD_MAX: Duration = Duration::from_secs(10);
 pub const TENANT_AHEAD_MAX: Duration = Duration::from_millis(100);
 
 /// Maximum offset from the cluster's median clock that is tolerated in entry timestamps. Leases and
-/// schedules may shift by this much after a leader change. Clocks synchronized by NTP differ by
+/// timers may shift by this much after a leader change. Clocks synchronized by NTP differ by
 /// milliseconds.
 pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
 

@@ -17,7 +17,8 @@ mod snapshot_message;
 
 pub use client::{PeerReplica, SendError, ShardNetwork, parse_address};
 pub use leader_message::{
-    LeaderReply, LeaderRequest, SnapshotReply, SnapshotStep, ViewReply, ViewStep, Viewer,
+    ChangedKeys, LeaderReply, LeaderRequest, SnapshotReply, SnapshotStep, ViewReply, ViewStep,
+    Viewer,
 };
 pub use membership::{MemberTransport, Members, Membership, Operators, removal_notice};
 pub use message::{

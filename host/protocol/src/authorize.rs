@@ -10,10 +10,10 @@ use crate::request::Request;
 use aspen_core::access::{Grant, Permission, RunMode};
 use aspen_core::entry::Command;
 use aspen_core::function::Call;
-use aspen_core::ids::{ComponentRef, Name, ShardId};
+use aspen_core::ids::{ComponentRef, ShardId};
 use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::placement::key_of;
-use aspen_core::state::NewSchedule;
+use aspen_core::state::Timer;
 use aspen_core::transaction::{Operation, Read, Transact};
 
 /// Checks a request against a grant. The error is the first missing permission.
@@ -45,7 +45,10 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         | Request::Component { .. }
         | Request::CatalogLog { .. }
         | Request::Policy => grant.require(Permission::Backup),
-        Request::Schedules { .. } => either(grant.deploy_any(), grant.require(Permission::Backup)),
+        Request::Timers { filter, .. } => either(
+            manage_timers(grant, filter.component.as_ref()),
+            grant.require(Permission::Backup),
+        ),
         Request::Join { address, proof: Some(_), .. } => join(grant, address),
         Request::Join { .. } | Request::Holdings { .. } => grant.require(Permission::Admin),
         Request::Place(_) | Request::SwitchProfile { .. } | Request::ChangeAccess(_) => {
@@ -121,8 +124,13 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
         Command::UploadPart(_) => grant.deploy_any(),
         Command::FinishUpload { name, .. } | Command::RemoveName { name } => grant.deploy(name),
         Command::Point { name, .. } | Command::Canary { name, .. } => grant.deploy(name),
-        Command::Schedule(NewSchedule { name, call, .. }) => authorize_schedule(grant, name, call),
-        Command::Unschedule { name } => grant.deploy(name),
+        Command::SetTimer(new) => {
+            manage_timers(grant, Some(&new.call.component))?;
+            run(grant, RunMode::Call, &new.call)
+        }
+        Command::CancelTimer(id) | Command::RetryTimer(id) => {
+            manage_timers(grant, Some(&id.component))
+        }
         Command::Retain(_)
         | Command::SetQuota { .. }
         | Command::Unpause
@@ -137,17 +145,26 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
         Command::Tick | Command::SwitchProfile(_) | Command::Verify => {
             grant.require(Permission::Admin)
         }
-        Command::Resume { .. } | Command::Restore(_) | Command::RunSchedule(_) => {
+        Command::Resume { .. } | Command::Restore(_) | Command::FireTimer(_) => {
             grant.require(Permission::Admin)
         }
     }
 }
 
-/// Checks that the grant allows a schedule. Called when the schedule is created and before each
-/// run.
-pub fn authorize_schedule(grant: &Grant, name: &Name, call: &Call) -> Result<(), Permission> {
-    grant.deploy(name)?;
-    run(grant, RunMode::Call, call)
+/// Checks that the grant still allows the request that led to a timer. Called before each run.
+pub fn authorize_timer(grant: &Grant, timer: &Timer) -> Result<(), Permission> {
+    if timer.authority.is_direct {
+        manage_timers(grant, Some(&timer.call.component))?;
+    }
+    grant.run(RunMode::Call, &timer.call.component, &timer.authority.function)
+}
+
+/// A client that may deploy to an alias could also change its timers through a function.
+fn manage_timers(grant: &Grant, component: Option<&ComponentRef>) -> Result<(), Permission> {
+    match component {
+        Some(ComponentRef::Name(name)) => grant.deploy(name),
+        Some(ComponentRef::Hash(_)) | None => grant.require(Permission::Admin),
+    }
 }
 
 fn run(grant: &Grant, mode: RunMode, call: &Call) -> Result<(), Permission> {

@@ -43,7 +43,7 @@ pub fn before(request: &Request, bytes: usize) -> u64 {
         | Request::QueryHistorical { .. }
         | Request::ReplayCall { .. } => SEARCH_UNITS,
         Request::Query(query) if query.cross_shard => SEARCH_UNITS,
-        Request::Describe { .. } | Request::Components | Request::Schedules { .. } => SEARCH_UNITS,
+        Request::Describe { .. } | Request::Components | Request::Timers { .. } => SEARCH_UNITS,
         Request::Write { command, .. } if command.deploys() => SEARCH_UNITS,
         _ if reads.iter().any(|read| matches!(read, Read::Range { .. })) => SEARCH_UNITS,
         _ => 0,
@@ -59,6 +59,7 @@ pub fn after(response: &Response, bytes: usize) -> u64 {
             None => decode(encoded).map_or(0, |outcome| of_outcome(&outcome)),
         },
         Response::Query(reply) => of_outcome(&reply.outcome),
+        Response::Live(update) => update.units,
         Response::ReplayedCall(both) => {
             of_outcome(&both.was.outcome) + of_outcome(&both.now.outcome)
         }

@@ -74,6 +74,8 @@ pub enum ErrorReply {
     /// The request was not executed because it would have delayed the rest of its batch. Resend it
     /// separately.
     Deferred,
+    /// The node's memory for live queries, or the principal's share of it, is exhausted.
+    TooManyLiveQueries,
 }
 
 impl fmt::Display for ErrorReply {
@@ -98,6 +100,9 @@ impl fmt::Display for ErrorReply {
                 write!(f, "this node has no replica of the shard (placement epoch {epoch})")
             }
             Self::Deferred => write!(f, "the request must be sent outside a batch"),
+            Self::TooManyLiveQueries => {
+                write!(f, "live queries are at their memory limit; close some or read less data")
+            }
             Self::ViewLost => write!(f, "the read view has expired; start the scan again"),
             Self::Compacted { horizon: Some(horizon) } => {
                 write!(f, "changes up to {horizon} are no longer retained")

@@ -38,7 +38,8 @@ pub use info::{
 };
 pub use metrics::{NodeActivity, NodeMetrics, RequestKind, RequestMetrics};
 pub use parameters::{
-    ChangesFrom, ChangesRequest, Consistency, JoinProof, PROTOCOL_VERSION, Query, ScanRequest,
+    ChangesFrom, ChangesRequest, Consistency, JoinProof, LiveCursor, LiveUpdate, PROTOCOL_VERSION,
+    Query, ScanRequest,
 };
 pub use request::{Incoming, Request, Response, TypedRequest, Validated};
 pub use scan_token::ScanToken;

@@ -1,5 +1,6 @@
 //! The parameter types of requests.
 
+use aspen_core::entry::QueryReply;
 use aspen_core::function::Call;
 use aspen_core::ids::{Caller, Revision, ShardId, Timestamp, ViewId};
 use aspen_core::key::KeyRange;
@@ -75,6 +76,25 @@ pub struct Query {
     pub dry_run: bool,
     /// If true, the function reads a snapshot of all shards. Only the leader can serve the request.
     pub cross_shard: bool,
+}
+
+/// Identifies the result of a live query that a client has received.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LiveCursor {
+    /// The random id of the sequence of evaluations, on one node, that produced the result.
+    pub series: u64,
+    /// The SHA-256 hash of the result.
+    pub digest: [u8; 32],
+}
+
+/// The reply to one poll of a live query.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LiveUpdate {
+    pub cursor: LiveCursor,
+    /// The result, or `None` if the client already has it.
+    pub reply: Option<QueryReply>,
+    /// The budget units of the evaluations that this poll ran.
+    pub units: u64,
 }
 
 /// The staleness bound of a read.

@@ -17,7 +17,7 @@ use aspen_core::function::{CallEndKind, CallRecord, FunctionStatistics, GuestFau
 use aspen_core::ids::{Caller, ComponentRef, Owner};
 use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::refusal::Refusal;
-use aspen_core::state::{Quota, Schedule};
+use aspen_core::state::{Quota, Timer, TimerId};
 
 /// The placeholder for a key that the client may not see.
 pub const HIDDEN: &str = "<hidden>";
@@ -59,6 +59,7 @@ impl<'a> Redactor<'a> {
                 }
             }
             Response::Query(reply) => self.query(reply),
+            Response::Live(update) => update.reply.iter_mut().for_each(|it| self.query(it)),
             Response::Components(all) => {
                 all.retain(|info| grant.describe(&ComponentRef::Name(info.name.clone())).is_ok());
             }
@@ -66,9 +67,8 @@ impl<'a> Redactor<'a> {
                 let canary = alias.canary.iter_mut().map(|canary| &mut canary.pointed);
                 alias.history.iter_mut().chain(canary).for_each(|it| it.deployer = None);
             }
-            Response::Schedules(all) if !grant.allows(&Permission::Backup) => {
-                all.retain(|(name, _)| grant.deploy(name).is_ok());
-                all.iter_mut().for_each(|(_, schedule)| self.schedule(schedule));
+            Response::Timers(page) if !grant.allows(&Permission::Backup) => {
+                page.timers.iter_mut().for_each(|timer| self.timer(timer));
             }
             Response::Quotas(all) => self.quotas(all),
             Response::Metrics(metrics) => self.metrics(metrics),
@@ -79,14 +79,14 @@ impl<'a> Redactor<'a> {
                 lease.take_if(|it| it.owner != self.owner && it.keys.is_empty());
             }
             Response::Changes(page) if grant.read_range(&KeyRange::all()).is_err() => {
-                page.sets.iter_mut().for_each(|set| hide_arguments(&mut set.cause));
+                page.sets.iter_mut().for_each(|set| self.cause(&mut set.cause));
             }
             Response::ReplayedCall(both) => {
                 [&mut both.was, &mut both.now].into_iter().for_each(|it| self.query(it))
             }
             // A client that was authorized to send the request may see these responses in full.
             Response::Records { .. } | Response::Page(_) | Response::Changes(_) => {}
-            Response::Schedules(_) | Response::History(_) | Response::Leases(_) => {}
+            Response::Timers(_) | Response::History(_) | Response::Leases(_) => {}
             Response::CatalogLog(_) | Response::Policy(_) | Response::ComponentPart(_) => {}
             Response::Access { .. } | Response::Audit(_) | Response::Holdings(_) => {}
             Response::Usage(_) | Response::Budgets(_) | Response::Verified(_) => {}
@@ -116,7 +116,7 @@ impl<'a> Redactor<'a> {
             QueryWrites { .. } | Invalid { .. } | NotFound { .. } | Malformed { .. } => {}
             BadComponent { .. } | Denied { .. } | Unsigned { .. } | Unavailable { .. } => {}
             NotLeader { .. } | NotHere { .. } | OutcomeUnknown | ViewLost | Compacted { .. } => {}
-            OverBudget { .. } | NoPermission | JoinUsed | Deferred => {}
+            OverBudget { .. } | NoPermission | JoinUsed | Deferred | TooManyLiveQueries => {}
         }
     }
 
@@ -149,7 +149,12 @@ impl<'a> Redactor<'a> {
                 self.pattern(keys)
             }
             OutOfFuel | Unreachable | OutOfMemory | OutOfBounds | Arithmetic | Trap => {}
-            BadIndirectCall | BadInterface | TooManyWrites | KeyOrValueLength => {}
+            BadIndirectCall
+            | BadInterface
+            | TooManyWrites
+            | KeyOrValueLength
+            | GuestFault::Timer
+            | ReadOnly => {}
             ResultTooLarge | RevisionUnknown | TableKey | Table | SchemaChanging | GlobalIndex => {}
         }
     }
@@ -158,7 +163,11 @@ impl<'a> Redactor<'a> {
         self.outcome(&mut reply.outcome);
         let Some(run) = &mut reply.dry_run else { return };
         run.reads.retain(|(key, _)| self.grant.read(key).is_ok());
-        run.writes.retain(|write| self.grant.read(write.key()).is_ok());
+        run.writes.retain(|write| match TimerId::of(write.key()) {
+            // A timer's arguments may contain anything that the function read.
+            Some(_) => self.deploys || self.grant.read_range(&KeyRange::all()).is_ok(),
+            None => self.grant.read(write.key()).is_ok(),
+        });
         if !self.deploys && !self.dry_runs {
             run.log.clear();
         }
@@ -176,20 +185,22 @@ impl<'a> Redactor<'a> {
         record.caller == self.caller
     }
 
-    fn schedule(&self, schedule: &mut Schedule) {
-        if schedule.owner() != self.owner {
-            self.key(&mut schedule.call.key);
-            schedule.call.args.clear();
+    /// The client may deploy the timer's component, so it sees the timer's name and fault.
+    fn timer(&self, timer: &mut Timer) {
+        if timer.owner() != self.owner {
+            timer.call.args.clear();
         }
-        schedule.call.scope.keys = None;
-        match schedule.last.as_mut().map(|last| &mut last.ended) {
-            Some(Ok(CallEndKind::Faulted(fault)))
-                if !deploys(self.grant, &schedule.call.component) =>
-            {
-                self.fault(fault);
-            }
-            Some(Err(refusal)) => self.refusal(refusal),
-            _ => {}
+        timer.authority.keys = None;
+        if let Some(Err(refusal)) = timer.last.as_mut().map(|last| &mut last.ended) {
+            self.refusal(refusal);
+        }
+    }
+
+    /// Removes the parts of a cause that may concern keys that the watcher may not read.
+    fn cause(&self, cause: &mut Cause) {
+        match cause {
+            Cause::Timer { name, .. } => self.key(name),
+            _ => hide_arguments(cause),
         }
     }
 

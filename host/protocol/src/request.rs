@@ -28,7 +28,7 @@ use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::limits::IDEMPOTENCY_RESULT_BYTES_MAX;
 use aspen_core::placement::PlacementChange;
 use aspen_core::state::{
-    CatalogChange, ChangeLogStatus, NewSchedule, Quota, Schedule, Verification,
+    CatalogChange, ChangeLogStatus, NewTimer, Quota, TimerFilter, TimerPage, Verification,
 };
 use aspen_core::transaction::{Read, Transact};
 use aspen_core::view::{Alias, At, Page, Record};
@@ -158,8 +158,8 @@ requests! {
     /// Get the current state of a lease. Must be sent to the leader.
     read Lease { shard: ShardId, lease: LeaseId } -> Lease(Option<info::LeaseInfo>);
 
-    /// List the schedules of a shard. Must be sent to the leader of `shard`.
-    read Schedules { shard: ShardId } -> Schedules(Vec<(Name, Schedule)>);
+    /// List the timers of a shard. Must be sent to the leader of `shard`.
+    read Timers { shard: ShardId, filter: TimerFilter, after: Option<Key> } -> Timers(TimerPage);
 
     /// Have every replica hash its state as of the same entry. Must be sent to the leader of
     /// `shard`.
@@ -321,11 +321,11 @@ impl Request {
         Some(claim)
     }
 
-    /// Returns the call that the request makes or schedules.
+    /// Returns the call that the request makes or sets a timer for.
     pub fn call(&self) -> Option<&Call> {
         match self {
             Request::Write { command: Command::Call(call), .. }
-            | Request::Write { command: Command::Schedule(NewSchedule { call, .. }), .. }
+            | Request::Write { command: Command::SetTimer(NewTimer { call, .. }), .. }
             | Request::CrossShardCall { call, .. } => Some(call),
             Request::Query(query)
             | Request::QueryHistorical { query, .. }

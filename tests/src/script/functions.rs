@@ -30,7 +30,14 @@ impl Functions for ScriptFunctions {
             "fault" => (CallEnd::Faulted(GuestFault::OutOfFuel), vec![]),
             _ => (CallEnd::Refused(Refusal::FunctionUnknown), vec![]),
         };
-        Ok(CallResult { end, fuel: Fuel::new(7), writes, log: vec![], cause: None })
+        Ok(CallResult {
+            end,
+            fuel: Fuel::new(7),
+            writes,
+            log: vec![],
+            cause: None,
+            observed: Default::default(),
+        })
     }
 
     fn runs(&self, profile: ProfileId) -> bool {

@@ -177,7 +177,7 @@ impl Plan {
                 self.latency = (Duration::from_millis(1), Duration::from_millis(5));
             }
             Scenario::Hostile => {
-                self.workloads.extend([Workload::Leases, Workload::Schedules]);
+                self.workloads.extend([Workload::Leases, Workload::Timers]);
                 self.workloads.extend(self.seed.is_multiple_of(5).then_some(Workload::Restores));
                 (self.nodes, self.shards) = (3, self.shards.min(3));
                 (self.loss, self.work) = (self.loss.min(0.01), Duration::from_secs(8));

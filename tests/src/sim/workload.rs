@@ -27,8 +27,8 @@ pub enum Workload {
     CrossShard,
     /// A bank whose accounts live on all shards.
     Branches,
-    /// Scheduled calls.
-    Schedules,
+    /// Functions set, replace and cancel timers; their runs are checked against a model.
+    Timers,
     /// An alias is repointed during cross-shard calls.
     Versions,
     /// Transactions allocate numbers by reading the first key of a range.
@@ -75,7 +75,7 @@ impl Workload {
         Workload::Stale,
         Workload::CrossShard,
         Workload::Branches,
-        Workload::Schedules,
+        Workload::Timers,
         Workload::Versions,
         Workload::Numbers,
         Workload::Large,

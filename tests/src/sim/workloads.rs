@@ -17,7 +17,7 @@ mod numbers;
 mod batches;
 mod quotas;
 mod restores;
-mod schedules;
+mod timers;
 mod idempotency;
 mod queries;
 mod stale;
@@ -41,7 +41,7 @@ impl Workload {
             Workload::Counters => counters::prepare(client, site).await,
             Workload::Uploads => uploads::prepare(client, site).await,
             Workload::Branches => branches::prepare(client, site).await,
-            Workload::Schedules => schedules::prepare(client, site).await,
+            Workload::Timers => timers::prepare(client, site).await,
             Workload::Versions => versions::prepare(client, site).await,
             Workload::Quotas => quotas::prepare(client).await,
             Workload::Batches => batches::prepare(client, site).await,
@@ -67,7 +67,7 @@ impl Workload {
             Workload::Stale => stale::start(site),
             Workload::CrossShard => histories::start(site, histories::Kind::CrossShard),
             Workload::Branches => branches::start(site),
-            Workload::Schedules => schedules::start(site),
+            Workload::Timers => timers::start(site),
             Workload::Versions => versions::start(site),
             Workload::Numbers => numbers::start(site),
             Workload::Quotas => quotas::start(site),

@@ -28,7 +28,7 @@ mod reuse;
 mod routing;
 mod space;
 mod scan;
-mod schedules;
+mod timers;
 mod sharding;
 mod shutdown;
 mod storage;

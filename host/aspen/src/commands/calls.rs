@@ -1,8 +1,9 @@
 //! `aspen call` and `aspen query`: running functions.
 
+use std::pin::pin;
 use std::time::Duration;
 
-use aspen_client::{CallReply, Client, Invocation, Key, ReadAt, Val, wave};
+use aspen_client::{CallReply, Client, ErrorKind, Invocation, Key, QueryReply, ReadAt, Val, wave};
 use aspen_core::access::RunMode;
 use clap::Args;
 use serde_json::{Value as Json, json};
@@ -10,9 +11,10 @@ use serde_json::{Value as Json, json};
 use crate::commands::dry_run::{effects_json, print_effects};
 use crate::commands::idempotency::Idempotency;
 use crate::commands::names;
+use crate::commands::serving::stop_signal;
 use crate::commands::values::{at, duration, key};
 use crate::failure::Failure;
-use crate::print::{print_json, print_line};
+use crate::print::{print_json, print_line, try_print};
 
 const ARGUMENTS_HELP: &str = r#"Arguments and results:
   Strings are passed verbatim, without quotes or escapes.
@@ -55,7 +57,9 @@ Examples:
   # Query the current balance
   aspen query bank balance ada --key account/ada
   # Query the balance as of ten minutes ago
-  aspen query bank balance ada --key account/ada --at 10m";
+  aspen query bank balance ada --key account/ada --at 10m
+  # Print the balance whenever it changes
+  aspen query bank balance ada --key account/ada --follow";
 
 /// `aspen query`
 #[derive(Debug, Args)]
@@ -82,6 +86,10 @@ pub struct Query {
     /// Query as of a past time: 10m (ago), 2030-01-31T08:00:00Z, or r42 (shard revision 42).
     #[arg(long, value_name = "TIME", conflicts_with = "stale", value_parser = at)]
     pub at: Option<ReadAt>,
+    /// Print each new result until Ctrl-C or --timeout. Errors of the function go to standard error
+    /// and do not end the command.
+    #[arg(long, conflicts_with_all = ["stale", "at"])]
+    pub follow: bool,
     /// Print the function's result, the fuel used and the revision as JSON.
     #[arg(long)]
     pub json: bool,
@@ -128,18 +136,54 @@ async fn dry_run(client: &Client, call: &Invocation, json: bool) -> Result<(), F
 
 /// Runs a read-only function.
 pub async fn query(client: &Client, options: &Query) -> Result<(), Failure> {
-    let Query { name, function, args, key, cross_shard, stale: max_age, at, json } = options;
+    let Query { name, function, args, key, cross_shard, stale: max_age, at, json, .. } = options;
     let mode = if at.is_some() { RunMode::DryRun } else { RunMode::Query };
     let call = invocation(parse(client, mode, name, function, args).await?, function, key);
     let call = Invocation { cross_shard: *cross_shard, ..call };
     let at = at.or(max_age.map(ReadAt::Stale)).unwrap_or(ReadAt::Latest);
     let reply = call.query(client, at).await?;
-    let value = reply.value.as_ref().map(wave::text);
-    if *json {
-        let (revision, fuel) = (reply.revision.get(), reply.fuel.get());
-        return print_json(&json!({ "value": value, "revision": revision, "fuel": fuel }));
+    query_text(&reply, *json).map_or(Ok(()), |text| print_line(&text))
+}
+
+/// Prints the results of a live query.
+pub async fn follow(
+    client: &Client,
+    options: &Query,
+    timeout: Option<Duration>,
+) -> Result<(), Failure> {
+    use ErrorKind::{FunctionError, FunctionFault, Unavailable};
+    let Query { name, function, args, key, cross_shard, json, .. } = options;
+    let call =
+        invocation(parse(client, RunMode::Query, name, function, args).await?, function, key);
+    let mut results = Invocation { cross_shard: *cross_shard, ..call }.subscribe(client);
+    let mut end = pin!(tokio_real::time::timeout(timeout.unwrap_or(Duration::MAX), stop_signal()));
+    loop {
+        let result = tokio_real::select! {
+            biased;
+            _ = &mut end => return Ok(()),
+            result = results.recv() => result,
+        };
+        match result {
+            Err(error) if matches!(error.kind(), FunctionError | FunctionFault | Unavailable) => {
+                eprintln!("error: {error}");
+            }
+            result => {
+                let line = query_text(&result?, *json).unwrap_or_default() + "\n";
+                if !try_print(line.as_bytes())? {
+                    return Ok(());
+                }
+            }
+        }
     }
-    value.map_or(Ok(()), |value| print_line(&value))
+}
+
+fn query_text(reply: &QueryReply, json: bool) -> Option<String> {
+    let value = reply.value.as_ref().map(wave::text);
+    if !json {
+        return value;
+    }
+    let (revision, fuel) = (reply.revision.get(), reply.fuel.get());
+    Some(json!({ "value": value, "revision": revision, "fuel": fuel }).to_string())
 }
 
 /// Resolves the component and parses the arguments according to the function's types.

@@ -176,3 +176,25 @@ fn process_watch_reports_deletion_of_the_largest_lease_as_one_commit() {
     let commit = reported.lines().next().unwrap().parse::<Json>().unwrap();
     assert_eq!(commit["changes"].as_array().unwrap().len(), LEASE_KEYS_MAX);
 }
+
+#[test]
+fn process_query_follows_results_until_interrupted() {
+    let node = Node::start(3);
+    let file = node.dir.join("leaderboard.wasm");
+    std::fs::write(&file, aspen_tests::guests::component("leaderboard")).unwrap();
+    node.ok(&["upload", file.to_str().unwrap(), "--name", "scores"]);
+    let mut command = aspen(&node.dir);
+    command.args(["query", "scores", "top", "chess", "1", "--follow", "--json"]);
+    let mut follow = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(follow.stdout.take().unwrap()).lines();
+    let mut next = || lines.next().unwrap().unwrap().parse::<Json>().unwrap()["value"].to_string();
+    assert_eq!(next(), r#""[]""#);
+    for (player, score, leads) in [("ada", "5", true), ("ben", "3", false), ("eve", "9", true)] {
+        node.ok(&["call", "scores", "submit", "chess", player, score]);
+        assert!(!leads || next().contains(player));
+    }
+    let interrupt = Command::new("kill").args(["-INT", &follow.id().to_string()]).status();
+    assert!(interrupt.unwrap().success());
+    assert_eq!(reported(follow.wait_with_output().unwrap()).0, 0);
+    node.fails("query scores submit chess ada 99 --follow", 2, "queries are read-only");
+}

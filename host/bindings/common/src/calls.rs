@@ -1,6 +1,8 @@
 //! A single entry point for all kinds of function calls.
 
-use aspen_client::{Client, DryRun, Error, ErrorKind, FirstRun, ReadAt, ScheduledCall, Val};
+use aspen_client::{
+    Client, ComponentRef, DryRun, Error, ErrorKind, FirstRun, ReadAt, Timer, TimerFilter, Val,
+};
 use aspen_core::transaction::Read;
 
 use crate::arguments::{invalid, milliseconds};
@@ -38,6 +40,7 @@ impl CallKind {
 }
 
 /// The result of running a function.
+#[derive(Clone)]
 pub struct CallResult {
     /// The return value, or the `ok` or `err` payload for a `result` type.
     pub value: Result<Option<Val>, Option<Val>>,
@@ -45,62 +48,84 @@ pub struct CallResult {
     pub effects: Option<DryRun>,
 }
 
-/// A function, its arguments, and the key that selects the shard.
-pub struct Invocation {
-    pub component: String,
-    pub function: String,
-    pub key: Vec<u8>,
-    pub args: Vec<Val>,
-}
-
-impl Invocation {
-    /// Runs the function. If the function returns `Err`, the error is returned as a value for the
-    /// caller to convert according to its WIT type.
-    pub async fn run(&self, client: &Client, kind: CallKind) -> Result<CallResult, Error> {
-        let Invocation { component, function, key, args } = self;
-        let mut effects = None;
-        let result = match kind {
-            CallKind::Call(reads) => {
-                client.call_if(component, function, key, args, reads).await.map(|it| it.value)
-            }
-            CallKind::CrossShard => {
-                client.call_cross_shard(component, function, key, args).await.map(|it| it.value)
-            }
-            CallKind::Query(at) => {
-                client.query(component, function, key, args, at).await.map(|it| it.value)
-            }
-            CallKind::CrossShardQuery(at) => client
-                .query_cross_shard(component, function, key, args, at)
-                .await
-                .map(|it| it.value),
-            CallKind::CrossShardDryRun => {
-                let dry_run = client.dry_run_cross_shard(component, function, key, args).await?;
-                effects = Some(dry_run.effects);
-                dry_run.reply.map(|it| it.value)
-            }
-            CallKind::DryRun => {
-                let dry_run = client.dry_run(component, function, key, args).await?;
-                effects = Some(dry_run.effects);
-                dry_run.reply.map(|it| it.value)
-            }
-        };
+impl CallResult {
+    pub(crate) fn new(
+        result: Result<Option<Val>, Error>,
+        effects: Option<DryRun>,
+    ) -> Result<Self, Error> {
         let value = match result {
             Err(error) if error.kind() == ErrorKind::FunctionError => Err(error.payload().cloned()),
             other => Ok(other?),
         };
         Ok(CallResult { value, effects })
     }
+}
 
-    /// Schedules the function and returns the time of its first run, in Unix milliseconds.
-    pub async fn schedule(
+/// A function, its arguments, and the key that selects the shard.
+pub struct Invocation {
+    pub component: String,
+    pub function: String,
+    /// `None` follows the function's declaration.
+    pub key: Option<Vec<u8>>,
+    pub args: Vec<Val>,
+}
+
+impl Invocation {
+    /// Moves the key and the arguments into the client's type. The names remain, for messages.
+    pub fn routed(&mut self, cross_shard: bool) -> aspen_client::Invocation {
+        let (component, function) = (self.component.clone(), self.function.clone());
+        let (key, args) = (self.key.take(), std::mem::take(&mut self.args));
+        aspen_client::Invocation { component, function, args, key, cross_shard }
+    }
+
+    /// Runs the function. If the function returns `Err`, the error is returned as a value for the
+    /// caller to convert according to its WIT type.
+    pub async fn run(&mut self, client: &Client, kind: CallKind) -> Result<CallResult, Error> {
+        use CallKind::{CrossShard, CrossShardDryRun, CrossShardQuery};
+        let call = self.routed(matches!(kind, CrossShard | CrossShardQuery(_) | CrossShardDryRun));
+        let mut effects = None;
+        let result = match kind {
+            CallKind::Call(reads) => call.call(client, reads).await.map(|it| it.value),
+            CrossShard => call.call(client, vec![]).await.map(|it| it.value),
+            CallKind::Query(at) | CrossShardQuery(at) => {
+                call.query(client, at).await.map(|it| it.value)
+            }
+            CallKind::DryRun | CrossShardDryRun => {
+                let dry_run = call.dry_run(client).await?;
+                effects = Some(dry_run.effects);
+                dry_run.reply.map(|it| it.value)
+            }
+        };
+        CallResult::new(result, effects)
+    }
+
+    /// Sets a timer whose name is the key. Returns its due time in Unix milliseconds.
+    pub async fn set_timer(
         &self,
         client: &Client,
-        name: &str,
         first: FirstRun,
         every_ms: Option<f64>,
     ) -> Result<u64, Error> {
-        let call = ScheduledCall::new(&self.component, &self.function, &self.key, &self.args)?;
+        let Self { component, function, key, args } = self;
+        let name = key.as_ref().ok_or_else(|| invalid("a timer needs a name"))?;
         let every = every_ms.map(milliseconds).transpose()?;
-        Ok(client.functions().schedule(name, call, first, every).await?.get())
+        Ok(client.timers().set(component, name, function, args, first, every).await?.get())
     }
+}
+
+/// Returns up to `limit` timers, optionally only those of one component or those that have failed.
+pub async fn list_timers(
+    client: &Client,
+    component: Option<String>,
+    failed: bool,
+    limit: f64,
+) -> Result<Vec<Timer>, Error> {
+    if limit < 1.0 || limit.fract() != 0.0 {
+        return Err(invalid("limit must be a positive integer"));
+    }
+    let component = component
+        .map(|it| it.parse::<ComponentRef>())
+        .transpose()
+        .map_err(|error| invalid(error.to_string()))?;
+    client.timers().list(TimerFilter { component, failed }, limit as usize).await
 }

@@ -12,8 +12,8 @@ mod tables;
 pub use arguments::{
     expectation, expiry, first_run, invalid, key_range, lease, milliseconds, precondition, read_at,
 };
-pub use calls::{CallKind, CallResult, Invocation};
+pub use calls::{CallKind, CallResult, Invocation, list_timers};
 pub use connection::Connection;
-pub use stream::{Event, Feed, ScanRequest, Stream};
+pub use stream::{Event, Feed, LiveQuery, ScanRequest, Stream};
 pub use tables::{Datum, RowScan, Table, table_query};
 pub use transaction::{Attempts, Builder};

@@ -1,4 +1,4 @@
-//! [`Stream`]: a scan, watch or consumer that an application can close at any time.
+//! [`Stream`]: a scan, watch, consumer or live query that an application can close at any time.
 //!
 //! Guarantees that closing the stream or its client interrupts a pending wait, and that a closed
 //! stream releases its requests and its view without waiting for a garbage collector.
@@ -8,13 +8,14 @@ use std::sync::Arc;
 use aspen_client::tables::{RowChange, RowWatch};
 use aspen_client::{
     ChangeSet, Client, Consumer, ConsumerOptions, Error, ErrorKind, Item, KeyRange, Scan,
-    ScanOptions, ScanPage, Versions, Watch, WatchFrom, WatchOptions,
+    ScanOptions, ScanPage, Subscription, Versions, Watch, WatchFrom, WatchOptions,
 };
 use tokio_real::runtime::Handle;
 use tokio_real::select;
 use tokio_real::sync::{Mutex, watch};
 
 use crate::arguments::{invalid, milliseconds, watch_from};
+use crate::calls::{CallResult, Invocation};
 use crate::connection::Connection;
 use crate::transaction::Builder;
 
@@ -264,5 +265,38 @@ impl Stream<Feed> {
         if let Some(Feed { source: FeedSource::Consumer(consumer), .. }) = feed {
             consumer.close().await;
         }
+    }
+}
+
+/// A subscription. Like a [`Feed`], it keeps its last item for redelivery.
+pub struct LiveQuery {
+    subscription: Subscription,
+    sent: u64,
+    last: Option<Result<CallResult, Error>>,
+}
+
+impl Stream<LiveQuery> {
+    /// Starts a live query. Must be called within the runtime.
+    pub fn subscribe(
+        connection: Arc<Connection>,
+        call: &mut Invocation,
+        cross_shard: bool,
+    ) -> Self {
+        let subscription = call.routed(cross_shard).subscribe(&connection.client());
+        Stream::new(connection, LiveQuery { subscription, sent: 0, last: None })
+    }
+
+    /// Returns the result or error after the first `received`, or `None` if the stream is closed.
+    pub async fn next_result(&self, received: u64) -> Result<Option<CallResult>, Error> {
+        self.until_closed(async {
+            let mut source = self.source.lock().await;
+            let Some(live) = source.as_mut() else { return Ok(None) };
+            if live.sent == received {
+                let result = live.subscription.recv().await.map(|reply| reply.value);
+                (live.sent, live.last) = (received + 1, Some(CallResult::new(result, None)));
+            }
+            live.last.clone().transpose()
+        })
+        .await
     }
 }

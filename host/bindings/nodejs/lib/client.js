@@ -17,13 +17,12 @@ import {
   typeError,
 } from './arguments.js';
 import { Component } from './component.js';
-import { FunctionError } from './errors.js';
-import { Functions, Leases } from './namespaces.js';
+import { Functions, Leases, Timers } from './namespaces.js';
 import { run, toError } from './native.js';
 import { Consumer, Watch, paginate } from './streams.js';
+import { Subscription, resultOf } from './subscription.js';
 import { Table } from './tables.js';
 import { Transaction, TransactionBuilder, transact } from './transaction.js';
-import { decodeResult } from './values.js';
 
 /** @import { Methods } from './component.js' */
 /** @import { Abortable, ChangeSet, Data, DryRun, Expected, Exports, Item } from './types.js' */
@@ -48,6 +47,8 @@ export class Client {
     this.functions = functions;
     /** @readonly */
     this.leases = new Leases(inner);
+    /** @readonly */
+    this.timers = new Timers(inner, this.functions);
   }
 
   /** Closes the connection or the embedded store. In-flight requests fail. */
@@ -357,7 +358,7 @@ export class Client {
   /**
    * Calls a function exactly once, routed as it declares. A function without a declaration runs on
    * the shard that owns `key`, and can access any shard with `crossShard`.
-   * Throws {@link FunctionError} if the function returns an error.
+   * Throws `FunctionError` if the function returns an error.
    *
    * @param {string} component
    * @param {string} name
@@ -414,6 +415,27 @@ export class Client {
   }
 
   /**
+   * Runs {@link Client.query} as a live query, which yields each new result.
+   *
+   * @param {string} component
+   * @param {string} name
+   * @param {readonly unknown[]} args
+   * @param {Abortable & { key?: Data, crossShard?: boolean }} [options]
+   * @param {[]} extra
+   * @returns {Subscription<any>}
+   */
+  subscribe(component, name, args, options = {}, ...extra) {
+    checkOptions('subscribe', options, ['key', 'crossShard', 'signal'], extra);
+    const { key, crossShard = false, signal } = options;
+    return new Subscription(component, signal, () =>
+      this.functions.invoke({ component, name, args, key }, signal, async (target, signature) => ({
+        inner: await run(signal, () => this.#inner.subscribe(target, crossShard)),
+        signature,
+      })),
+    );
+  }
+
+  /**
    * Returns the result and effects that {@link Client.call} would have, without applying them.
    *
    * @param {string} component
@@ -438,14 +460,11 @@ export class Client {
    * @param {object[]} [expected]
    */
   #call(call, kind, signal, at, expected = []) {
-    return this.functions.invoke(call, signal, async (target, { name, result }) => {
-      const { isError, value, effects } = await run(signal, (abort) =>
+    return this.functions.invoke(call, signal, async (target, signature) => {
+      const reply = await run(signal, (abort) =>
         this.#inner.call(target, kind, readAtOf(at), expected, abort),
       );
-      const type = result?.Result ? result.Result[isError ? 1 : 0] : result;
-      const returned = value && decodeResult(value, type);
-      if (isError) throw new FunctionError(`${call.component} ${name} returned an error`, returned);
-      return effects ? { value: returned, ...effects } : returned;
+      return resultOf(call.component, signature, reply);
     });
   }
 }

@@ -6,6 +6,7 @@
 import { checkOptions } from './arguments.js';
 
 /** @import { Client } from './client.js' */
+/** @import { Subscription } from './subscription.js' */
 /** @import { Abortable, Data, Exports, ReadAt } from './types.js' */
 
 /**
@@ -13,6 +14,13 @@ import { checkOptions } from './arguments.js';
  *
  * @template {Exports} F
  * @typedef {{ [N in keyof F]: (...args: Parameters<F[N]>) => Promise<ReturnType<F[N]>> }} Methods
+ */
+
+/**
+ * One live query for each function in `F`.
+ *
+ * @template {Exports} F
+ * @typedef {{ [N in keyof F]: (...args: Parameters<F[N]>) => Subscription<ReturnType<F[N]>> }} Live
  */
 
 /**
@@ -44,13 +52,25 @@ export class Component {
    *
    * @param {Abortable & { key?: Data, crossShard?: boolean, idempotencyKey?: Data }} options
    * @param {[]} extra
-   * @returns {Methods<F>}
+   * @returns {Methods<F> & { subscribe: Live<F> }}
    */
   with(options, ...extra) {
     checkOptions('with', options, ['key', 'crossShard', 'idempotencyKey', 'signal'], extra);
     const { idempotencyKey: once, ...rest } = options;
     const client = once === undefined ? this.#client : this.#client.withIdempotencyKey(once);
-    return methods((name, args) => client.call(this.#name, name, args, rest));
+    const subscribe = methods((name, args) => client.subscribe(this.#name, name, args, rest));
+    return methods((name, args) => client.call(this.#name, name, args, rest), { subscribe });
+  }
+
+  /**
+   * The read-only functions as live queries. To pass a signal, use `with({ signal }).subscribe`.
+   *
+   * Example: `for await (const board of seats.subscribe.byDay(day)) render(board)`
+   *
+   * @returns {Live<F>}
+   */
+  get subscribe() {
+    return this.with({}).subscribe;
   }
 
   /**

@@ -19,10 +19,12 @@ import { checkOptions, pathOf } from './arguments.js';
 import { Client } from './client.js';
 import { native, run } from './native.js';
 
-export { Client, Component } from './client.js';
+export { Client } from './client.js';
+export { Component } from './component.js';
 export * from './errors.js';
-export { Functions, Leases } from './namespaces.js';
+export { Functions, Leases, Timers } from './namespaces.js';
 export { Consumer, Watch } from './streams.js';
+export { Subscription } from './subscription.js';
 export { Index, RowWatch, Table } from './tables.js';
 export { Transaction, TransactionBuilder } from './transaction.js';
 export * from './types.js';

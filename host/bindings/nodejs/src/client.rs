@@ -3,20 +3,19 @@
 use std::sync::Arc;
 
 use aspen_bindings::{
-    CallKind, CallResult, Connection, Stream, expiry, first_run, lease, milliseconds, precondition,
+    CallKind, Connection, Stream, expiry, first_run, lease, list_timers, milliseconds, precondition,
 };
 use aspen_client::{Error, ErrorKind};
-use aspen_core::val::encode_vals;
 use napi::bindgen_prelude::{Buffer, Env};
 use napi_derive::napi;
 use tokio_real::runtime::Handle;
 
 use crate::arguments::{At, ConsumerArguments, Expected, Range, ScanArguments, Target, Timing};
 use crate::records::{
-    JsDryRun, JsItem, JsRecord, JsScanPage, JsSchedule, Written, dry_run, items, record, schedule,
+    JsItem, JsRecord, JsScanPage, JsTimer, ReturnValue, Written, items, record, return_value, timer,
 };
 use crate::run::{Abort, Reply, run, to_error};
-use crate::streams::{Feed, Scan, Versions};
+use crate::streams::{Feed, LiveQuery, Scan, Versions};
 use crate::tables::Table;
 use crate::transaction::{Attempts, Builder};
 
@@ -65,15 +64,6 @@ pub struct Functions {
     pub texts: Vec<String>,
     /// Parameter names, parameter types and result types, as JSON.
     pub signatures: String,
-}
-
-/// The result of a function.
-#[napi(object)]
-pub struct ReturnValue {
-    pub is_error: bool,
-    pub value: Option<Buffer>,
-    /// The function's effects, for a dry run.
-    pub effects: Option<JsDryRun>,
 }
 
 #[napi]
@@ -341,6 +331,19 @@ impl Client {
     }
 
     #[napi]
+    pub fn subscribe<'env>(
+        &self,
+        env: &'env Env,
+        target: Target,
+        cross_shard: bool,
+    ) -> Reply<'env, LiveQuery> {
+        let (connection, call) = (self.0.clone(), target.convert());
+        run(env, None, async move {
+            Ok(LiveQuery(Arc::new(Stream::subscribe(connection, &mut call?, cross_shard))))
+        })
+    }
+
+    #[napi]
     pub fn call<'env>(
         &self,
         env: &'env Env,
@@ -355,55 +358,61 @@ impl Client {
             expected.iter().map(|it| precondition(it.key.to_vec(), it.expectation())).collect();
         run(env, abort, async move {
             let kind = CallKind::parse(&kind, at.convert()?, reads?)?;
-            let CallResult { value, effects } = call?.run(&client, kind).await?;
-            let is_error = value.is_err();
-            let (Ok(value) | Err(value)) = value;
-            let value = value.map(|value| encode_vals(&[value])).transpose();
-            // All other error kinds guarantee that the call was not applied.
-            let value =
-                value.map_err(|it| Error::new(ErrorKind::OutcomeUnknown, it.to_string()))?;
-            let value = value.map(|value| value.to_vec().into());
-            Ok(ReturnValue { is_error, value, effects: effects.as_ref().map(dry_run) })
+            return_value(call?.run(&client, kind).await?)
         })
     }
 
     #[napi]
-    pub fn schedule<'env>(
+    pub fn set_timer<'env>(
         &self,
         env: &'env Env,
         target: Target,
-        name: String,
         timing: Timing,
         abort: Option<&Abort>,
     ) -> Reply<'env, i64> {
         let (client, call) = (self.0.client(), target.convert());
         run(env, abort, async move {
             let first = first_run(timing.first_ms, timing.is_absolute)?;
-            Ok(call?.schedule(&client, &name, first, timing.every_ms).await? as i64)
+            Ok(call?.set_timer(&client, first, timing.every_ms).await? as i64)
         })
     }
 
     #[napi]
-    pub fn unschedule<'env>(
+    pub fn cancel_timer<'env>(
         &self,
         env: &'env Env,
-        name: String,
-        key: Buffer,
+        component: String,
+        name: Buffer,
         abort: Option<&Abort>,
     ) -> Reply<'env, bool> {
-        let (client, key) = (self.0.client(), key.to_vec());
-        run(env, abort, async move { client.functions().unschedule(&name, key).await })
+        let (client, name) = (self.0.client(), name.to_vec());
+        run(env, abort, async move { client.timers().cancel(&component, name).await })
     }
 
     #[napi]
-    pub fn schedules<'env>(
+    pub fn retry_timer<'env>(
         &self,
         env: &'env Env,
+        component: String,
+        name: Buffer,
         abort: Option<&Abort>,
-    ) -> Reply<'env, Vec<JsSchedule>> {
+    ) -> Reply<'env, bool> {
+        let (client, name) = (self.0.client(), name.to_vec());
+        run(env, abort, async move { client.timers().retry(&component, name).await })
+    }
+
+    #[napi]
+    pub fn timers<'env>(
+        &self,
+        env: &'env Env,
+        component: Option<String>,
+        failed: bool,
+        limit: f64,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, Vec<JsTimer>> {
         let client = self.0.client();
         run(env, abort, async move {
-            Ok(client.functions().schedules().await?.iter().map(schedule).collect())
+            Ok(list_timers(&client, component, failed, limit).await?.iter().map(timer).collect())
         })
     }
 }

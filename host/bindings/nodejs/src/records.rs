@@ -1,11 +1,11 @@
 //! Converts records and changes to JavaScript objects. Versions and revisions are represented as
 //! JavaScript numbers, which are exact up to 2^53.
 
-use aspen_bindings::Datum;
+use aspen_bindings::{CallResult, Datum};
 use aspen_client::tables::RowChange;
-use aspen_client::{ChangeSet, DryRun, Image, Item, LeaseId, Record, WriteOp};
-use aspen_core::ids::Name;
-use aspen_core::state::Schedule;
+use aspen_client::{ChangeSet, DryRun, Error, ErrorKind, Image, Item, LeaseId, Record, WriteOp};
+use aspen_core::state::Timer;
+use aspen_core::val::encode_vals;
 use napi::bindgen_prelude::{BigInt, Buffer, Either8, Null};
 use napi_derive::napi;
 
@@ -158,6 +158,7 @@ pub fn row_change(change: RowChange, token: Option<String>) -> JsRowChange {
 pub struct JsDryRun {
     pub reads: Vec<JsRead>,
     pub writes: Vec<JsWrite>,
+    pub timers: Vec<JsTimerChange>,
     pub log: Vec<String>,
 }
 
@@ -182,14 +183,23 @@ pub fn dry_run(effects: &DryRun) -> JsDryRun {
         key: key.as_bytes().into(),
         version: (version.get() > 0).then(|| version.get() as i64),
     });
-    let writes = effects.writes.iter().map(|write| JsWrite {
+    let writes = effects.key_writes().map(|write| JsWrite {
         key: write.key().as_bytes().into(),
         value: match write {
             WriteOp::Set { value, .. } => Some(value.as_bytes().into()),
             WriteOp::Delete { .. } | WriteOp::Expire { .. } => None,
         },
     });
-    JsDryRun { reads: reads.collect(), writes: writes.collect(), log: effects.log.clone() }
+    let timers = effects.timers().map(|it| JsTimerChange {
+        name: it.name().as_bytes().into(),
+        timer: it.timer().map(timer),
+    });
+    JsDryRun {
+        timers: timers.collect(),
+        reads: reads.collect(),
+        writes: writes.collect(),
+        log: effects.log.clone(),
+    }
 }
 
 /// One page of a scan.
@@ -200,27 +210,55 @@ pub struct JsScanPage {
     pub next: Option<String>,
 }
 
-/// A scheduled call.
-#[napi(object, js_name = "Schedule")]
-pub struct JsSchedule {
-    pub name: String,
-    pub component: String,
-    pub function: String,
-    pub key: Buffer,
-    pub due_ms: Option<i64>,
-    pub every_ms: Option<i64>,
-    pub runs: i64,
+/// A timer that a function set or canceled.
+#[napi(object, js_name = "TimerChange")]
+pub struct JsTimerChange {
+    pub name: Buffer,
+    pub timer: Option<JsTimer>,
 }
 
-/// Returns a schedule as an object.
-pub fn schedule((name, schedule): &(Name, Schedule)) -> JsSchedule {
-    JsSchedule {
-        name: name.to_string(),
-        component: schedule.call.component.to_string(),
-        function: schedule.call.function.clone(),
-        key: schedule.call.key.as_bytes().into(),
-        due_ms: (!schedule.is_paused()).then(|| schedule.due.get() as i64),
-        every_ms: schedule.every_ms.map(u64::cast_signed),
-        runs: schedule.runs as i64,
+/// A call that the cluster makes later.
+#[napi(object, js_name = "Timer")]
+pub struct JsTimer {
+    pub component: String,
+    pub name: Buffer,
+    pub function: String,
+    pub state: String,
+    pub due_ms: i64,
+    pub every_ms: Option<i64>,
+    pub runs: i64,
+    pub error: Option<String>,
+}
+
+/// Returns a timer as an object.
+pub fn timer(timer: &Timer) -> JsTimer {
+    JsTimer {
+        component: timer.call.component.to_string(),
+        name: timer.name().as_bytes().into(),
+        function: timer.call.function.clone(),
+        state: timer.state.as_str().into(),
+        due_ms: timer.due.get() as i64,
+        every_ms: timer.every_ms.map(u64::cast_signed),
+        runs: timer.runs as i64,
+        error: timer.last.as_ref().and_then(|last| last.error()),
     }
+}
+
+/// The result of a function.
+#[napi(object)]
+pub struct ReturnValue {
+    pub is_error: bool,
+    pub value: Option<Buffer>,
+    /// The function's effects, for a dry run.
+    pub effects: Option<JsDryRun>,
+}
+
+pub fn return_value(CallResult { value, effects }: CallResult) -> Result<ReturnValue, Error> {
+    let is_error = value.is_err();
+    let (Ok(value) | Err(value)) = value;
+    let value = value.map(|value| encode_vals(&[value])).transpose();
+    // All other error kinds guarantee that the call was not applied.
+    let value = value.map_err(|it| Error::new(ErrorKind::OutcomeUnknown, it.to_string()))?;
+    let value = value.map(|value| value.to_vec().into());
+    Ok(ReturnValue { is_error, value, effects: effects.as_ref().map(dry_run) })
 }

@@ -1,4 +1,4 @@
-//! Scans, key histories, watches and consumers, which yield one page or change set at a time.
+//! Scans, key histories, watches, consumers and live queries, which yield one item at a time.
 
 use std::sync::Arc;
 
@@ -6,7 +6,9 @@ use aspen_bindings::{Event, Stream};
 use napi::bindgen_prelude::{Either, Env};
 use napi_derive::napi;
 
-use crate::records::{JsChangeSet, JsItem, JsRowChange, change_set, items, row_change};
+use crate::records::{
+    JsChangeSet, JsItem, JsRowChange, ReturnValue, change_set, items, return_value, row_change,
+};
 use crate::run::{Abort, Reply, run};
 use crate::transaction::Builder;
 
@@ -121,6 +123,34 @@ impl Feed {
 /// Close the feed on drop. When a worker thread is terminated, its objects are finalized, but their
 /// pending reads are not canceled.
 impl Drop for Feed {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+/// A subscription.
+#[napi]
+pub struct LiveQuery(pub(crate) Arc<Stream<aspen_bindings::LiveQuery>>);
+
+#[napi]
+impl LiveQuery {
+    /// Resolves to the next result, or null once the subscription is closed.
+    #[napi]
+    pub fn recv<'env>(&self, env: &'env Env, received: i64) -> Reply<'env, Option<ReturnValue>> {
+        let live = self.0.clone();
+        run(env, None, async move {
+            live.next_result(received.cast_unsigned()).await?.map(return_value).transpose()
+        })
+    }
+
+    #[napi]
+    pub fn close(&self) {
+        self.0.close();
+    }
+}
+
+/// Closes the subscription on drop, for the same reason as [`Feed`].
+impl Drop for LiveQuery {
     fn drop(&mut self) {
         self.0.close();
     }

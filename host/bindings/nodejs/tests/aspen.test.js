@@ -115,9 +115,10 @@ test('every method rejects an unknown option and an extra argument', async () =>
     [{}, (...options) => any.scanAndWatch(key, ...options)],
     [{}, (...options) => any.consumer(key, key, ...options)],
     [{}, (...options) => any.callIf('echo', 'panic', [], ...options)],
-    [{}, (...options) => any.functions.schedule(key, 'echo', 'panic', [], ...options)],
-    [{}, (...options) => any.functions.unschedule(key, key, ...options)],
-    [{}, (...options) => any.functions.schedules(...options)],
+    [{}, (...options) => any.timers.set('echo', key, 'panic', [], ...options)],
+    [{}, (...options) => any.timers.cancel(key, key, ...options)],
+    [{}, (...options) => any.timers.retry(key, key, ...options)],
+    [{}, (...options) => any.timers.list(...options)],
     [{}, (...options) => any.watch(key, ...options)],
     [{}, (...options) => any.transact(async () => {}, ...options)],
     [{}, (...options) => any.transaction().put(key, 'v', ...options)],
@@ -177,7 +178,7 @@ test('a value that would be misread is rejected', async () => {
     TypeError,
     'crossShard: expected boolean',
   );
-  await rejected(any.call('echo', 'raw', [Buffer.of()], {}), TypeError, 'key: expected string');
+  await rejected(any.call('echo', 'raw', [Buffer.of()], { key: 1 }), TypeError, 'expected string');
   await rejected(any.put('k', 'v', { ttlMs: null }), TypeError, 'ttlMs: expected number, not null');
   await rejected(
     any.get('k', { signal: new AbortController() }),
@@ -316,6 +317,36 @@ test('signatures are refreshed when an alias changes', async () => {
   await other.functions.upload('changing-js', component('echo'));
   await other[Symbol.asyncDispose]();
   await rejected(client.query('changing-js', 'panic', [], { key: 'k' }), aspen.FunctionFault);
+});
+
+test('a subscription continues after a function error and ends on abort or break', async () => {
+  const [key, stop] = ['account/live', new AbortController()];
+  const bank = /** @type {any} */ (client.component('bank'));
+  const balances = bank.with({ key, signal: stop.signal }).subscribe.balance('live');
+  await rejected(balances.next(), aspen.FunctionError);
+  await bank.with({ key }).open('live', 5n);
+  assert.deepEqual(await balances.next(), { done: false, value: 5n });
+  const pending = balances.next();
+  const other = client.subscribe('bank', 'balance', ['live'], { key: 'k', crossShard: true });
+  for await (const balance of other) {
+    assert.equal(balance, 5n);
+    break;
+  }
+  assert.equal((await other.next()).done, true);
+  stop.abort();
+  await assert.rejects(pending, { name: 'AbortError' });
+  await rejected(bank.subscribe.rob().next(), aspen.NotFound);
+});
+
+test('a declared function needs no key', async () => {
+  const section = Buffer.from('\raspen:routingopen @cross-shard');
+  const parts = [readFileSync(join(COMPONENTS, 'bank')), Buffer.of(0, section.length), section];
+  await client.functions.upload('declared-js', Buffer.concat(parts));
+  const bank = /** @type {any} */ (await Promise.resolve(client.component('declared-js')));
+  await bank.open('declared', 5n);
+  assert.equal(await bank.with({ key: 'account/declared' }).balance('declared'), 5n);
+  await rejected(bank.balance('declared'), aspen.InvalidArgument, 'does not declare');
+  await rejected(bank.rob(), aspen.NotFound);
 });
 
 /** @typedef {import('./echo.js').Echo} Echo */

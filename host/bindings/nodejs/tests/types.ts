@@ -23,14 +23,20 @@ export async function typed(client: Client): Promise<Point[]> {
   await echo.call('figure', [{ tag: 'square' }], { key: 'k' });
   // @ts-expect-error: there is no such function
   await echo.call('rob', [], { key: 'k' });
+  await echo.with({ key: 'k' }).rights(await echo.rights(rights));
+  // @ts-expect-error: methods check their arguments
+  await echo.points(5);
+  for await (const points of echo.subscribe.points([])) return points;
+  // @ts-expect-error: live queries check their arguments
+  echo.with({ key: 'k' }).subscribe.points(5);
   return echo.query('points', [[{ x: 1, y: 2 }]], { key: 'k' });
 }
 
 export async function bad(client: Client): Promise<void> {
   // @ts-expect-error: a value is bytes or text
   await client.put('a', 1);
-  // @ts-expect-error: a call requires a key
-  await client.call('bank', 'open', ['ada', 1]);
+  // @ts-expect-error: a key is bytes or text
+  await client.call('bank', 'open', ['ada', 1], { key: 1 });
   // @ts-expect-error: the record may be missing
   (await client.get('a')).value;
   // @ts-expect-error: there is no such option

@@ -1,3 +1,4 @@
+/** @import { Methods } from './component.js' */
 /** @import { Abortable, ChangeSet, Data, DryRun, Expected, Exports, Item } from './types.js' */
 /** @import { Keys, ReadAt, Record, ScanOptions, ScanPage } from './types.js' */
 /** @import { WatchOptions, Written } from './types.js' */
@@ -9,14 +10,29 @@
  * causes a `TypeError`.
  */
 export class Client {
-    /** Use `connect()` or `open()` instead. @param {unknown} inner */
-    constructor(inner: unknown);
+    /** Use `connect()` or `open()` instead. @param {unknown} inner @param {Functions} [functions] */
+    constructor(inner: unknown, functions?: Functions);
     /** @readonly */
     readonly functions: Functions;
     /** @readonly */
     readonly leases: Leases;
+    /** @readonly */
+    readonly timers: Timers;
     /** Closes the connection or the embedded store. In-flight requests fail. */
     close(): Promise<void>;
+    /**
+     * Returns a client on the same connection, for one call or transaction. Within `retentionMs`
+     * (default 24 hours), a repeat with the same key returns the first outcome, and a request with
+     * other arguments throws `IdempotencyMismatch`.
+     *
+     * @param {Data} key
+     * @param {{ retentionMs?: number }} [options]
+     * @param {[]} extra
+     * @returns {Client}
+     */
+    withIdempotencyKey(key: Data, options?: {
+        retentionMs?: number;
+    }): Client;
     /**
      * Returns a key's record, or `undefined` if the key does not exist.
      *
@@ -189,27 +205,42 @@ export class Client {
      */
     transact<T>(work: (transaction: Transaction) => Promise<T>, options?: Abortable): Promise<T>;
     /**
-     * Returns a typed component. Generate `F` with `aspen function client-gen --lang typescript`.
+     * Like {@link Client.transact}, for a client with an idempotency key. `args` identifies the
+     * request. The result of `work` is stored as JSON. A repeat runs `work`, discards its writes and
+     * its result or error, and returns the stored result.
+     *
+     * @template T
+     * @param {Data} args
+     * @param {(transaction: Transaction) => Promise<T>} work
+     * @param {Abortable} [options]
+     * @param {[]} extra
+     * @returns {Promise<T>}
+     */
+    transactOnce<T>(args: Data, work: (transaction: Transaction) => Promise<T>, options?: Abortable): Promise<T>;
+    /**
+     * Returns an object with a method for each function: `await seats.confirm(flight, id)`.
+     * Generate `F` with `aspen function client-gen --lang typescript`.
      *
      * @template {Exports} F
      * @param {string} name
      * @param {[]} extra
-     * @returns {Component<F>}
+     * @returns {Component<F> & Methods<F>}
      */
-    component<F extends Exports>(name: string): Component<F>;
+    component<F extends Exports>(name: string): Component<F> & Methods<F>;
     /**
-     * Calls a function exactly once, on the shard that owns `key`. With `crossShard`, the function
-     * can access keys on any shard. Throws {@link FunctionError} if the function returns an error.
+     * Calls a function exactly once, routed as it declares. A function without a declaration runs on
+     * the shard that owns `key`, and can access any shard with `crossShard`.
+     * Throws `FunctionError` if the function returns an error.
      *
      * @param {string} component
      * @param {string} name
      * @param {readonly unknown[]} args
-     * @param {Abortable & { key: Data, crossShard?: boolean }} options
+     * @param {Abortable & { key?: Data, crossShard?: boolean }} [options]
      * @param {[]} extra
      * @returns {Promise<any>}
      */
-    call(component: string, name: string, args: readonly unknown[], options: Abortable & {
-        key: Data;
+    call(component: string, name: string, args: readonly unknown[], options?: Abortable & {
+        key?: Data;
         crossShard?: boolean;
     }): Promise<any>;
     /**
@@ -219,94 +250,65 @@ export class Client {
      * @param {string} component
      * @param {string} name
      * @param {readonly unknown[]} args
-     * @param {Abortable & { key: Data, expect: [Data, Expected][] | Map<Data, Expected> }} options
+     * @param {Abortable & { key?: Data, expect: [Data, Expected][] | Map<Data, Expected> }} options
      * @param {[]} extra
      * @returns {Promise<any>}
      */
     callIf(component: string, name: string, args: readonly unknown[], options: Abortable & {
-        key: Data;
+        key?: Data;
         expect: [Data, Expected][] | Map<Data, Expected>;
     }): Promise<any>;
     /**
-     * Runs a read-only function on the shard that owns `key`. With `crossShard`, it reads one
+     * Runs a read-only function, routed as in {@link Client.call}. A cross-shard query reads one
      * snapshot of all shards.
      *
      * @param {string} component
      * @param {string} name
      * @param {readonly unknown[]} args
-     * @param {Abortable & { key: Data, at?: ReadAt, crossShard?: boolean }} options
+     * @param {Abortable & { key?: Data, at?: ReadAt, crossShard?: boolean }} [options]
      * @param {[]} extra
      * @returns {Promise<any>}
      */
-    query(component: string, name: string, args: readonly unknown[], options: Abortable & {
-        key: Data;
+    query(component: string, name: string, args: readonly unknown[], options?: Abortable & {
+        key?: Data;
         at?: ReadAt;
         crossShard?: boolean;
     }): Promise<any>;
+    /**
+     * Runs {@link Client.query} as a live query, which yields each new result.
+     *
+     * @param {string} component
+     * @param {string} name
+     * @param {readonly unknown[]} args
+     * @param {Abortable & { key?: Data, crossShard?: boolean }} [options]
+     * @param {[]} extra
+     * @returns {Subscription<any>}
+     */
+    subscribe(component: string, name: string, args: readonly unknown[], options?: Abortable & {
+        key?: Data;
+        crossShard?: boolean;
+    }): Subscription<any>;
     /**
      * Returns the result and effects that {@link Client.call} would have, without applying them.
      *
      * @param {string} component
      * @param {string} name
      * @param {readonly unknown[]} args
-     * @param {Abortable & { key: Data, crossShard?: boolean }} options
+     * @param {Abortable & { key?: Data, crossShard?: boolean }} [options]
      * @param {[]} extra
      * @returns {Promise<DryRun>}
      */
-    dryRun(component: string, name: string, args: readonly unknown[], options: Abortable & {
-        key: Data;
+    dryRun(component: string, name: string, args: readonly unknown[], options?: Abortable & {
+        key?: Data;
         crossShard?: boolean;
     }): Promise<DryRun>;
     /** Supports `await using`. */
     [Symbol.asyncDispose](): Promise<void>;
     #private;
 }
-/**
- * A component whose calls are checked by the TypeScript compiler.
- *
- * @template {Exports} F
- */
-export class Component<F extends Exports> {
-    /**
-     * Use {@link Client.component}.
-     *
-     * @param {Client} client
-     * @param {string} name
-     */
-    constructor(client: Client, name: string);
-    /**
-     * Calls a function; see {@link Client.call}.
-     *
-     * @template {keyof F & string} N
-     * @param {N} name
-     * @param {Parameters<F[N]>} args
-     * @param {Abortable & { key: Data, crossShard?: boolean }} options
-     * @param {[]} extra
-     * @returns {Promise<ReturnType<F[N]>>}
-     */
-    call<N extends keyof F & string>(name: N, args: Parameters<F[N]>, options: Abortable & {
-        key: Data;
-        crossShard?: boolean;
-    }): Promise<ReturnType<F[N]>>;
-    /**
-     * Runs a read-only function; see {@link Client.query}.
-     *
-     * @template {keyof F & string} N
-     * @param {N} name
-     * @param {Parameters<F[N]>} args
-     * @param {Abortable & { key: Data, at?: ReadAt, crossShard?: boolean }} options
-     * @param {[]} extra
-     * @returns {Promise<ReturnType<F[N]>>}
-     */
-    query<N extends keyof F & string>(name: N, args: Parameters<F[N]>, options: Abortable & {
-        key: Data;
-        at?: ReadAt;
-        crossShard?: boolean;
-    }): Promise<ReturnType<F[N]>>;
-    #private;
-}
 import { Functions } from './namespaces.js';
 import { Leases } from './namespaces.js';
+import { Timers } from './namespaces.js';
 import type { Data } from './types.js';
 import type { Abortable } from './types.js';
 import type { ReadAt } from './types.js';
@@ -324,5 +326,8 @@ import { Table } from './tables.js';
 import { TransactionBuilder } from './transaction.js';
 import { Transaction } from './transaction.js';
 import type { Exports } from './types.js';
+import { Component } from './component.js';
+import type { Methods } from './component.js';
 import type { Expected } from './types.js';
+import { Subscription } from './subscription.js';
 import type { DryRun } from './types.js';

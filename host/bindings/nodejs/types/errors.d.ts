@@ -20,7 +20,7 @@ export class Unavailable extends AspenError {
 /** The alias, component, function or lease does not exist. */
 export class NotFound extends AspenError {
 }
-/** The write may or may not have been applied. Retry only if it is idempotent. */
+/** The write may or may not have been applied. Repeat it only with its idempotency key. */
 export class OutcomeUnknown extends AspenError {
 }
 /** The client is not authenticated or does not have the required permission. */
@@ -31,6 +31,9 @@ export class ResourceExhausted extends AspenError {
 }
 /** The requested history is no longer retained. Restart from a new scan. */
 export class Compacted extends AspenError {
+}
+/** The idempotency key was already used with different arguments. */
+export class IdempotencyMismatch extends AspenError {
 }
 /** The operation is not possible in the current state; for example, the store is in use. */
 export class FailedPrecondition extends AspenError {

@@ -22,12 +22,14 @@ export function connect(ticket?: string | URL, options?: Abortable & {
 export function open(directory: string | URL, options?: Abortable & {
     shards?: number;
 }): Promise<Client>;
+export { Client } from "./client.js";
+export { Component } from "./component.js";
 export * from "./errors.js";
 export * from "./types.js";
+export { Subscription } from "./subscription.js";
 import type { Abortable } from './types.js';
 import { Client } from './client.js';
-export { Client, Component } from "./client.js";
-export { Functions, Leases } from "./namespaces.js";
+export { Functions, Leases, Timers } from "./namespaces.js";
 export { Consumer, Watch } from "./streams.js";
 export { Index, RowWatch, Table } from "./tables.js";
 export { Transaction, TransactionBuilder } from "./transaction.js";

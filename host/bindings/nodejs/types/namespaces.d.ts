@@ -1,6 +1,6 @@
-/** @import { Abortable, Data, Schedule } from './types.js' */
+/** @import { Abortable, Data, Timer } from './types.js' */
 /** @import { Signature } from './values.js' */
-/** Manages components and schedules. */
+/** Manages components. */
 export class Functions {
     /** Use `client.functions` instead. @param {unknown} inner */
     constructor(inner: unknown);
@@ -24,47 +24,10 @@ export class Functions {
      */
     describe(component: string, options?: Abortable): Promise<string[]>;
     /**
-     * Schedules a call and returns the time of its first run, in Unix milliseconds.
-     *
-     * `first` is a delay in milliseconds or a time. The call repeats if `everyMs` (at least 1000) is
-     * given. Replaces any schedule with the same name on the shard that owns `key`.
-     *
-     * @param {string} scheduleName
-     * @param {string} component
-     * @param {string} name
-     * @param {readonly unknown[]} args
-     * @param {Abortable & { key: Data, first?: number | Date, everyMs?: number }} options
-     * @param {[]} extra
-     * @returns {Promise<number>}
-     */
-    schedule(scheduleName: string, component: string, name: string, args: readonly unknown[], options: Abortable & {
-        key: Data;
-        first?: number | Date;
-        everyMs?: number;
-    }): Promise<number>;
-    /**
-     * Cancels a schedule on the shard that owns `key`. Returns whether it existed.
-     *
-     * @param {string} name
-     * @param {Data} key
-     * @param {Abortable} [options]
-     * @param {[]} extra
-     * @returns {Promise<boolean>}
-     */
-    unschedule(name: string, key: Data, options?: Abortable): Promise<boolean>;
-    /**
-     * Returns all schedules, sorted by name.
-     *
-     * @param {Abortable} [options]
-     * @param {[]} extra
-     * @returns {Promise<Schedule[]>}
-     */
-    schedules(options?: Abortable): Promise<Schedule[]>;
-    /**
      * Looks up a function's signature, encodes its arguments, and passes both to `send`.
      *
      * @internal
-     * @param {{ component: string, name: string, args: readonly unknown[], key: Data }} call
+     * @param {{ component: string, name: string, args: readonly unknown[], key?: Data }} call
      * @param {AbortSignal | null | undefined} signal
      * @param {(target: object, signature: Signature) => Promise<any>} send
      */
@@ -72,8 +35,68 @@ export class Functions {
         component: string;
         name: string;
         args: readonly unknown[];
-        key: Data;
+        key?: Data;
     }, signal: AbortSignal | null | undefined, send: (target: object, signature: Signature) => Promise<any>): Promise<any>;
+    #private;
+}
+/** Manages timers, which call functions later. Requires the `deploy` permission for the alias. */
+export class Timers {
+    /**
+     * @internal
+     * @param {any} inner
+     * @param {Functions} functions
+     */
+    constructor(inner: any, functions: Functions);
+    /**
+     * Creates or replaces a timer, and returns its due time in Unix milliseconds.
+     *
+     * `name` is also the call's routing key. `first` is a delay in milliseconds or a time. The call
+     * repeats if `everyMs` (at least 1000) is given.
+     *
+     * @param {string} component
+     * @param {Data} name
+     * @param {string} target The function to call.
+     * @param {readonly unknown[]} args
+     * @param {Abortable & { first?: number | Date, everyMs?: number }} [options]
+     * @param {[]} extra
+     * @returns {Promise<number>}
+     */
+    set(component: string, name: Data, target: string, args: readonly unknown[], options?: Abortable & {
+        first?: number | Date;
+        everyMs?: number;
+    }): Promise<number>;
+    /**
+     * Deletes a timer. Returns whether it existed.
+     *
+     * @param {string} component
+     * @param {Data} name
+     * @param {Abortable} [options]
+     * @param {[]} extra
+     * @returns {Promise<boolean>}
+     */
+    cancel(component: string, name: Data, options?: Abortable): Promise<boolean>;
+    /**
+     * Makes a failed timer fire again. Returns false if there is no such failed timer.
+     *
+     * @param {string} component
+     * @param {Data} name
+     * @param {Abortable} [options]
+     * @param {[]} extra
+     * @returns {Promise<boolean>}
+     */
+    retry(component: string, name: Data, options?: Abortable): Promise<boolean>;
+    /**
+     * Returns up to `limit` timers (default: 1000), sorted by component and name.
+     *
+     * @param {Abortable & { component?: string, failed?: boolean, limit?: number }} [options]
+     * @param {[]} extra
+     * @returns {Promise<Timer[]>}
+     */
+    list(options?: Abortable & {
+        component?: string;
+        failed?: boolean;
+        limit?: number;
+    }): Promise<Timer[]>;
     #private;
 }
 /** Manages leases. */
@@ -112,5 +135,5 @@ export class Leases {
 }
 import type { Abortable } from './types.js';
 import type { Data } from './types.js';
-import type { Schedule } from './types.js';
 import type { Signature } from './values.js';
+import type { Timer } from './types.js';

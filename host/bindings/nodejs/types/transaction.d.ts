@@ -1,3 +1,13 @@
+/**
+ * Runs `work` until an attempt commits, or fails with valid reads.
+ *
+ * @internal
+ * @param {any} attempts
+ * @param {(transaction: Transaction) => Promise<any>} work
+ * @param {AbortSignal | null | undefined} signal
+ * @param {Buffer} [args] Identifies a request that has an idempotency key.
+ */
+export function transact(attempts: any, work: (transaction: Transaction) => Promise<any>, signal: AbortSignal | null | undefined, args?: Buffer): Promise<any>;
 /** @import { Abortable, Data, Expected, Keys } from './types.js' */
 /** Collects expectations and writes, and commits them atomically. */
 export class TransactionBuilder {

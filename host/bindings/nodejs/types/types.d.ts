@@ -150,6 +150,13 @@ export type DryRun = {
         value?: Buffer;
     }[];
     /**
+     * A cancellation has no timer.
+     */
+    timers: {
+        name: Buffer;
+        timer?: Timer;
+    }[];
+    /**
      * The function's log lines.
      */
     log: string[];
@@ -157,15 +164,19 @@ export type DryRun = {
 /**
  * A one-time or recurring function call.
  */
-export type Schedule = {
-    name: string;
+export type Timer = {
     component: string;
+    name: Buffer;
     function: string;
-    key: Buffer;
+    state: "pending" | "failed" | "paused";
     /**
-     * The time of the next run, in Unix milliseconds; absent if paused.
+     * Why the last run wrote nothing, if it failed.
      */
-    dueMs?: number | undefined;
+    error?: string | undefined;
+    /**
+     * The due time, in Unix milliseconds.
+     */
+    dueMs: number;
     /**
      * The interval between runs; absent for a one-time call.
      */

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use aspen_bindings::{
     CallKind, CallResult, Connection, Invocation, Stream, expectation, first_run, lease,
-    milliseconds, precondition,
+    list_timers, milliseconds, precondition,
 };
 use aspen_client::{Error, ErrorKind};
 use aspen_core::function::FunctionSignature;
@@ -17,7 +17,7 @@ use pyo3::types::{IntoPyDict, PyTuple};
 use crate::arguments::{
     At, Data, Expected, Expiry, Range, ScanArguments, to_range, to_read_at, to_scan,
 };
-use crate::records::{dry_run, instance, items, record, schedule};
+use crate::records::{dry_run, instance, items, record, timer};
 use crate::run::{Loop, ProcessLocal, Reply, defer, exception, plain, run, shared};
 use crate::streams::{Feed, Scan, Versions};
 use crate::tables::Table;
@@ -238,6 +238,14 @@ impl Client {
         })
     }
 
+    fn subscribe(&self, target: Target<'_>, cross_shard: bool, event_loop: Loop<'_, '_>) -> Reply {
+        let (mut call, connection) = (invocation(target)?, self.0.get()?.clone());
+        run(event_loop, async move {
+            let stream = shared(Stream::subscribe(connection, &mut call, cross_shard));
+            Ok(plain(Subscription { stream, call: Arc::new(call) }))
+        })
+    }
+
     fn call(
         &self,
         target: Target<'_>,
@@ -259,10 +267,9 @@ impl Client {
         })
     }
 
-    fn schedule(
+    fn set_timer(
         &self,
         target: Target<'_>,
-        name: String,
         first: (f64, bool),
         every_ms: Option<f64>,
         event_loop: Loop<'_, '_>,
@@ -270,26 +277,62 @@ impl Client {
         let call = invocation(target)?;
         let client = self.0.get()?.client();
         run(event_loop, async move {
-            Ok(plain(call.schedule(&client, &name, first_run(first.0, first.1)?, every_ms).await?))
+            Ok(plain(call.set_timer(&client, first_run(first.0, first.1)?, every_ms).await?))
         })
     }
 
-    fn unschedule(&self, name: String, key: Data, event_loop: Loop<'_, '_>) -> Reply {
+    fn cancel_timer(&self, component: String, name: Data, event_loop: Loop<'_, '_>) -> Reply {
         let client = self.0.get()?.client();
-        run(
-            event_loop,
-            async move { Ok(plain(client.functions().unschedule(&name, key.0).await?)) },
-        )
+        run(event_loop, async move { Ok(plain(client.timers().cancel(&component, name.0).await?)) })
     }
 
-    fn schedules(&self, event_loop: Loop<'_, '_>) -> Reply {
+    fn retry_timer(&self, component: String, name: Data, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get()?.client();
+        run(event_loop, async move { Ok(plain(client.timers().retry(&component, name.0).await?)) })
+    }
+
+    fn timers(
+        &self,
+        component: Option<String>,
+        failed: bool,
+        limit: f64,
+        event_loop: Loop<'_, '_>,
+    ) -> Reply {
         let client = self.0.get()?.client();
         run(event_loop, async move {
-            let all = client.functions().schedules().await?;
+            let all = list_timers(&client, component, failed, limit).await?;
             Ok(defer(move |py| {
-                all.iter().map(|it| schedule(py, it)).collect::<PyResult<Vec<_>>>()?.into_py_any(py)
+                all.iter().map(|it| timer(py, it)).collect::<PyResult<Vec<_>>>()?.into_py_any(py)
             }))
         })
+    }
+}
+
+/// A live query.
+#[pyclass(frozen, module = "aspen._aspen")]
+struct Subscription {
+    stream: ProcessLocal<Arc<Stream<aspen_bindings::LiveQuery>>>,
+    call: Arc<Invocation>,
+}
+
+#[pymethods]
+impl Subscription {
+    /// Returns the next result in a tuple, or `None` once the subscription is closed.
+    fn recv(&self, received: u64, event_loop: Loop<'_, '_>) -> Reply {
+        let (stream, call) = (self.stream.get()?.clone(), self.call.clone());
+        run(event_loop, async move {
+            let next = stream.next_result(received).await?;
+            Ok(defer(move |py| match next {
+                Some(result) => (return_value(py, &call, result)?,).into_py_any(py),
+                None => Ok(py.None()),
+            }))
+        })
+    }
+
+    fn close(&self) {
+        if let Some(stream) = self.stream.here() {
+            stream.close();
+        }
     }
 }
 

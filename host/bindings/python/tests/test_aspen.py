@@ -328,6 +328,39 @@ class Functions(unittest.TestCase):
             errors.FunctionError, self.client.dry_run, "bank", "balance", "dry", key="account/dry"
         )
 
+    def test_subscription_continues_after_a_function_error(self) -> None:
+        bank = self.client.component("bank")
+        with bank.subscribe.balance("live", key="account/live") as balances:
+            self.assertRaises(errors.FunctionError, next, balances)
+            bank.open("live", 5, key="account/live")
+            self.assertEqual(next(balances), 5)
+        self.assertEqual(list(balances), [])
+
+    def test_canceled_wait_does_not_lose_a_live_result(self) -> None:
+        async def follow() -> None:
+            async with await aspen.connect_async(TICKET) as client:
+                balances = client.subscribe("bank", "balance", "late", key="k", cross_shard=True)
+                with self.assertRaises(errors.FunctionError):
+                    await anext(balances)
+                waiting = asyncio.ensure_future(anext(balances))
+                await client.get("k")
+                # The blocking client keeps the loop from handling the result.
+                self.client.call("bank", "open", "late", 7, key="account/late")
+                waiting.cancel()
+                self.assertEqual(await anext(balances), 7)
+
+        asyncio.run(follow())
+
+    def test_declared_function_needs_no_key(self) -> None:
+        section = b"\raspen:routingopen @cross-shard"
+        code = Path(COMPONENTS, "bank").read_bytes() + bytes([0, len(section)]) + section
+        self.client.functions.upload("declared", code)
+        bank = self.client.component("declared")
+        bank.open("declared-py", 5)
+        self.assertEqual(bank.balance("declared-py", key="account/declared-py"), 5)
+        with self.assertRaisesRegex(errors.InvalidArgument, "does not declare"):
+            bank.balance("declared-py")
+
     def test_signatures_are_refreshed_when_an_alias_changes(self) -> None:
         def component(name: str) -> bytes:
             with open(os.path.join(COMPONENTS, name), "rb") as file:

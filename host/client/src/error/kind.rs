@@ -97,7 +97,9 @@ impl ErrorKind {
             | ArgumentsTooLarge { .. }
             | ComponentTooLarge { .. }
             | IntervalOutOfRange { .. }
-            | ScheduleWithReads
+            | TimerWithReads
+            | BadTimerName
+            | TimerTooLarge { .. }
             | TooManyShards { .. }
             | LeaseAcrossShards
             | RangeAcrossShards
@@ -115,7 +117,7 @@ impl ErrorKind {
             | TooManyComponents
             | TooManyUploads
             | TooManyNames
-            | TooManySchedules
+            | TooManyTimers
             | TooManyPrepared
             | OverQuota { .. }
             | TooManyQuotas

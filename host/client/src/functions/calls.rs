@@ -137,7 +137,7 @@ impl Client {
     }
 
     /// Pauses and returns true if a schema change caused `outcome` and the timeout has not elapsed.
-    async fn wait_for_schema(
+    pub(super) async fn wait_for_schema(
         &self,
         outcome: &Outcome,
         wait: &mut Option<(Instant, Backoff)>,
@@ -230,7 +230,7 @@ impl Client {
         }
     }
 
-    fn to_query(&self, call: Call) -> Query {
+    pub(super) fn to_query(&self, call: Call) -> Query {
         let (shard, consistency) = (self.router().shard(call.key.as_bytes()), Default::default());
         Query { shard, call, consistency, dry_run: false, cross_shard: false }
     }

@@ -10,11 +10,13 @@ use aspen_core::entry::DryRun;
 use aspen_core::ids::{Fuel, Revision};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::Read;
-use aspen_core::val::{IntoVal, Val};
+use aspen_core::val::IntoVal;
+use futures::{Stream, StreamExt};
 
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
-use crate::functions::calls::{CallReply, QueryReply};
+use crate::functions::calls::CallReply;
+use crate::functions::routing::Invocation;
 use crate::options::ReadAt;
 use crate::typed::convert::FromPayload;
 use crate::typed::error::{TypedCallError, outdated};
@@ -35,7 +37,8 @@ impl Component {
     /// Starts a call to a function that returns `result<T, E>`. If the function returns a plain
     /// `T`, `E` is [`Infallible`].
     pub fn call<T, E>(&self, function: &'static str) -> Call<T, E> {
-        Call { component: self.clone(), function, args: vec![], returns: PhantomData }
+        let invocation = Invocation::new(&self.name, function, []);
+        Call { client: self.client.clone(), invocation, returns: PhantomData }
     }
 
     /// Checks that the component has these functions, with these types and names.
@@ -51,35 +54,28 @@ impl Component {
     }
 }
 
-/// A function call with its arguments, before the routing key is set.
+/// A function call with its arguments. When awaited, it is executed exactly once, even if replies
+/// are lost.
 #[derive(Debug)]
-#[must_use = "a call does nothing until it is given a key and awaited: use `.key(..).await`"]
+#[must_use = "a call does nothing until it is awaited"]
 pub struct Call<T, E = Infallible> {
-    component: Component,
-    function: &'static str,
-    args: Vec<Val>,
+    client: Client,
+    invocation: Invocation,
     returns: PhantomData<fn() -> (T, E)>,
 }
 
 impl<T, E> Call<T, E> {
     /// Adds the next argument.
     pub fn arg(&mut self, arg: impl IntoVal) {
-        self.args.push(arg.into_val());
+        self.invocation.args.push(arg.into_val());
     }
 
-    /// Sets the routing key. The function runs on that key's shard and may access keys there.
-    pub fn key(self, key: impl AsRef<[u8]>) -> KeyedCall<T, E> {
-        KeyedCall { call: self, key: key.as_ref().to_vec() }
+    /// Sets the routing key of a function that does not declare its routing. The function runs on
+    /// that key's shard and may access keys there.
+    pub fn key(mut self, key: impl AsRef<[u8]>) -> Self {
+        self.invocation.key = Some(key.as_ref().to_vec());
+        self
     }
-}
-
-/// A call that is ready to run. When awaited, the call is executed exactly once, even if replies
-/// are lost.
-#[derive(Debug)]
-#[must_use = "a call does nothing until it is awaited"]
-pub struct KeyedCall<T, E = Infallible> {
-    call: Call<T, E>,
-    key: Vec<u8>,
 }
 
 /// The result of a call, and its cost.
@@ -105,61 +101,49 @@ pub struct TypedDryRun<T, E: Debug + 'static> {
     pub effects: DryRun,
 }
 
-impl<T: FromPayload, E: FromPayload + Debug + 'static> KeyedCall<T, E> {
+impl<T: FromPayload, E: FromPayload + Debug + 'static> Call<T, E> {
     /// Runs the call and returns its result, together with the revision, the fuel used and the
     /// number of keys written.
     pub async fn reply(self) -> Result<TypedReply<T>, TypedCallError<E>> {
-        let Call { component, function, args, .. } = &self.call;
-        let done = component.client.call(&component.name, function, &self.key, args).await;
-        self.typed(done, true)
+        self.call_if(vec![]).await
     }
 
     /// Runs the call if all `reads`, which must be on its shard, are still valid; see
     /// [`Client::call_if`]. Otherwise returns a conflict without running the function.
     pub async fn call_if(self, reads: Vec<Read>) -> Result<TypedReply<T>, TypedCallError<E>> {
-        let Call { component: Component { client, name }, function, args, .. } = &self.call;
-        let done = client.call_if(name, function, &self.key, args, reads).await;
-        self.typed(done, true)
+        self.typed(self.invocation.call(&self.client, reads).await, true)
     }
 
     /// Runs a cross-shard call; see [`Client::call_cross_shard`].
-    pub async fn cross_shard(self) -> Result<TypedReply<T>, TypedCallError<E>> {
-        let Call { component, function, args, .. } = &self.call;
-        let done =
-            component.client.call_cross_shard(&component.name, function, &self.key, args).await;
-        self.typed(done, true)
+    pub async fn cross_shard(mut self) -> Result<TypedReply<T>, TypedCallError<E>> {
+        self.invocation.cross_shard = true;
+        self.reply().await
     }
 
     /// Runs a read-only function, bypassing the log; see [`Client::query`].
     pub async fn query(self, at: ReadAt) -> Result<TypedReply<T>, TypedCallError<E>> {
-        let Call { component: Component { client, name }, function, args, .. } = &self.call;
-        self.queried(client.query(name, function, &self.key, args, at).await)
+        self.typed(self.invocation.query(&self.client, at).await.map(CallReply::from), false)
     }
 
     /// Runs a read-only function on a snapshot of all shards; see [`Client::query_cross_shard`].
-    pub async fn query_cross_shard(self, at: ReadAt) -> Result<TypedReply<T>, TypedCallError<E>> {
-        let Call { component: Component { client, name }, function, args, .. } = &self.call;
-        self.queried(client.query_cross_shard(name, function, &self.key, args, at).await)
+    pub async fn query_cross_shard(
+        mut self,
+        at: ReadAt,
+    ) -> Result<TypedReply<T>, TypedCallError<E>> {
+        self.invocation.cross_shard = true;
+        self.query(at).await
     }
 
-    fn queried(&self, done: Result<QueryReply, Error>) -> Result<TypedReply<T>, TypedCallError<E>> {
-        let reply = |QueryReply { value, revision, fuel }| {
-            // A query that writes is refused.
-            CallReply { value, revision, fuel, writes: 0 }
-        };
-        self.typed(done.map(reply), false)
+    /// Runs a read-only function as a live query; see [`crate::Subscription`].
+    pub fn subscribe(self) -> impl Stream<Item = Result<T, TypedCallError<E>>> + Send + Unpin {
+        let results = self.invocation.subscribe(&self.client);
+        results.map(move |result| Ok(self.typed(result.map(CallReply::from), false)?.value))
     }
 
     /// Returns the result that the call would have now, without applying its writes.
     pub async fn dry_run(self) -> Result<TypedDryRun<T, E>, TypedCallError<E>> {
-        let Call { component, function, args, .. } = &self.call;
-        let tried = component.client.dry_run(&component.name, function, &self.key, args).await;
-        match tried {
-            Ok(ran) => {
-                Ok(TypedDryRun { reply: self.typed(ran.reply, false), effects: ran.effects })
-            }
-            Err(error) => Err(self.failed(error)),
-        }
+        let ran = self.invocation.dry_run(&self.client).await.map_err(|it| self.failed(it))?;
+        Ok(TypedDryRun { reply: self.typed(ran.reply, false), effects: ran.effects })
     }
 
     fn typed(
@@ -195,12 +179,12 @@ impl<T: FromPayload, E: FromPayload + Debug + 'static> KeyedCall<T, E> {
     }
 
     fn outdated(&self, difference: impl Display) -> Error {
-        let Call { component, function, .. } = &self.call;
-        outdated(&format!("{}.{function}", component.name), difference)
+        let Invocation { component, function, .. } = &self.invocation;
+        outdated(&format!("{component}.{function}"), difference)
     }
 }
 
-impl<T, E> IntoFuture for KeyedCall<T, E>
+impl<T, E> IntoFuture for Call<T, E>
 where
     T: FromPayload + 'static,
     E: FromPayload + Debug + 'static,

@@ -27,6 +27,8 @@ pub struct CallInput<'a> {
     pub component: ComponentHash,
     pub function: &'a str,
     pub args: &'a Bytes,
+    /// The routing key, which must have the tag that the function declares.
+    pub key: &'a [u8],
     /// The shard that runs the call. Together with `router`, it determines which keys the call may
     /// touch. `None` in a cross-shard call, which may touch any key.
     pub shard: Option<ShardId>,
@@ -58,6 +60,15 @@ pub struct CallResult {
     pub log: Vec<String>,
     /// A description of the fault's cause, if known. The wording may differ between replicas.
     pub cause: Option<String>,
+    pub observed: Observed,
+}
+
+/// The parts of its context that a function read. A live query depends on them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Observed {
+    /// The caller's key, name or roles.
+    pub caller: bool,
+    pub time: bool,
 }
 
 impl CallResult {
@@ -100,7 +111,14 @@ pub struct NoFunctions;
 impl Functions for NoFunctions {
     fn call(&self, _view: &dyn View, _input: &CallInput<'_>) -> Result<CallResult, HostError> {
         let end = CallEnd::Refused(Refusal::ComponentUnknown);
-        Ok(CallResult { end, fuel: Fuel::default(), writes: vec![], log: vec![], cause: None })
+        Ok(CallResult {
+            end,
+            fuel: Fuel::default(),
+            writes: vec![],
+            log: vec![],
+            cause: None,
+            observed: Default::default(),
+        })
     }
 
     fn runs(&self, _profile: ProfileId) -> bool {

@@ -18,7 +18,7 @@ use aspen_core::ids::{
 };
 use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::placement::PlacementChange;
-use aspen_core::state::{FirstRun, NewSchedule, Retention};
+use aspen_core::state::{FirstRun, NewTimer, Retention, TimerFilter, TimerId};
 use aspen_core::transaction::{Expectation, Operation, Read, Transact, WriteOp};
 use aspen_core::view::At;
 use aspen_protocol::authorize::authorize;
@@ -96,16 +96,17 @@ fn transact() -> Transact {
     Transact { reads, then, otherwise, return_values: true }
 }
 
+fn timers_of(alias: &str) -> TimerFilter {
+    TimerFilter { component: alias.parse().ok(), failed: false }
+}
+
 const OF_TRANSACT: [&str; 5] = ["read:r", "read:p/*", "write:w", "read:g", "write:d"];
 
 /// Requests that carry commands, each with the permissions that it needs.
 fn commands() -> Vec<(Request, Vec<&'static str>)> {
-    let schedule = NewSchedule {
-        name: name("nightly"),
-        call: call("shop", vec![]),
-        first: FirstRun::After(300),
-        every_ms: None,
-    };
+    let timer =
+        NewTimer { call: call("shop", vec![]), first: FirstRun::After(300), every_ms: None };
+    let id = TimerId { component: timer.call.component.clone(), name: timer.call.key.clone() };
     let part = UploadPart { component: hash(), total: 3, offset: 0, bytes: "abc".into() };
     let canary = Command::Canary { name: name("shop"), canary: None, source: None };
     vec![
@@ -127,8 +128,9 @@ fn commands() -> Vec<(Request, Vec<&'static str>)> {
         ),
         (write(canary), vec!["deploy:shop"]),
         (write(Command::RemoveName { name: name("shop") }), vec!["deploy:shop"]),
-        (write(Command::Schedule(schedule)), vec!["deploy:nightly", "call:shop:sell"]),
-        (write(Command::Unschedule { name: name("nightly") }), vec!["deploy:nightly"]),
+        (write(Command::SetTimer(timer)), vec!["deploy:shop", "call:shop:sell"]),
+        (write(Command::CancelTimer(id.clone())), vec!["deploy:shop"]),
+        (write(Command::RetryTimer(id)), vec!["deploy:shop"]),
         (write(Command::Retain(Retention { ms: 1, bytes: 1 })), vec!["admin"]),
         (write(Command::SetQuota { prefix: Pattern::all(), limit: None }), vec!["admin"]),
         (write(Command::Unpause), vec!["admin"]),
@@ -234,7 +236,7 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         (Request::Lease { shard, lease: LeaseId::new(1) }, vec![]),
         (Request::Leases { shard, after: LeaseId::new(1) }, vec!["backup"]),
         (Request::CatalogLog { shard, after: Default::default() }, vec!["backup"]),
-        (Request::Schedules { shard }, vec!["deploy:any"]),
+        (Request::Timers { shard, filter: timers_of("shop"), after: None }, vec!["deploy:shop"]),
         (Request::Verify { shard }, vec!["admin"]),
         (Request::Verified { shard, index: LogIndex::new(0) }, vec!["admin"]),
         (Request::Changes(changes), vec!["read:p/*"]),

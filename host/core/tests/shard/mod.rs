@@ -17,7 +17,7 @@ use aspen_core::ids::{
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
-use aspen_core::state::{Model, State};
+use aspen_core::state::{FirstRun, Model, NewTimer, State, Timer};
 use aspen_core::transaction::{Expectation, OperationResult, Read, Transact, WriteOp};
 use aspen_core::val::encode_vals;
 use aspen_core::view::{HostError, Record, View};
@@ -42,6 +42,15 @@ impl Functions for Native {
                 let value = value_of([before, b"x"].concat());
                 let end = CallEnd::Returned(encode_vals(&[]).unwrap());
                 (end, vec![WriteOp::set(key, value)])
+            }
+            // Sets the timer `log`, which calls `append` or `again` a second later.
+            function @ ("arm" | "again") => {
+                let next = if function == "arm" { "append" } else { function };
+                let component = ComponentRef::Hash(input.component);
+                let call = Call::new(key, component, next.into(), input.args.clone());
+                let new = NewTimer { call, first: FirstRun::After(1_000), every_ms: None };
+                let timer = Timer::new(new, input.caller, input.time).unwrap();
+                (CallEnd::Returned(encode_vals(&[]).unwrap()), vec![timer.to_write()])
             }
             "abort" => (CallEnd::Aborted(encode_vals(&[]).unwrap()), vec![]),
             "fault" => (CallEnd::Faulted(GuestFault::OutOfFuel), vec![]),

@@ -7,7 +7,7 @@
 use std::ptr::NonNull;
 use std::sync::Arc;
 
-use aspen_core::function::{CAUSE, CallInput, GuestFault};
+use aspen_core::function::{CAUSE, CallInput, GuestFault, Manifest, Observed};
 use aspen_core::ids::{Caller, CallerPrincipal, Revision, ShardId};
 use aspen_core::key::{INTERNAL_KEY_MESSAGE, Key, KeyRange, Pattern, is_internal};
 use aspen_core::placement::ShardRouter;
@@ -54,9 +54,12 @@ pub(crate) struct CallData {
     pub seed: u64,
     pub caller: Caller,
     pub principal: Option<CallerPrincipal>,
+    pub observed: Observed,
     pub log: Vec<String>,
     /// Enforces the memory and table limits.
     pub growth: Growth,
+    /// The exports that a timer may call.
+    pub manifest: Arc<Manifest>,
     pub tables: Option<Arc<[DeclaredTable]>>,
     /// The descriptors that the call has read, each with its position in `tables` and its shard.
     pub descriptors: Vec<((usize, ShardId), Arc<Descriptor>)>,
@@ -69,6 +72,7 @@ impl CallData {
         view: &dyn View,
         input: &CallInput<'_>,
         limits: &'static Limits,
+        manifest: Arc<Manifest>,
     ) -> Self {
         Self {
             // SAFETY: the caller upholds the condition above.
@@ -81,8 +85,10 @@ impl CallData {
             seed: input.seed,
             caller: input.caller,
             principal: input.principal.cloned(),
+            observed: Observed::default(),
             log: vec![],
             growth: Growth::new(limits),
+            manifest,
             tables: None,
             descriptors: vec![],
         }

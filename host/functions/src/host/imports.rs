@@ -4,9 +4,13 @@
 //! transferred. Keep in sync with `wit/aspen.wit`, which defines each function.
 
 use aspen_core::function::GuestFault;
+use aspen_core::ids::{ComponentRef, Timestamp};
 use aspen_core::key::{Key, KeyRange, Value};
-use aspen_core::limits::SCAN_ENTRIES_MAX;
+use aspen_core::limits::{LEASE_TTL_MS_MAX, SCAN_ENTRIES_MAX};
 use aspen_core::placement::is_table_key;
+use aspen_core::refusal::Refusal;
+use aspen_core::state::{FirstRun, NewTimer, Timer, TimerId};
+use aspen_core::transaction::WriteOp;
 use aspen_core::view::Record;
 use bytes::Bytes;
 use wasmtime::component::{ComponentType, Linker, Lower, WasmList, WasmStr};
@@ -14,10 +18,13 @@ use wasmtime::{Engine, StoreContextMut};
 
 use super::call_data::CallData;
 use super::call_stop::CallStop;
+use super::timer_call::metered_call;
 use super::{scan, tables};
-use crate::interface::{CONTEXT, STORE, TABLES, TYPES};
+use crate::interface::{CONTEXT, STORE, TABLES, TIMERS, TYPES};
 use crate::profile::limits::GET_MANY_KEYS_MAX;
-use crate::profile::prices::{BYTE_FUEL, HOST_CALL_FUEL, SCAN_ENTRY_FUEL, SCAN_FUEL, VALUE_FUEL};
+use crate::profile::prices::{
+    BYTE_FUEL, HOST_CALL_FUEL, SCAN_ENTRY_FUEL, SCAN_FUEL, TIMER_FUEL, VALUE_FUEL,
+};
 
 /// Returns a linker with all of these functions.
 pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<CallData>> {
@@ -29,6 +36,10 @@ pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<CallData>> {
     store.func_wrap("scan", scan)?;
     store.func_wrap("put", put)?;
     store.func_wrap("delete", delete)?;
+    store.func_wrap("expire", expire)?;
+    let mut timers = linker.instance(TIMERS)?;
+    timers.func_wrap("set", set_timer)?;
+    timers.func_wrap("cancel", cancel_timer)?;
     linker.instance(TABLES)?.func_wrap("execute", tables::execute)?;
     let mut context = linker.instance(CONTEXT)?;
     context.func_wrap("revision", |mut ctx: Ctx<'_>, (): ()| {
@@ -38,6 +49,7 @@ pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<CallData>> {
     })?;
     context.func_wrap("time-ms", |mut ctx: Ctx<'_>, (): ()| {
         charge(&mut ctx, HOST_CALL_FUEL, 8)?;
+        ctx.data_mut().observed.time = true;
         Ok((ctx.data().time_ms,))
     })?;
     context.func_wrap("seed", |mut ctx: Ctx<'_>, (): ()| {
@@ -46,6 +58,7 @@ pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<CallData>> {
     })?;
     context.func_wrap("caller", |mut ctx: Ctx<'_>, (): ()| {
         charge(&mut ctx, HOST_CALL_FUEL, 32)?;
+        ctx.data_mut().observed.caller = true;
         Ok((ctx.data().caller.as_bytes().to_vec(),))
     })?;
     context.func_wrap("principal", principal)?;
@@ -192,13 +205,56 @@ fn delete(mut ctx: Ctx<'_>, (name,): (WasmList<u8>,)) -> wasmtime::Result<(bool,
     Ok((overlay.delete(view, key)?,))
 }
 
+fn expire(mut ctx: Ctx<'_>, (name, ttl_ms): (WasmList<u8>, u64)) -> wasmtime::Result<(bool,)> {
+    let key = writable_key(&mut ctx, &name)?;
+    if !(1..=LEASE_TTL_MS_MAX).contains(&ttl_ms) {
+        return Err(invalid(Refusal::TtlOutOfRange { ttl_ms }).into());
+    }
+    let host = ctx.data();
+    let found = host.overlay.get(host.view(), &key).map_err(CallStop::from)?;
+    let Some(Record { value, .. }) = found else { return Ok((false,)) };
+    charge(&mut ctx, 0, value.as_bytes().len())?;
+    ctx.data_mut().overlay.put_with_ttl(key, value, ttl_ms)?;
+    Ok((true,))
+}
+
+type TimerArgs = (WasmList<u8>, u64, Option<u64>, WasmStr, WasmList<u8>);
+
+/// Writes a timer for this component's hash. Apply assigns it to the alias that was called.
+fn set_timer(mut ctx: Ctx<'_>, args: TimerArgs) -> wasmtime::Result<()> {
+    let (name, at_ms, every_ms, function, args) = args;
+    charge(&mut ctx, TIMER_FUEL, name.len() + args.len())?;
+    let (host, mut fuel) = (ctx.data(), ctx.get_fuel()?);
+    let (name, function) = (host.key(name.as_le_slice(&ctx))?, function.to_str(&ctx)?);
+    let call = metered_call(&host.manifest, name, &function, args.as_le_slice(&ctx), &mut fuel)?;
+    let new = NewTimer { call, first: FirstRun::At(Timestamp::new(at_ms)), every_ms };
+    let timer = Timer::new(new, host.caller, Timestamp::new(host.time_ms)).map_err(invalid)?;
+    if let WriteOp::Set { key, value, .. } = timer.to_write() {
+        ctx.data_mut().overlay.put(key, value)?;
+    }
+    ctx.set_fuel(fuel)
+}
+
+fn cancel_timer(mut ctx: Ctx<'_>, (name,): (WasmList<u8>,)) -> wasmtime::Result<()> {
+    charge(&mut ctx, TIMER_FUEL, name.len())?;
+    let component = ComponentRef::Hash(ctx.data().manifest.component);
+    let id = TimerId { component, name: ctx.data().key(name.as_le_slice(&ctx))? };
+    Ok(ctx.data_mut().overlay.write(id.key().map_err(invalid)?, None)?)
+}
+
+fn invalid(refusal: Refusal) -> CallStop {
+    CallStop::Timer(refusal.to_string())
+}
+
 fn principal(mut ctx: Ctx<'_>, (): ()) -> wasmtime::Result<(Option<String>,)> {
+    ctx.data_mut().observed.caller = true;
     let name = ctx.data().principal.as_ref().map(|principal| principal.name.to_string());
     charge(&mut ctx, HOST_CALL_FUEL, name.as_ref().map_or(0, String::len))?;
     Ok((name,))
 }
 
 fn roles(mut ctx: Ctx<'_>, (): ()) -> wasmtime::Result<(Vec<String>,)> {
+    ctx.data_mut().observed.caller = true;
     let roles = ctx.data().principal.iter().flat_map(|principal| &principal.roles);
     let roles: Vec<String> = roles.map(ToString::to_string).collect();
     let fuel = HOST_CALL_FUEL + VALUE_FUEL * roles.len() as u64;

@@ -111,9 +111,9 @@ fn touches_prefix(request: &Request, prefix: &Pattern) -> bool {
         }
         Request::Write { command: Command::Call(call), .. }
         | Request::CrossShardCall { call, .. } => is_charged_to(call, prefix),
-        Request::Query(query) | Request::QueryHistorical { query, .. } => {
-            is_charged_to(&query.call, prefix)
-        }
+        Request::Query(query)
+        | Request::QueryHistorical { query, .. }
+        | Request::Subscribe { query, .. } => is_charged_to(&query.call, prefix),
         _ => false,
     }
 }

@@ -97,14 +97,16 @@ async fn renew(access: &AccessControl) -> Result<(), ErrorReply> {
 /// Sets the scope of the call in a request, if the request has one.
 ///
 /// Guarantees that the scope is derived from this node's access list and settings, regardless of
-/// what the client sent. A schedule's scope is recomputed for each run.
+/// what the client sent. A timer's scope is recomputed for each run.
 pub fn stamp(access: &AccessControl, principal: Option<&CallerPrincipal>, request: &mut Request) {
     let single_tag = access.checks_tags.load(Ordering::Relaxed) && !request.is_cross_shard_call();
     let call: &mut Call = match request {
         Request::Write { command: Command::Call(call), .. }
         | Request::CrossShardCall { call, .. } => call,
-        Request::Write { command: Command::Schedule(schedule), .. } => &mut schedule.call,
-        Request::Query(query) | Request::QueryHistorical { query, .. } => &mut query.call,
+        Request::Write { command: Command::SetTimer(timer), .. } => &mut timer.call,
+        Request::Query(query)
+        | Request::QueryHistorical { query, .. }
+        | Request::Subscribe { query, .. } => &mut query.call,
         _ => return,
     };
     call.scope = CallScope { single_tag, ..scope_of(access, principal, call) };

@@ -14,6 +14,7 @@ use aspen_core::view::At;
 use aspen_protocol::ErrorReply;
 use tokio::time::Instant;
 
+use crate::functions::dependencies::Dependencies;
 use crate::functions::read_ahead::{CallFailure, CompleteRun, run};
 use crate::functions::runner::FunctionRunner;
 use crate::limits::CROSS_SHARD_WAIT;
@@ -27,12 +28,12 @@ pub async fn query_cross_shard(
     shard: ShardId,
     call: &Call,
     at: Option<At>,
-) -> Result<QueryReply, ErrorReply> {
+) -> Result<(QueryReply, Dependencies), ErrorReply> {
     let (node, until) = (&*runner.node, Instant::now() + CROSS_SHARD_WAIT);
     let (replica, home) = (local_leader(node, shard)?, node.router().shard(call.key.as_bytes()));
     let misrouted = (home != shard).then_some(Refusal::WrongShard { shard: home });
     if let Some(refusal) = call.check().err().or(misrouted) {
-        return Ok(refused(refusal));
+        return Ok((refused(refusal), Dependencies::default()));
     }
     let snapshot = match at {
         None => Snapshot::latest(node).await?,
@@ -44,8 +45,11 @@ pub async fn query_cross_shard(
     };
     loop {
         let reply = match run(runner, &replica, caller, call, Some(&snapshot)).await {
-            Ok(ran) => reply(node.router(), ran),
-            Err(CallFailure::Refusal(refusal)) => refused(refusal),
+            Ok(ran) => {
+                let dependencies = Dependencies::of_snapshot(node.router(), &snapshot, &ran);
+                (reply(node.router(), ran), dependencies)
+            }
+            Err(CallFailure::Refusal(refusal)) => (refused(refusal), Dependencies::unknown()),
             Err(CallFailure::Refused(error)) => return Err(error),
         };
         if snapshot.validate(node).await? {

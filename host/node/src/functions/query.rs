@@ -9,13 +9,12 @@ use std::sync::Arc;
 
 use aspen_core::apply::Context;
 use aspen_core::entry::{Outcome, QueryReply};
-use aspen_core::function::Call;
+use aspen_core::function::{Call, Functions};
 use aspen_core::ids::{Caller, Fuel, Owner, ProfileId, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
-use aspen_core::state::{Header, Resident};
+use aspen_core::state::{Header, Resident, TimerId};
 use aspen_core::two_phase::Locks;
 use aspen_core::view::{HostError, View};
-use aspen_functions::WasmFunctions;
 use aspen_net::PeerId;
 use aspen_protocol::request::QueryHistorical;
 use aspen_protocol::{Consistency, ErrorReply, Query};
@@ -25,6 +24,7 @@ use tokio::time::Instant;
 use crate::access::Sender;
 use crate::cross_shard::wait_for;
 use crate::functions::cross_shard_query::query_cross_shard;
+use crate::functions::dependencies::{Dependencies, Tracker};
 use crate::functions::runner::{FunctionRunner, run_in_background};
 use crate::limits::LOCKED_WAIT;
 use crate::reads::{historical, reserve_view};
@@ -43,9 +43,24 @@ pub async fn query(
     }
     if cross_shard {
         let ran = query_cross_shard(runner, Caller::new(*from.as_bytes()), shard, &call, None);
-        return answer(Box::pin(ran).await?, dry_run);
+        return answer(Box::pin(ran).await?.0, dry_run);
     }
-    answer(run_query(runner, from, shard, call, consistency).await?, dry_run)
+    let functions = runner.node.functions().clone();
+    answer(run_query(runner, functions, from, shard, call, consistency).await?, dry_run)
+}
+
+/// Runs a query and reports what its result depends on. The reply must pass through [`answer`].
+pub async fn query_tracked(
+    runner: &FunctionRunner,
+    from: PeerId,
+    Query { shard, call, consistency, cross_shard, .. }: Query,
+) -> Result<(QueryReply, Dependencies), ErrorReply> {
+    if cross_shard {
+        return query_cross_shard(runner, Caller::new(*from.as_bytes()), shard, &call, None).await;
+    }
+    let tracker = Arc::new(Tracker::new(runner.node.functions().clone()));
+    let reply = run_query(runner, tracker.clone(), from, shard, call, consistency).await?;
+    Ok((reply, tracker.take()))
 }
 
 /// Handles a query on historical state. The alias resolves to the component that it points to now.
@@ -62,7 +77,7 @@ pub async fn query_historical(
     }
     if cross_shard {
         let ran = query_cross_shard(runner, sender.caller(), shard, &call, Some(at));
-        return answer(Box::pin(ran).await?, dry_run);
+        return answer(Box::pin(ran).await?.0, dry_run);
     }
     let replica = local_leader(node, shard)?;
     let view = historical(node, &replica, KeyRange::all(), at).await?;
@@ -73,6 +88,7 @@ pub async fn query_historical(
 /// Runs a call on a state with the requested freshness.
 async fn run_query(
     runner: &FunctionRunner,
+    functions: Arc<dyn Functions>,
     from: PeerId,
     shard: ShardId,
     call: Call,
@@ -81,7 +97,7 @@ async fn run_query(
     let node = &runner.node;
     let replica = local_replica(node, shard)?;
     replica.ready(consistency).await?;
-    let run = QueryRun::new(node, from, shard, replica.now(), call);
+    let run = QueryRun { functions, ..QueryRun::new(node, from, shard, replica.now(), call) };
     let until = Instant::now() + LOCKED_WAIT;
     loop {
         let queried = match run.without_locks(runner, &replica).await? {
@@ -99,7 +115,7 @@ async fn run_query(
 /// The inputs shared by all attempts. The timestamp and profile come from each view.
 #[derive(Clone)]
 struct QueryRun {
-    functions: Arc<WasmFunctions>,
+    functions: Arc<dyn Functions>,
     context: Context,
     call: Call,
 }
@@ -188,12 +204,14 @@ impl QueryRun {
     }
 }
 
-fn answer(mut queried: QueryReply, dry_run: bool) -> Result<QueryReply, ErrorReply> {
+/// Removes the effects that were not requested. Fails if a query wrote.
+pub fn answer(mut queried: QueryReply, dry_run: bool) -> Result<QueryReply, ErrorReply> {
     // The log lines help diagnose a fault.
     let is_reported = dry_run || matches!(queried.outcome, Outcome::Faulted { .. });
     let did = queried.dry_run.take_if(|_| !is_reported);
     if let Some(write) = did.as_ref().and_then(|did| did.writes.first()) {
-        return Err(ErrorReply::QueryWrites { key: write.key().clone() });
+        let key = TimerId::of(write.key()).map_or_else(|| write.key().clone(), |id| id.name);
+        return Err(ErrorReply::QueryWrites { key });
     }
     Ok(queried)
 }

@@ -118,7 +118,7 @@ pub fn kind_of(request: &Request) -> RequestKind {
             RequestKind::Write
         }
         Request::Query(_) | Request::QueryHistorical { .. } => RequestKind::Query,
-        Request::Changes(_) => RequestKind::Watch,
+        Request::Changes(_) | Request::Subscribe { .. } => RequestKind::Watch,
         _ => RequestKind::Other,
     }
 }

@@ -111,7 +111,7 @@ async fn dispatch_one(
         CallLogs(it, reply) => reply(functions::call_logs(node, it).await?),
         CallLog(it, reply) => reply(functions::call_log(node, it).await?),
         Statistics(it, reply) => reply(functions::statistics(node, it.shard).await?),
-        Schedules(it, reply) => reply(functions::schedules(node, it.shard).await?),
+        Timers(it, reply) => reply(functions::timers(node, it).await?),
         SwitchProfile(it, reply) => reply(functions::switch_profile(node, it).await?),
         Place(it, reply) => reply(Box::pin(placement::place(node, sender.invited(), it)).await?),
         Join(it, reply) => reply(Box::pin(placement::join(node, sender.invited(), it)).await?),

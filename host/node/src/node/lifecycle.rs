@@ -141,7 +141,7 @@ impl ShardedRaftNode {
         Ok(())
     }
 
-    /// Restricts each call, query and schedule that this node receives to a single key tag. A
+    /// Restricts each call, query and timer that this node receives to a single key tag. A
     /// function faults if it accesses a key whose tag differs from the call's, even on the same
     /// shard.
     pub fn check_tags(&self) {
@@ -333,6 +333,7 @@ fn spawn_tasks(features: &Features, timing: &Timing, heartbeat: Duration) {
     tasks.spawn(replication::compare_clocks(weak()));
     tasks.spawn(functions::tick(Arc::downgrade(runner)));
     tasks.spawn(crate::idempotency::expire(weak()));
+    tasks.spawn(functions::fire_timers(Arc::downgrade(runner)));
     tasks.spawn(runner.admission.clone().run());
     tasks.spawn(cross_shard::sweep(weak(), attempts.clone()));
     tasks.spawn(replication::check_digests(weak(), timing.digest_check));

@@ -21,7 +21,7 @@ use crate::node::dispatch::Features;
 use crate::peer::{Envelope, LeaderReply, LeaderRequest, PeerError, PeerMessage};
 use crate::replica::{Replica, ReplicaError};
 use crate::replication::{LeaderServer, LocalNode, confirmed_shards, digests, local_replica};
-use crate::{access, cross_shard, functions, placement, reads};
+use crate::{access, cross_shard, functions, live, placement, reads};
 
 /// Handles a message sent by `from`.
 pub async fn serve_peer(features: &Features, from: PeerId, body: Bytes) -> Bytes {
@@ -166,6 +166,9 @@ async fn dispatch_leader(
                 Err(ErrorReply::NotLeader { .. }) => LeaderReply::Unavailable,
                 result => LeaderReply::Snapshot(result),
             }
+        }
+        LeaderRequest::ChangedKeys { after, wait } => {
+            LeaderReply::ChangedKeys(Box::pin(live::changed_keys(replica, after, wait)).await?)
         }
         LeaderRequest::Read(request) => {
             let result = match request.into() {

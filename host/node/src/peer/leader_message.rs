@@ -4,7 +4,7 @@
 
 use aspen_core::entry::Command;
 use aspen_core::ids::{NodeId, Owner, Revision, Timestamp, TxnId, ViewId};
-use aspen_core::key::KeyRange;
+use aspen_core::key::{Key, KeyRange};
 use aspen_core::two_phase::Decision;
 use aspen_protocol::{ErrorReply, Request, Response};
 use bytes::Bytes;
@@ -26,6 +26,8 @@ pub enum LeaderRequest {
     View(ViewStep),
     /// Performs one step of a cross-shard query.
     Snapshot(SnapshotStep),
+    /// Requests the keys that changed after a revision, optionally waiting briefly for a commit.
+    ChangedKeys { after: Revision, wait: bool },
 }
 
 /// A response from a shard's leader.
@@ -47,12 +49,22 @@ pub enum LeaderReply {
     Unavailable,
     /// The result of a step of a cross-shard query.
     Snapshot(Result<SnapshotReply, ErrorReply>),
+    /// The changed keys, or `None` if the change log cannot supply them.
+    ChangedKeys(Option<ChangedKeys>),
+}
+
+/// The keys that consecutive revisions changed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ChangedKeys {
+    pub keys: Vec<(Revision, Key)>,
+    /// The last revision covered.
+    pub through: Revision,
 }
 
 /// A step in reading a snapshot (`reads/snapshot.rs`).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum SnapshotStep {
-    /// Return the entry time.
+    /// Return the entry time and the revision.
     Begin,
     /// Serve a get or a scan as of `time`. A historical read first advances the shard past `time`.
     Read { time: Timestamp, is_historical: bool, request: Box<Request> },
@@ -63,7 +75,7 @@ pub enum SnapshotStep {
 /// The result of a [`SnapshotStep`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum SnapshotReply {
-    Begun(Timestamp),
+    Begun(Timestamp, Revision),
     /// `validate_after` is set if the shard could still commit at the snapshot's time.
     Read {
         response: Response,

@@ -17,10 +17,10 @@ fn peer_message_variants_keep_their_order() {
          LeadCount Leader Compile Profiles Moved Clock Confirmed Access Protocol Reverted",
     );
     check(names::<PeerError>(), "OtherCluster NoShard Malformed Stopped Promised NotMember");
-    check(names::<LeaderRequest>(), "Propose Settle Read Members View Snapshot");
+    check(names::<LeaderRequest>(), "Propose Settle Read Members View Snapshot ChangedKeys");
     check(
         names::<LeaderReply>(),
-        "Outcome Settled Read Members View NotLeader Unavailable Snapshot",
+        "Outcome Settled Read Members View NotLeader Unavailable Snapshot ChangedKeys",
     );
     check(names::<ViewStep>(), "Hold Pin Confirm Close Unlock");
     check(names::<ViewReply>(), "Done Locked Full Lost");

@@ -42,6 +42,8 @@ use crate::replication::{LocalNode, send_to_leader};
 pub struct Snapshot {
     pub time: Timestamp,
     pub is_historical: bool,
+    /// For each shard, a revision up to which all changes are included. Empty if historical.
+    pub included: BTreeMap<ShardId, Revision>,
     /// The shards to validate, each with its revision before its first read.
     unvalidated: Mutex<BTreeMap<ShardId, Revision>>,
 }
@@ -51,19 +53,21 @@ impl Snapshot {
     pub async fn latest(node: &LocalNode) -> Result<Self, ErrorReply> {
         let begin = |shard| async move {
             match send(node, shard, SnapshotStep::Begin).await? {
-                SnapshotReply::Begun(time) => Ok(time),
+                SnapshotReply::Begun(time, revision) => Ok((time, (shard, revision))),
                 _ => Err(no_response(shard)),
             }
         };
-        let times = try_join_all(node.router().all().map(begin)).await?.into_iter();
+        let begun = try_join_all(node.router().all().map(begin)).await?;
+        let (times, included) =
+            (begun.iter().map(|it| it.0), begun.iter().map(|it| it.1).collect());
         let time = if is_injected(Bug::EarlySnapshot) { times.min() } else { times.max() };
-        Ok(Self { is_historical: false, ..Self::historical(time.unwrap_or_default()) })
+        Ok(Self { is_historical: false, included, ..Self::historical(time.unwrap_or_default()) })
     }
 
     /// Returns a snapshot at a time that a client chose. Its reads are repeatable, which may take
     /// a log entry on an idle shard.
     pub fn historical(time: Timestamp) -> Self {
-        Self { time, is_historical: true, unvalidated: Mutex::default() }
+        Self { time, is_historical: true, included: BTreeMap::new(), unvalidated: Mutex::default() }
     }
 
     /// Serves a get or a scan.
@@ -107,7 +111,10 @@ pub async fn run_snapshot_step(
     step: SnapshotStep,
 ) -> Result<SnapshotReply, ErrorReply> {
     match step {
-        SnapshotStep::Begin => Ok(SnapshotReply::Begun(replica.reader.status().header.clock)),
+        SnapshotStep::Begin => {
+            let header = replica.reader.status().header;
+            Ok(SnapshotReply::Begun(header.clock, header.revision))
+        }
         SnapshotStep::Read { time, is_historical, request } => {
             read(node, replica, time, is_historical, *request).await
         }

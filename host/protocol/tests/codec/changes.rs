@@ -10,8 +10,8 @@ use aspen_core::key::{KeyRange, Value};
 use aspen_core::state::{ChangeLogStatus, Retention};
 use aspen_core::view::At;
 use aspen_protocol::{
-    ChangesFrom, ChangesPage, ChangesRequest, Consistency, ErrorReply, Query, ReplayedCall,
-    Request, Response, Timed,
+    ChangesFrom, ChangesPage, ChangesRequest, Consistency, ErrorReply, LiveCursor, LiveUpdate,
+    Query, ReplayedCall, Request, Response, Timed,
 };
 
 use super::{check, entry, key, txn};
@@ -52,7 +52,7 @@ fn changes_are_pinned() {
 }
 
 #[test]
-fn historical_calls_are_pinned() {
+fn historical_and_live_queries_are_pinned() {
     let (shard, revision) = (ShardId::new(2), Revision::new(300));
     let (component, hash) = (ComponentHash::new([7; 32]), "07".repeat(32));
     let call = Call {
@@ -70,6 +70,15 @@ fn historical_calls_are_pinned() {
         dry_run: true,
         cross_shard: false,
     };
+    let cursor = LiveCursor { series: 9, digest: [7; 32] };
+    check(
+        Request::Subscribe { query: query.clone(), seen: Some(cursor.into()), wait_ms: 300 },
+        &format!("012d02016b01{hash}01660161000000000001000109{hash}ac02"),
+    );
+    check(
+        Response::Live(LiveUpdate { cursor, reply: None, units: 3 }.into()),
+        &format!("012809{hash}0003"),
+    );
     check(
         Request::QueryHistorical { query, at: At::Revision(revision) },
         &format!("011a02016b01{hash}016601610000000000010000ac02"),
@@ -145,7 +154,11 @@ fn causes_of_changes_are_pinned() {
              07070707070707070707070707070707070707070707070707070166",
         ),
         (
-            Cause::Schedule { name, component, function: function.clone() },
+            Cause::Timer {
+                name: name.as_str().try_into().unwrap(),
+                component,
+                function: function.clone(),
+            },
             "0102016e07070707070707070707070707070707070707070707070707070707070707070166",
         ),
         (Cause::Expiry, "0103"),

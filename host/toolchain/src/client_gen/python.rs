@@ -129,6 +129,7 @@ impl Writer<'_> {
     fn client(&mut self, is_async: bool) {
         let Module { component, client, functions, docs, .. } = self.module;
         let prefix = if is_async { "Async" } else { "" };
+        let live = self.subscriptions(prefix);
         self.lines(0, &["", ""]);
         self.line(0, &format!("class {prefix}{client}(aspen.{prefix}Component):"));
         self.docs(4, docs.as_deref().unwrap_or("The component's functions."));
@@ -138,32 +139,59 @@ impl Writer<'_> {
         );
         self.line(4, &init);
         self.line(8, "super().__init__(client, name)");
+        if let Some(class) = live {
+            self.line(8, &format!("self.subscribe = {class}(client, name)"));
+        }
         for function in functions {
             self.function(function, is_async);
         }
+    }
+
+    /// Writes the class of the live queries, if there are any, and returns its name.
+    fn subscriptions(&mut self, prefix: &str) -> Option<String> {
+        let is_live = |it: &&Function| it.routing.read_only && it.routing.is_routable();
+        let mut functions = self.module.functions.iter().filter(is_live).peekable();
+        functions.peek()?;
+        let class = format!("_{prefix}Subscriptions");
+        self.lines(0, &["", "", &format!("class {class}(aspen.{prefix}Component):")]);
+        self.docs(4, "The read-only functions as live queries.");
+        for function @ Function { wit, params, .. } in functions {
+            let (ok, _) = self.module.returns(function, "None", |shape| self.ty(shape));
+            let (names, typed) = self.parameters(params);
+            let head = format!("def {}(self, {typed}", snake(wit, &[]));
+            let head = head.trim_end_matches(", ");
+            self.lines(4, &["", &format!("{head}) -> aspen.{prefix}Subscription[{ok}]:")]);
+            let args = [vec![format!("\"{wit}\"")], names].concat().join(", ");
+            self.line(8, &format!("return self._client.subscribe(self._name, {args})"));
+        }
+        Some(class)
+    }
+
+    /// Returns the names of parameters, and their declarations, each followed by a comma.
+    fn parameters(&self, params: &[Part]) -> (Vec<String>, String) {
+        let parameter = |part: &Part| {
+            let name = snake(&part.wit, PARAMS);
+            let ty = part.shape.as_ref().map(|shape| self.ty(shape)).unwrap_or_default();
+            (name.clone(), format!("{name}: {ty}, "))
+        };
+        params.iter().map(parameter).unzip()
     }
 
     fn function(&mut self, function: &Function, is_async: bool) {
         let Function { wit, docs, params, .. } = function;
         let (ok, error) = self.module.returns(function, "None", |shape| self.ty(shape));
         let (define, wait) = if is_async { ("async def", "await ") } else { ("def", "") };
-        let names: Vec<String> = params.iter().map(|part| snake(&part.wit, PARAMS)).collect();
-        let param = |(name, part): (&String, &Part)| {
-            format!(
-                "{name}: {}, ",
-                part.shape.as_ref().map(|shape| self.ty(shape)).unwrap_or_default()
-            )
-        };
-        let typed: String = names.iter().zip(params).map(param).collect();
+        let (names, typed) = self.parameters(params);
         self.line(0, "");
-        self.line(
-            4,
-            &format!(
-                "{define} {}(self, {typed}*, key: str | bytes, cross_shard: bool = False, \
-                 query: bool = False) -> {ok}:",
-                snake(wit, &[])
-            ),
-        );
+        let (options, passed) = if function.routing.is_routable() {
+            ("", "")
+        } else {
+            let options = "*, key: str | bytes, cross_shard: bool = False, query: bool = False";
+            (options, ", key, cross_shard, query")
+        };
+        let typed = format!("self, {typed}{options}");
+        let (name, typed) = (snake(wit, &["subscribe"]), typed.trim_end_matches(", "));
+        self.line(4, &format!("{define} {name}({typed}) -> {ok}:"));
         let mut text = docs.as_deref().unwrap_or_default().trim_end().to_string();
         if let Some(error) = error {
             let gap = if text.is_empty() { "" } else { "\n\n" };
@@ -180,7 +208,7 @@ impl Writer<'_> {
             [name] => format!("{name},"),
             names => names.join(", "),
         };
-        let run = format!("{wait}self._run(\"{wit}\", ({args}), key, cross_shard, query)");
+        let run = format!("{wait}self._run(\"{wit}\", ({args}){passed})");
         if ok == "None" {
             return self.line(8, &run);
         }

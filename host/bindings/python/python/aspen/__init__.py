@@ -18,7 +18,6 @@ from . import _arguments, _aspen, errors
 from ._arguments import ReadAt, StrPath, WatchFrom
 from ._async import (
     AsyncClient,
-    AsyncComponent,
     AsyncConsumer,
     AsyncFunctions,
     AsyncLeases,
@@ -26,10 +25,12 @@ from ._async import (
     AsyncTransactionBuilder,
     AsyncWatch,
 )
+from ._async_component import AsyncComponent, AsyncDynamicComponent
+from ._async_feed import AsyncSubscription
 from ._async_tables import AsyncRowWatch, AsyncTable
+from ._async_timers import AsyncTimers
 from ._client import (
     Client,
-    Component,
     Consumer,
     Functions,
     Leases,
@@ -37,7 +38,10 @@ from ._client import (
     TransactionBuilder,
     Watch,
 )
+from ._component import Component, DynamicComponent
+from ._feed import Subscription
 from ._tables import RowWatch, Table
+from ._timers import Timers
 from .types import (
     Change,
     ChangeSet,
@@ -54,9 +58,9 @@ from .types import (
     Revision,
     RowChange,
     ScanPage,
-    Schedule,
     Some,
     Stale,
+    Timer,
     Total,
     TypedDict,
     Written,
@@ -66,10 +70,13 @@ __all__ = [
     "AsyncClient",
     "AsyncComponent",
     "AsyncConsumer",
+    "AsyncDynamicComponent",
     "AsyncFunctions",
     "AsyncLeases",
     "AsyncRowWatch",
+    "AsyncSubscription",
     "AsyncTable",
+    "AsyncTimers",
     "AsyncTransaction",
     "AsyncTransactionBuilder",
     "AsyncWatch",
@@ -81,6 +88,7 @@ __all__ = [
     "Consumer",
     "DryRun",
     "Duration",
+    "DynamicComponent",
     "Err",
     "Functions",
     "Item",
@@ -95,10 +103,12 @@ __all__ = [
     "RowChange",
     "RowWatch",
     "ScanPage",
-    "Schedule",
     "Some",
     "Stale",
+    "Subscription",
     "Table",
+    "Timer",
+    "Timers",
     "Total",
     "Transaction",
     "TransactionBuilder",

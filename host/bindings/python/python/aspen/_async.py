@@ -12,10 +12,11 @@ from typing import Any, AsyncGenerator, Awaitable, Callable, TypeVar, cast
 from . import _arguments, _aspen
 from ._arguments import Expected, Keys, ReadAt, WatchFrom
 from ._async_component import AsyncDynamicComponent
-from ._async_feed import _AsyncFeed, _AsyncWatch
+from ._async_feed import AsyncSubscription, _AsyncFeed, _AsyncWatch
 from ._async_tables import AsyncTable
+from ._async_timers import AsyncTimers
 from .errors import Closed, InvalidArgument, NotFound
-from .types import ChangeSet, Data, DryRun, Duration, Item, Record, ScanPage, Schedule, Written
+from .types import ChangeSet, Data, DryRun, Duration, Item, Record, ScanPage, Written
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Data)
@@ -37,6 +38,7 @@ class AsyncClient:
         self._loop = loop
         self.functions = AsyncFunctions(inner, loop)
         self.leases = AsyncLeases(inner, loop)
+        self.timers = AsyncTimers(inner, loop, self.functions._invoke)
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -283,6 +285,12 @@ class AsyncClient:
         kind = "cross-shard-query" if _arguments.flag("cross_shard", cross_shard) else "query"
         return await self._call((component, function, key, args), kind, at)
 
+    def subscribe(
+        self, component: str, function: str, *args: Any, key: _Key = None, cross_shard: bool = False
+    ) -> AsyncSubscription[Any]:
+        """Runs :meth:`query` as a live query, which yields each new result."""
+        return AsyncSubscription(self, (component, function, key, args), cross_shard)
+
     async def dry_run(
         self, component: str, function: str, *args: Any, key: _Key = None, cross_shard: bool = False
     ) -> DryRun:
@@ -302,7 +310,7 @@ _Target = tuple[str, str, _Key, tuple[Any, ...]]
 
 
 class AsyncFunctions:
-    """Manages components and schedules. Available as ``client.functions``."""
+    """Manages components. Available as ``client.functions``."""
 
     def __init__(self, inner: _aspen.Client, loop: _aspen.EventLoop | None) -> None:
         self._inner = inner
@@ -321,33 +329,6 @@ class AsyncFunctions:
         """Returns a component's function signatures in WIT syntax, and refreshes their cache."""
         self._signatures.pop(component, None)
         return [text for _, text, _ in await self._inner.describe(component, self._loop)]
-
-    async def schedule(
-        self,
-        name: str,
-        component: str,
-        function: str,
-        *args: Any,
-        key: Data,
-        first: Duration | datetime = 0,
-        every: Duration | None = None,
-    ) -> int:
-        """Schedules a call and returns the time of its first run, in Unix milliseconds.
-
-        ``first`` is a delay or a time. The call repeats if ``every`` (at least one second) is
-        given. Replaces any schedule with the same name on the shard that owns ``key``.
-        """
-        timing = _arguments.first_run(first), _arguments.optional_milliseconds("every", every)
-        target = (component, function, key, args)
-        return cast(int, await self._invoke(self._inner.schedule, target, name, *timing))
-
-    async def unschedule(self, name: str, key: Data) -> bool:
-        """Cancels a schedule on the shard that owns ``key``. Returns whether it existed."""
-        return cast(bool, await self._inner.unschedule(name, key, self._loop))
-
-    async def schedules(self) -> list[Schedule]:
-        """Returns all schedules, sorted by name."""
-        return cast("list[Schedule]", await self._inner.schedules(self._loop))
 
     async def _invoke(self, method: Callable[..., Any], target: _Target, *options: object) -> Any:
         """Looks up the function's signature and passes it to a native method."""

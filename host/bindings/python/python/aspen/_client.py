@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import copy
+import json
 import os
 from collections.abc import Iterable, Mapping
 from datetime import datetime
@@ -9,13 +11,16 @@ from typing import Any, Callable, Generator, TypeVar, cast
 
 from . import _arguments, _aspen
 from ._arguments import Expected, Keys, ReadAt, WatchFrom
-from ._feed import _Feed, _Watch
+from ._component import DynamicComponent
+from ._feed import Subscription, _Feed, _Watch
 from ._tables import Table
+from ._timers import Timers
 from .errors import Closed, InvalidArgument, NotFound
-from .types import ChangeSet, Data, DryRun, Duration, Item, Record, ScanPage, Schedule, Written
+from .types import ChangeSet, Data, DryRun, Duration, Item, Record, ScanPage, Written
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Data)
+_Key = Data | None
 
 
 class Client:
@@ -33,6 +38,7 @@ class Client:
         self._loop = loop
         self.functions = Functions(inner, loop)
         self.leases = Leases(inner, loop)
+        self.timers = Timers(inner, loop, self.functions._invoke)
 
     def __enter__(self) -> Client:
         return self
@@ -43,6 +49,17 @@ class Client:
     def close(self) -> None:
         """Closes the connection or the embedded store. In-flight requests fail."""
         self._inner.close(self._loop)
+
+    def with_idempotency_key(self, key: Data, *, retention: Duration | None = None) -> Client:
+        """Returns a client on the same connection, for one call or transaction.
+
+        Within ``retention`` (default 24 hours), a repeat with the same key returns the first
+        outcome, and a request with other arguments raises ``IdempotencyMismatch``.
+        """
+        client = copy.copy(self)
+        retention_ms = _arguments.optional_milliseconds("retention", retention)
+        client._inner = self._inner.with_idempotency_key(key, retention_ms)
+        return client
 
     def get(self, key: Data, *, at: ReadAt = None) -> Record | None:
         """Returns a key's record, or ``None`` if the key does not exist."""
@@ -199,18 +216,53 @@ class Client:
             if attempts.end(inner, False, self._loop):
                 return value
 
-    def call(
-        self, component: str, function: str, *args: Any, key: Data, cross_shard: bool = False
+    def transact_once(
+        self, arguments: Data, work: Callable[[Transaction], T]
     ) -> Any:
-        """Calls a function exactly once, on the shard that owns ``key``.
+        """Like :meth:`transact`, for a client with an idempotency key.
 
-        With ``cross_shard``, the function can access keys on any shard.
+        ``arguments`` identifies the request. The result of ``work`` is stored as JSON. A repeat
+        runs ``work``, discards its writes and its result or exception, and returns that result.
+        """
+        attempts = self._inner.attempts()
+        while True:
+            inner = attempts.begin(self._loop)
+            transaction = Transaction(inner, self._loop)
+            result, failure = None, None
+            try:
+                value = work(transaction)
+                _arguments.check_ran(work, value)
+                result = json.dumps(value)
+            except Exception as error:
+                failure = error
+            finally:
+                transaction._inner = _Finished()
+            is_done, first = attempts.end_once(inner, arguments, result, self._loop)
+            if first is not None:
+                return json.loads(first)
+            if is_done and failure is not None:
+                raise failure
+
+    def component(self, name: str) -> DynamicComponent:
+        """Returns an object with a method for each function: ``seats.confirm(flight, 7)``."""
+        return DynamicComponent(self, name)
+
+    def call(
+        self, component: str, function: str, *args: Any, key: _Key = None, cross_shard: bool = False
+    ) -> Any:
+        """Calls a function exactly once, routed as it declares. A function without a declaration
+        runs on the shard that owns ``key``, and can access any shard with ``cross_shard``.
         """
         kind = "cross-shard" if _arguments.flag("cross_shard", cross_shard) else "call"
         return self._call((component, function, key, args), kind)
 
     def call_if(
-        self, component: str, function: str, *args: Any, key: Data, expect: Mapping[K, Expected]
+        self,
+        component: str,
+        function: str,
+        *args: Any,
+        key: _Key = None,
+        expect: Mapping[K, Expected],
     ) -> Any:
         """Calls a function if every expectation holds, and raises ``Conflict`` otherwise.
 
@@ -224,17 +276,23 @@ class Client:
         component: str,
         function: str,
         *args: Any,
-        key: Data,
+        key: _Key = None,
         at: ReadAt = None,
         cross_shard: bool = False,
     ) -> Any:
-        """Runs a read-only function on the shard that owns ``key``. With ``cross_shard``, it reads
+        """Runs a read-only function, routed as in :meth:`call`. A cross-shard query reads
         one snapshot of all shards."""
         kind = "cross-shard-query" if _arguments.flag("cross_shard", cross_shard) else "query"
         return self._call((component, function, key, args), kind, at)
 
+    def subscribe(
+        self, component: str, function: str, *args: Any, key: _Key = None, cross_shard: bool = False
+    ) -> Subscription[Any]:
+        """Runs :meth:`query` as a live query, which yields each new result."""
+        return Subscription(self, (component, function, key, args), cross_shard)
+
     def dry_run(
-        self, component: str, function: str, *args: Any, key: Data, cross_shard: bool = False
+        self, component: str, function: str, *args: Any, key: _Key = None, cross_shard: bool = False
     ) -> DryRun:
         """Returns the result and effects that :meth:`call` would have, without applying them."""
         kind = "cross-shard-dry-run" if _arguments.flag("cross_shard", cross_shard) else "dry-run"
@@ -248,11 +306,11 @@ class Client:
 
 
 #: A component, a function, a key and the function's arguments.
-_Target = tuple[str, str, Data, tuple[Any, ...]]
+_Target = tuple[str, str, _Key, tuple[Any, ...]]
 
 
 class Functions:
-    """Manages components and schedules. Available as ``client.functions``."""
+    """Manages components. Available as ``client.functions``."""
 
     def __init__(self, inner: _aspen.Client, loop: _aspen.EventLoop | None) -> None:
         self._inner = inner
@@ -271,33 +329,6 @@ class Functions:
         """Returns a component's function signatures in WIT syntax, and refreshes their cache."""
         self._signatures.pop(component, None)
         return [text for _, text, _ in self._inner.describe(component, self._loop)]
-
-    def schedule(
-        self,
-        name: str,
-        component: str,
-        function: str,
-        *args: Any,
-        key: Data,
-        first: Duration | datetime = 0,
-        every: Duration | None = None,
-    ) -> int:
-        """Schedules a call and returns the time of its first run, in Unix milliseconds.
-
-        ``first`` is a delay or a time. The call repeats if ``every`` (at least one second) is
-        given. Replaces any schedule with the same name on the shard that owns ``key``.
-        """
-        timing = _arguments.first_run(first), _arguments.optional_milliseconds("every", every)
-        target = (component, function, key, args)
-        return cast(int, self._invoke(self._inner.schedule, target, name, *timing))
-
-    def unschedule(self, name: str, key: Data) -> bool:
-        """Cancels a schedule on the shard that owns ``key``. Returns whether it existed."""
-        return cast(bool, self._inner.unschedule(name, key, self._loop))
-
-    def schedules(self) -> list[Schedule]:
-        """Returns all schedules, sorted by name."""
-        return cast("list[Schedule]", self._inner.schedules(self._loop))
 
     def _invoke(self, method: Callable[..., Any], target: _Target, *options: object) -> Any:
         """Looks up the function's signature and passes it to a native method."""
@@ -436,17 +467,3 @@ class Consumer(_Feed[ChangeSet]):
     def close(self) -> None:
         """Stops this worker so that another can take over immediately."""
         self._inner.release(self._loop)
-
-
-class Component:
-    """The base class of clients generated by ``aspen function client-gen --lang python``."""
-
-    def __init__(self, client: Client, name: str) -> None:
-        self._client = client
-        self._name = name
-
-    def _run(
-        self, function: str, args: tuple[Any, ...], key: Data, cross_shard: bool, query: bool
-    ) -> Any:
-        run = self._client.query if _arguments.flag("query", query) else self._client.call
-        return run(self._name, function, *args, key=key, cross_shard=cross_shard)

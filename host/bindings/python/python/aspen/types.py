@@ -75,21 +75,6 @@ class ScanPage(NamedTuple):
     next: str | None
 
 
-class Schedule(NamedTuple):
-    """A one-time or recurring function call."""
-
-    name: str
-    component: str
-    function: str
-    key: bytes
-    #: The time of the next run, in Unix milliseconds; ``None`` if the schedule is paused.
-    due_ms: int | None
-    #: The interval between runs; ``None`` for a one-time call.
-    every_ms: int | None
-    #: The number of runs so far.
-    runs: int
-
-
 class Written(NamedTuple):
     """A write that is durable on a quorum."""
 
@@ -156,6 +141,24 @@ class RowChange(Generic[T]):
     after: T | None
 
 
+class Timer(NamedTuple):
+    """A function call that the cluster makes later, once or repeatedly."""
+
+    component: str
+    name: bytes
+    function: str
+    #: ``"pending"``, ``"failed"`` or ``"paused"``.
+    state: str
+    #: The due time, in Unix milliseconds.
+    due_ms: int
+    #: The interval between runs; ``None`` for a one-time call.
+    every_ms: int | None
+    #: The number of runs so far.
+    runs: int
+    #: Why the last run wrote nothing, if it failed.
+    error: str | None
+
+
 class DryRun(NamedTuple):
     """The result and effects that a call would have."""
 
@@ -167,6 +170,8 @@ class DryRun(NamedTuple):
     writes: list[tuple[bytes, bytes | None]]
     #: The lines that the function logged.
     log: list[str]
+    #: The timers set, with their names; ``None`` if a timer was canceled.
+    timers: list[tuple[bytes, Timer | None]]
 
 
 class _Box:
