@@ -1,5 +1,5 @@
-//! The SDK for writing Aspen functions: define a WIT world with typed exports and implement it in
-//! Rust.
+//! The SDK for writing Aspen functions: export Rust functions with [`component`], or implement a
+//! hand-written WIT world with [`function!`].
 //!
 //! Guarantees that the same source runs as WebAssembly in the state machine and natively in unit
 //! tests, where [`testing::Harness`] emulates the shard. In WebAssembly, this crate also installs a
@@ -8,25 +8,18 @@
 //! Out of scope: anything that could differ between replicas, such as the system clock, system
 //! randomness and files. Use `BTreeMap`, because `HashMap` order changes between builds.
 //!
-//! ```ignore
-//! // wit/counter.wit:
-//! //   package example:counter;
-//! //   world counter { export add: func(name: string, amount: u64) -> result<u64, string>; }
-//! use aspen_guest::store;
+//! ```
+//! #[aspen_guest::component]
+//! mod counter {
+//!     use aspen_guest::store;
 //!
-//! aspen_guest::function!({ world: "counter", path: "wit" });
-//!
-//! struct Counter;
-//!
-//! impl Guest for Counter {
-//!     fn add(name: String, amount: u64) -> Result<u64, String> {
+//!     #[export(tag = name)]
+//!     pub fn add(name: String, amount: u64) -> Result<u64, String> {
 //!         let sum = store::get_u64(&name).unwrap_or(0).checked_add(amount).ok_or("overflow")?;
 //!         store::put_u64(&name, sum);
 //!         Ok(sum)
 //!     }
 //! }
-//!
-//! aspen_guest::export!(Counter);
 //! ```
 //!
 //! Returning `Err` discards the call's writes and passes the error to the caller. A panic also
@@ -36,7 +29,7 @@
 //! - `value`, `record`, `keys`, `prefix`: typed values, records and composite keys
 //! - `testing`: an in-memory shard for tests
 //! - `imports`: host functions, provided by the node or by `testing`
-//! - `range`, `store`, `table`, `context`, `random`: the API available to functions
+//! - `range`, `store`, `table`, `timer`, `context`, `random`: the API available to functions
 //! - `alloc`, `panic`: the allocator and the panic hook in WebAssembly
 
 mod value;
@@ -58,6 +51,8 @@ pub mod store;
 
 pub mod table;
 
+pub mod timer;
+
 pub mod context;
 
 pub mod random;
@@ -68,6 +63,15 @@ mod alloc;
 #[cfg(target_arch = "wasm32")]
 mod panic;
 
+/// Exports the functions of a module that are marked `#[export]`, and derives their WIT. A crate
+/// has one such module, which also defines the structs and enums in the signatures.
+///
+/// The options of `#[export(...)]` declare how a function is called:
+/// - `tag = flight`, `tag = order.customer` or `tag = "settings"`: the string or integer that
+///   selects the shard.
+/// - `read_only`: the function never writes, and runs as a query.
+/// - `cross_shard`: the function may access any shard.
+pub use aspen_guest_macros::component;
 pub use table::{Column, Row, Table};
 #[doc(hidden)]
 pub use wit_bindgen;

@@ -42,6 +42,19 @@ pub fn put(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
     imports::put(key.as_ref(), value.as_ref());
 }
 
+/// Like [`put`], but the key is deleted after `ttl_ms` milliseconds unless it is written again.
+pub fn put_with_ttl(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, ttl_ms: u64) {
+    put(key.as_ref(), value);
+    expire(key, ttl_ms);
+}
+
+/// Gives a key a positive TTL in milliseconds, for example after [`put_as`]. Returns false if the
+/// key does not exist. A later put removes the TTL.
+pub fn expire(key: impl AsRef<[u8]>, ttl_ms: u64) -> bool {
+    range::record_write(key.as_ref());
+    imports::expire(key.as_ref(), ttl_ms)
+}
+
 /// Removes a key. Returns true if the key existed.
 pub fn delete(key: impl AsRef<[u8]>) -> bool {
     range::record_write(key.as_ref());

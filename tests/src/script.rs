@@ -30,7 +30,7 @@
 //! sweep              makes leaders resolve abandoned attempts
 //! locks              prints the locks and decisions
 //! upload NAME TEXT   stores TEXT as a component; see `script/names.rs` for aliases
-//! schedule NAME ...  see `script/schedules.rs`
+//! timer NAME ...     see `script/timers.rs`
 //! changes            prints the change log; see `script/changes.rs`
 //! found N shards ... creates a placement map; see `script/placement.rs`
 //! ```
@@ -49,14 +49,14 @@ mod cross_shard;
 mod changes;
 mod names;
 mod placement;
-mod schedules;
+mod timers;
 mod sessions;
 mod transactions;
 
 use aspen::txn_text::parse_ms;
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::Timestamp;
-use aspen_core::state::{ScheduledRun, State};
+use aspen_core::state::TimerQueue;
 
 use crate::script::cross_shard::Attempts;
 use crate::script::placement::Cluster;
@@ -177,9 +177,9 @@ impl Runner {
             "share" => names::share(world, rest),
             "stored" => names::stored(world, rest),
             "upload" | "point" | "remove" | "canary" | "call" => names::change(world, word, rest),
-            "schedule" => schedules::schedule(world, rest),
-            "unschedule" => schedules::unschedule(world, rest),
-            "schedules" => schedules::schedules(world),
+            "timer" => timers::timer(world, rest),
+            "cancel" => timers::cancel(world, rest),
+            "timers" => timers::timers(world),
             "changes" => changes::changes(world),
             "retain" => changes::retain(world, rest),
             "found" => self.found(rest),
@@ -240,9 +240,9 @@ const COMMANDS: [&str; 44] = [
     "remove",
     "canary",
     "call",
-    "schedule",
-    "unschedule",
-    "schedules",
+    "timer",
+    "cancel",
+    "timers",
     "changes",
     "retain",
     "found",
@@ -268,10 +268,9 @@ fn time(world: &mut World, word: &str, rest: &str) -> Vec<String> {
     };
     let mut lines = vec![];
     for shard in world.shards() {
-        let due = world.model(shard).resident().schedules.due(Timestamp::new(world.clock)).next();
-        let due = due.filter(|_| command == Command::Tick);
-        let run = due.map(|(name, it)| ScheduledRun::new(name, it, Some(it.call.scope.clone())));
-        let outcome = world.entry(shard, None, run.map_or(command.clone(), Command::RunSchedule));
+        let run = TimerQueue::first_run(world.model(shard), Timestamp::new(world.clock));
+        let run = run.expect("the model never fails").filter(|_| command == Command::Tick);
+        let outcome = world.entry(shard, None, run.map_or(command.clone(), Command::FireTimer));
         if outcome != Outcome::Ticked {
             lines.extend(print(&outcome).iter().map(|line| world.on(shard, line)));
         }

@@ -150,8 +150,8 @@ fn documents_on_functions() -> Vec<Phrase> {
         ),
         ("log lines | {} of {} bytes", vec![n(LOG_LINES_MAX), n(LOG_LINE_BYTES_MAX)]),
         (
-            "schedules | {} per shard; arguments up to {}",
-            vec![n(SCHEDULES_MAX), bytes(SCHEDULE_ARGS_BYTES_MAX)],
+            "timers | {} per shard; arguments up to {}",
+            vec![n(TIMERS_MAX), bytes(TIMER_ARGS_BYTES_MAX)],
         ),
         ("keeps its parts for {} minutes", vec![n(UPLOAD_IDLE_MS / 60_000)]),
         ("the last {} of each shard", vec![bytes(CALL_LOG_BYTES_MAX)]),

@@ -11,7 +11,7 @@ use aspen_tests::script::run;
 
 /// The directories of `tests/scripts`, each with a test of its own below.
 const AREAS: [&str; 8] =
-    ["changes", "leases", "names", "placement", "schedules", "sessions", "two_phase", "txn"];
+    ["changes", "leases", "names", "placement", "sessions", "timers", "two_phase", "txn"];
 
 fn files(directory: &str) -> Vec<PathBuf> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts").join(directory);
@@ -75,8 +75,8 @@ fn golden_scripts_for_names_match() {
 }
 
 #[test]
-fn golden_scripts_for_schedules_match() {
-    check("schedules", 7);
+fn golden_scripts_for_timers_match() {
+    check("timers", 7);
 }
 
 #[test]

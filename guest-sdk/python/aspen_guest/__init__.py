@@ -4,7 +4,7 @@ A function runs inside the replicated state machine, next to the data. `store` r
 keys; `tables` stores typed rows with indexes; `context` provides the timestamp, random seed and
 caller. `raise Err(value)` discards the call's writes and returns the value to the caller as an
 error, as does a `TableError` if the error type is `string`. Any other exception faults the call,
-and its traceback is written to the call log.
+and its traceback is written to the call log. `timers` calls an export later.
 """
 
 import sys
@@ -15,10 +15,10 @@ if sys.platform == "wasi":
 
 from componentize_py_types import Err
 
-from . import context, store
+from . import context, store, timers
 from .keys import Key, parts
 
-__all__ = ["Err", "Key", "context", "parts", "store"]
+__all__ = ["Err", "Key", "context", "parts", "store", "timers"]
 
 # The bindings make `Err` a frozen dataclass. `contextlib` assigns `__traceback__`, so an `Err`
 # raised inside a `@contextmanager` block would turn into a `FrozenInstanceError`.

@@ -30,6 +30,7 @@ __all__ = [
     "below",
     "delete",
     "exists",
+    "expire",
     "get",
     "get_as",
     "get_json",
@@ -41,6 +42,7 @@ __all__ = [
     "put_as",
     "put_json",
     "put_u64",
+    "put_with_ttl",
     "range",
     "scan",
 ]
@@ -79,6 +81,20 @@ def put(key: Bytes, value: Bytes) -> None:
     key = to_bytes("key", key)
     _host.put(key, to_bytes("value", value))
     _written.append(key)
+
+
+def put_with_ttl(key: Bytes, value: Bytes, ttl_ms: int) -> None:
+    """Like `put`, but the key is deleted after `ttl_ms` milliseconds unless it is written again."""
+    to_int("ttl_ms", ttl_ms, 1, (1 << 64) - 1)
+    put(key, value)
+    expire(key, ttl_ms)
+
+
+def expire(key: Bytes, ttl_ms: int) -> bool:
+    """Gives a key a TTL, which a later put removes. Returns false if the key does not exist."""
+    key = to_bytes("key", key)
+    _written.append(key)
+    return _host.expire(key, to_int("ttl_ms", ttl_ms, 1, (1 << 64) - 1))
 
 
 def delete(key: Bytes) -> bool:

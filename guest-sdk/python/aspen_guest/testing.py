@@ -26,6 +26,8 @@ from ._wit import INTEGERS, Function, Type
 __all__ = ["Fault", "Harness"]
 
 _COUNTERS = ("version", "create_revision", "mod_revision")
+# The prefix of the records in which the engine keeps TTLs and timers.
+_RESERVED = b"\xff" * 12
 
 
 class Fault(Exception):
@@ -66,31 +68,34 @@ class Harness:
             raise TypeError(f"{name} takes {len(function.params)} arguments, not {len(args)}")
         for (param, ty), value in zip(function.params.items(), args):
             ty.check(value, f"argument {param}")
-        response = _request(
+        response = self._request(
             op="call",
             function=function.wit_name,
             args=list(map(_encode, function.params.values(), args)),
-            records=[_encode_record(key, item) for key, item in self._records.items()],
-            revision=str(self.revision),
-            time_ms=str(self.time_ms),
-            seed=str(self.seed),
-            caller=self.caller.hex(),
-            principal=self.principal,
-            roles=sorted(self.roles),
-            cross_shard=self._cross_shard,
         )
         self._apply(response)
-        if response["fault"] is not None:
-            fault = Fault(response["fault"])
-            for line in self.log:
-                fault.add_note(f"log: {line}")
-            raise fault
         result = response["result"]
         if function.error is None:
             return _decode(function.result, result)
         if result["tag"] == "err":
             raise Err(_decode(function.error, result.get("val")))
         return _decode(function.result, result.get("val"))
+
+    def advance(self, ms: int) -> None:
+        """Advances the time. Keys expire and timers fire in order, each at its due time.
+
+        Raises `Fault` if a timer's call faults or returns an error.
+        """
+        until_ms = self.time_ms + ms
+        while (response := self._request(op="advance", until_ms=str(until_ms)))["time_ms"]:
+            self.time_ms = int(response["time_ms"])
+            self._apply(response)
+        self.time_ms = until_ms
+
+    def timer_due(self, name: Bytes) -> int | None:
+        """Returns the time at which a timer is next due, if it exists."""
+        timer = self.get_json(_RESERVED + b"\1" + to_bytes("name", name))
+        return timer and timer["due_ms"]
 
     def get_versioned(self, key: Bytes) -> Versioned | None:
         """Returns the value of a key with its version and revisions."""
@@ -116,7 +121,7 @@ class Harness:
         """Returns all keys that begin with `prefix`, in order."""
         begin = to_bytes("prefix", prefix)
         keys = sorted(key for key in self._records if key.startswith(begin))
-        return [Entry(key, self._records[key]) for key in keys]
+        return [Entry(key, self._records[key]) for key in keys if key < _RESERVED]
 
     def put(self, key: Bytes, value: Bytes) -> None:
         """Writes a key and commits it as a new revision."""
@@ -141,6 +146,19 @@ class Harness:
         found = self.get_versioned(key)
         return None if found is None else decode(found.value)
 
+    def _request(self, **request: Any) -> dict[str, Any]:
+        return _request(
+            **request,
+            records=[_encode_record(key, item) for key, item in self._records.items()],
+            revision=str(self.revision),
+            time_ms=str(self.time_ms),
+            seed=str(self.seed),
+            caller=self.caller.hex(),
+            principal=self.principal,
+            roles=sorted(self.roles),
+            cross_shard=self._cross_shard,
+        )
+
     def _apply(self, response: dict[str, Any]) -> None:
         self.log, self.fuel = response["log"], response["fuel"]
         self.revision = int(response["revision"])
@@ -151,6 +169,11 @@ class Harness:
             counters = [int(record[name]) for name in _COUNTERS]
             item = Versioned(bytes.fromhex(record["value"]), *counters)
             self._records[bytes.fromhex(record["key"])] = item
+        if response["fault"] is not None:
+            fault = Fault(response["fault"])
+            for line in self.log:
+                fault.add_note(f"log: {line}")
+            raise fault
 
 
 def _request(**request: Any) -> dict[str, Any]:

@@ -16,8 +16,7 @@ use super::wire::{self, Error, hex, items, number, text, unhex};
 use super::world::World;
 use crate::record::Versioned;
 
-/// A function of the `Guest` trait, such as `Component::add`, whose parameters are the tuple
-/// `Args`.
+/// An exported function, such as `counter::add`, whose parameters are the tuple `Args`.
 pub trait Export<Args> {
     /// The function's result.
     type Output;
@@ -67,9 +66,7 @@ where
     F: Export<Args, Output: DeserializeOwned>,
     Args: Serialize,
 {
-    let socket = env::var_os("ASPEN_TEST_SOCKET");
-    let socket = socket.ok_or("this test calls the component: run it with `aspen test`")?;
-    let stream = UnixStream::connect(socket)?;
+    let stream = connect()?;
     let described = round_trip(&stream, &json!({ "op": "describe" }))?;
     // The name of a function item ends with the method: `<Component as Guest>::add`.
     let method = type_name::<F>().rsplit("::").next().unwrap_or_default();
@@ -83,6 +80,27 @@ where
         Some(message) => Err(Fault { message: message.into() }),
         None => Ok(wire::result(&signature["result"], &response["result"])?),
     })
+}
+
+/// Expires the next key or fires the next timer that is due by `until_ms`. Returns false if there
+/// is none.
+pub(super) fn advance(world: &mut World, until_ms: u64) -> Result<bool, Error> {
+    let mut request = request(world, &"".into(), vec![]);
+    request["op"] = "advance".into();
+    request["until_ms"] = until_ms.to_string().into();
+    let response = round_trip(&connect()?, &request)?;
+    if response["time_ms"].is_null() {
+        return Ok(false);
+    }
+    world.time_ms = number(&response["time_ms"])?;
+    apply(world, &response)?;
+    response["fault"].as_str().map_or(Ok(true), |fault| Err(fault.into()))
+}
+
+fn connect() -> Result<UnixStream, Error> {
+    let socket = env::var_os("ASPEN_TEST_SOCKET");
+    let socket = socket.ok_or("this test calls the component: run it with `aspen test`")?;
+    Ok(UnixStream::connect(socket)?)
 }
 
 fn round_trip(mut stream: &UnixStream, request: &Json) -> Result<Json, Error> {

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::engine::{self, Export, Fault};
 use super::host::{self, NodeCrash};
-use super::world::{World, Writes};
+use super::world::{World, Writes, timer_key};
 use crate::prefix::prefix_end;
 use crate::record::{Item, Versioned};
 
@@ -41,7 +41,7 @@ impl Harness {
     }
 
     /// Calls an export of the built component with a tuple of arguments, as a node does:
-    /// `shard.invoke(Component::add, ("hits".into(), 2))`. An `Err` discards the call's writes.
+    /// `shard.invoke(counter::add, ("hits".into(), 2))`. An `Err` discards the call's writes.
     ///
     /// # Panics
     /// If the call faults, or the test was not started by `aspen test`.
@@ -78,6 +78,31 @@ impl Harness {
             Ok(result) => result,
             Err(error) => panic!("cannot call {}: {error}", type_name::<F>()),
         }
+    }
+
+    /// Advances the time by `ms` milliseconds. Keys expire and timers fire in order, each at its
+    /// due time and with the harness's current caller.
+    ///
+    /// # Panics
+    /// If a timer's call faults or returns an error, or the test was not started by `aspen test`.
+    #[track_caller]
+    #[expect(clippy::panic, reason = "the test fails")]
+    pub fn advance(&mut self, ms: u64) {
+        let until_ms = self.world.time_ms + ms;
+        loop {
+            match engine::advance(&mut self.world, until_ms) {
+                Ok(true) => self.next_seed(),
+                Ok(false) => break,
+                Err(error) => panic!("{error}\nlog: {:#?}", self.world.log),
+            }
+        }
+        self.world.time_ms = until_ms;
+    }
+
+    /// Returns the time at which a timer is next due, if it exists.
+    pub fn timer_due(&self, name: impl AsRef<[u8]>) -> Option<u64> {
+        let timer = self.get(timer_key(name.as_ref()))?;
+        serde_json::from_slice::<serde_json::Value>(&timer).ok()?["due_ms"].as_u64()
     }
 
     /// Returns the last call's fuel usage, or `None` if it ran natively. A fault costs the whole

@@ -6,11 +6,13 @@ use std::cell::RefCell;
 use std::panic::resume_unwind;
 
 use aspen_tables::layout::TABLE_PREFIX;
+use serde_json::json;
 
 use super::limits::{
     GET_MANY_KEYS_MAX, KEY_BYTES_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, VALUE_BYTES_MAX,
 };
-use super::world::World;
+use super::wire::hex;
+use super::world::{World, timer_key, ttl_key};
 use crate::record::{Page, Versioned};
 
 /// The panic payload that unwinds a function when its simulated node crashes.
@@ -110,6 +112,41 @@ pub(super) fn force_delete(key: &[u8]) -> bool {
         }
     });
     existed
+}
+
+pub(crate) fn expire(key: &[u8], ttl_ms: u64) -> bool {
+    assert!(ttl_ms > 0, "a TTL must be positive");
+    let Some(found) = get(writable(key)) else { return false };
+    with(|world| {
+        let ttl = json!({ "due_ms": world.time_ms + ttl_ms, "revision": world.revision + 1 });
+        world.write(key, Some(found.value));
+        world.write(&ttl_key(key), Some(ttl.to_string().into()));
+    });
+    true
+}
+
+pub(crate) fn set_timer(
+    name: &[u8],
+    at_ms: u64,
+    every_ms: Option<u64>,
+    function: &str,
+    args: &[u8],
+) {
+    let timer =
+        json!({ "due_ms": at_ms, "every_ms": every_ms, "function": function, "record": hex(args) });
+    write_timer(name, Some(timer.to_string().into()));
+}
+
+pub(crate) fn cancel_timer(name: &[u8]) {
+    write_timer(name, None);
+}
+
+fn write_timer(name: &[u8], timer: Option<Vec<u8>>) {
+    check_key(name);
+    with(|world| {
+        world.touch(name);
+        world.write(&timer_key(name), timer);
+    });
 }
 
 pub(crate) fn revision() -> u64 {

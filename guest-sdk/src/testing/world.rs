@@ -13,6 +13,9 @@ use crate::record::{Item, Page, Versioned};
 /// The writes of a call; `None` is a delete.
 pub(super) type Writes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
+/// The prefix of the records that hold TTLs and timers; see `docs/design/aspen-test.md`.
+const RESERVED: [u8; 12] = [0xff; 12];
+
 /// The shard, and the call that runs on it.
 #[derive(Default)]
 pub(super) struct World {
@@ -114,6 +117,7 @@ impl World {
         if !is_empty {
             keys.extend(self.records.range::<[u8], _>(bounds).map(|(key, _)| key.clone()));
             keys.extend(self.writes.range::<[u8], _>(bounds).map(|(key, _)| key.clone()));
+            keys.retain(|key| !key.starts_with(&RESERVED));
             keys.sort();
             keys.dedup();
         }
@@ -139,14 +143,27 @@ impl World {
 
     /// Adds a write to the running call. Panics if this exceeds the write limits.
     pub(super) fn write(&mut self, key: &[u8], value: Option<Vec<u8>>) {
+        self.writes.remove(&ttl_key(key));
         self.writes.insert(key.to_vec(), value);
         let size = |(key, value): (&Vec<u8>, &Option<Vec<u8>>)| {
             key.len() + value.as_ref().map_or(0, Vec::len)
         };
-        let bytes: usize = self.writes.iter().map(size).sum();
-        assert!(self.writes.len() <= WRITES_MAX, "a call writes at most {WRITES_MAX} keys");
+        let ttls = ttl_key(&[]);
+        let writes = self.writes.iter().filter(|(key, _)| !key.starts_with(&ttls));
+        let bytes: usize = writes.clone().map(size).sum();
+        assert!(writes.count() <= WRITES_MAX, "a call writes at most {WRITES_MAX} keys");
         assert!(bytes <= WRITES_BYTES_MAX, "a call writes at most {WRITES_BYTES_MAX} bytes");
     }
+}
+
+/// Returns the key of the record that holds a key's TTL.
+pub(super) fn ttl_key(key: &[u8]) -> Vec<u8> {
+    [&RESERVED[..], &[0], key].concat()
+}
+
+/// Returns the key of the record that holds a timer.
+pub(super) fn timer_key(name: &[u8]) -> Vec<u8> {
+    [&RESERVED[..], &[1], name].concat()
 }
 
 /// Returns the part of a key that decides its shard: the first braced part that is not empty, or

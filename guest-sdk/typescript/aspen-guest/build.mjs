@@ -220,6 +220,7 @@ function extendWorld(world, schemas) {
   rmSync('build/wit', { recursive: true, force: true });
   cpSync('wit', 'build/wit', { recursive: true, dereference: true });
   const items = [`include %${world};`, 'import aspen:function/tables@0.1.0;'];
+  items.push('import aspen:function/timers@0.1.0;');
   if (schemas.some((schema) => schema.previous))
     items.push(`export ${MIGRATE.name}: func(rows: list<u8>) -> result<list<u8>, string>;`);
   writeFileSync(`build/wit/${FULL_WORLD}.wit`, `world ${FULL_WORLD} { ${items.join(' ')} }\n`);

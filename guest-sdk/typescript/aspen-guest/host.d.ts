@@ -35,6 +35,18 @@ declare module 'aspen:function/store@0.1.0' {
   export function put(key: Uint8Array, value: Uint8Array): void;
   function remove(key: Uint8Array): boolean;
   export { remove as delete };
+  export function expire(key: Uint8Array, ttlMs: bigint): boolean;
+}
+
+declare module 'aspen:function/timers@0.1.0' {
+  export function set(
+    name: Uint8Array,
+    atMs: bigint,
+    everyMs: bigint | undefined,
+    target: string,
+    args: Uint8Array,
+  ): void;
+  export function cancel(name: Uint8Array): void;
 }
 
 declare module 'aspen:function/tables@0.1.0' {

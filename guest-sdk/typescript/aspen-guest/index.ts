@@ -11,3 +11,4 @@ export type { Part } from './keys.ts';
 export * as store from './store.ts';
 export { TableError, table } from './tables.ts';
 export type { Bounds, Groups, RowOf, Select, Table } from './tables.ts';
+export * as timers from './timers.ts';

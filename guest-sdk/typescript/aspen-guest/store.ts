@@ -9,7 +9,7 @@ import type { Entry, Page, Versioned } from 'aspen:function/store@0.1.0';
 import { decodeJson, encodeJson } from './json.ts';
 import { type Bytes, Key, toBytes } from './keys.ts';
 import { decodeRecord, encodeRecord } from './record.ts';
-import { isPlain, refuse } from './values.ts';
+import { isPlain, milliseconds, refuse } from './values.ts';
 
 export type { Bytes, Entry, Page, Versioned };
 
@@ -47,6 +47,19 @@ export function put(key: Bytes, value: Bytes): void {
   const bytes = toBytes(key);
   host.put(bytes, toBytes(value, 'value'));
   written.push(bytes);
+}
+
+/** Like `put`, but the key is deleted after `ttlMs` milliseconds unless it is written again. */
+export function putWithTtl(key: Bytes, value: Bytes, ttlMs: number): void {
+  const ttl = milliseconds(ttlMs, 'ttlMs');
+  put(key, value);
+  host.expire(toBytes(key), ttl);
+}
+
+/** Gives a key a TTL, which a later put removes. Returns false if the key does not exist. */
+export function expire(key: Bytes, ttlMs: number): boolean {
+  written.push(toBytes(key));
+  return host.expire(toBytes(key), milliseconds(ttlMs, 'ttlMs'));
 }
 
 /** Removes a key. Returns true if the key existed. */

@@ -44,6 +44,9 @@ export class Faulted extends Error {
   }
 }
 
+/** The prefix of the records in which the engine keeps TTLs and timers, in hex. */
+const RESERVED = 'ff'.repeat(12);
+
 type Args<Work> = Work extends (...args: infer Args) => unknown ? Args : never;
 type Returned<Work> = Work extends (...args: never) => infer Result ? Awaited<Result> : never;
 type Untyped = Record<string, (...args: unknown[]) => unknown>;
@@ -94,6 +97,30 @@ export class Harness<App = Untyped> {
     this.#last = result.catch(() => {});
     // Return a separate promise, so that an unawaited rejection fails the test.
     return result.then((value) => value as Returned<App[Name]>);
+  }
+
+  /**
+   * Advances the time. Keys expire and timers fire in order, each at its due time. Rejects with
+   * `Faulted` if a timer's call faults or returns an error.
+   */
+  async advance(ms: number): Promise<void> {
+    const done = this.#last.then(async () => {
+      const until = this.timeMs + ms;
+      for (;;) {
+        const response = await this.#request({ op: 'advance', until_ms: `${until}` });
+        this.timeMs = Number(response.time_ms ?? until);
+        if (!response.time_ms) return;
+        this.#apply(response);
+      }
+    });
+    this.#last = done.catch(() => {});
+    await done;
+  }
+
+  /** Returns the time at which a timer is next due, if it exists. */
+  timerDue(name: Bytes): number | undefined {
+    const key = fromHex(`${RESERVED}01${toHex(toBytes(name))}`);
+    return this.getJson<{ due_ms: number }>(key)?.due_ms;
   }
 
   /** Writes a key and commits it as a new revision. */
@@ -153,21 +180,14 @@ export class Harness<App = Untyped> {
   /** Returns all keys that begin with `prefix`, in order. */
   scan(prefix: Bytes = ''): Entry[] {
     const start = toHex(toBytes(prefix));
-    const keys = [...this.#records.keys()].filter((key) => key.startsWith(start)).sort();
+    const keys = [...this.#records.keys()].filter((key) => key.startsWith(start) && key < RESERVED);
+    keys.sort();
     return keys.map(fromHex).map((key) => ({ key, item: this.getVersioned(key)! }));
   }
 
-  async #call(name: string, args: unknown[]): Promise<unknown> {
-    described ??= request<{ functions: Signature[] }>({ op: 'describe' });
-    const signature = (await described).functions.find((it) => camelCase(it.name) === name);
-    if (!signature) throw new TypeError(`the WIT world exports no function ${name}`);
-    const { params, result } = signature;
-    if (args.length > params.length)
-      throw new TypeError(`${name} takes ${params.length} arguments`);
-    const response = await request<CallResponse>({
-      op: 'call',
-      function: signature.name,
-      args: params.map(({ name, ty }, index) => toWire(ty, named(name, checked(ty), args[index]))),
+  #request(message: object): Promise<CallResponse> {
+    return request({
+      ...message,
       records: [...this.#records.values()],
       revision: `${this.revision}`,
       time_ms: `${this.timeMs}`,
@@ -177,6 +197,9 @@ export class Harness<App = Untyped> {
       roles: this.roles,
       cross_shard: this.#crossShard,
     });
+  }
+
+  #apply(response: CallResponse): void {
     this.seed = BigInt.asUintN(64, this.seed + 1n);
     this.log = response.log;
     this.fuel = response.fuel;
@@ -184,6 +207,21 @@ export class Harness<App = Untyped> {
     for (const record of response.written) this.#records.set(record.key, record);
     for (const key of response.deleted) this.#records.delete(key);
     if (response.fault !== null) throw new Faulted(response.fault, response.log);
+  }
+
+  async #call(name: string, args: unknown[]): Promise<unknown> {
+    described ??= request<{ functions: Signature[] }>({ op: 'describe' });
+    const signature = (await described).functions.find((it) => camelCase(it.name) === name);
+    if (!signature) throw new TypeError(`the WIT world exports no function ${name}`);
+    const { params, result } = signature;
+    if (args.length > params.length)
+      throw new TypeError(`${name} takes ${params.length} arguments`);
+    const response = await this.#request({
+      op: 'call',
+      function: signature.name,
+      args: params.map(({ name, ty }, index) => toWire(ty, named(name, checked(ty), args[index]))),
+    });
+    this.#apply(response);
     if (result === null) return undefined;
     const value = fromWire(result, response.result);
     if (typeof result === 'string' || !('Result' in result)) return value;
@@ -197,6 +235,7 @@ type WireRecord = Record<'key' | 'value' | 'version' | 'create_revision' | 'mod_
 
 interface CallResponse {
   result: unknown;
+  time_ms?: string | null;
   fault: string | null;
   fuel: number;
   log: string[];

@@ -87,3 +87,10 @@ export function named<Result>(
     throw within(error, name);
   }
 }
+
+/** Converts a time or a duration for the host. */
+export function milliseconds(value: number, name: string): bigint {
+  if (!Number.isSafeInteger(value) || value < 0)
+    refuse(value, 'expected a non-negative integer', name);
+  return BigInt(value);
+}

@@ -41,7 +41,7 @@ pub mod reload;
 pub mod replay_call;
 pub mod replay;
 pub mod restore;
-pub mod schedules;
+pub mod timers;
 pub mod status;
 pub mod table;
 pub mod test;

@@ -1,4 +1,4 @@
-//! A backup's catalog: aliases, schedules, settings and the access policy, with their history.
+//! A backup's catalog: aliases, settings and the access policy, with their history.
 //!
 //! The time at which the catalog is listed never exactly matches the point in time being restored.
 //! Each listing therefore includes undo records for recent changes, which [`Functions::rewind`]
@@ -8,24 +8,20 @@ use std::collections::BTreeMap;
 
 use aspen_core::access::{Policy, Tenant};
 use aspen_core::bug::{Bug, is_injected};
-use aspen_core::function::{Call, CallScope};
-use aspen_core::ids::{Caller, CallerPrincipal, ComponentRef, Name, ShardId, Timestamp};
-use aspen_core::key::{Key, Pattern, escape, unescape};
-use aspen_core::placement::ShardRouter;
-use aspen_core::state::{CatalogChange, CatalogItem, QuotaLimit, Retention, Schedule};
+use aspen_core::ids::{Name, ShardId, Timestamp};
+use aspen_core::key::Pattern;
+use aspen_core::state::{CatalogChange, CatalogItem, QuotaLimit, Retention};
 use aspen_core::view::{Alias, AliasTarget};
-use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
 use aspen_protocol::exact_time;
 
-/// A cluster's components, aliases, schedules, settings and access policy.
+/// A cluster's components, aliases, settings and access policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Functions {
     /// The SHA-256 of each component, 64 hex digits. Its file is `component-SHA256.wasm`.
     pub components: Vec<String>,
     pub names: Vec<AliasContent>,
-    pub schedules: Vec<ScheduleContent>,
     /// Change log retention, or `None` if it is stored in the encrypted file.
     pub retention: Option<Retention>,
     /// Quota limits by prefix.
@@ -53,31 +49,6 @@ pub struct AliasContent {
     pub deployers: BTreeMap<String, Tenant>,
 }
 
-/// A scheduled call.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ScheduleContent {
-    pub name: String,
-    /// The key of the call, as `aspen scan` prints it.
-    pub key: String,
-    /// An alias, or `sha256:` followed by a hash.
-    pub component: String,
-    pub function: String,
-    /// The arguments as Aspen encodes them, in hex.
-    pub args: String,
-    /// The public key of the client that created the schedule, in hex.
-    pub caller: String,
-    /// The client's name and roles when the schedule was created.
-    pub principal: Option<CallerPrincipal>,
-    /// The keys that the function may access, or `null` for all keys.
-    pub key_scope: Option<Vec<Pattern>>,
-    /// The time of the next run, in milliseconds since 1970.
-    pub due: u64,
-    /// Milliseconds between runs, or `null` to run once.
-    pub every_ms: Option<u64>,
-    /// The number of runs so far.
-    pub runs: u64,
-}
-
 /// The information needed to undo one change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Undo {
@@ -91,7 +62,6 @@ pub struct Undo {
 #[serde(rename_all = "snake_case")]
 pub enum Before {
     Name(String, Option<AliasContent>),
-    Schedule(u16, String, Option<Box<ScheduleContent>>),
     Quota(Pattern, Option<QuotaLimit>),
     Retention(Retention),
     /// The given shard had already discarded its records of catalog changes up to the time of this
@@ -101,7 +71,7 @@ pub enum Before {
 
 impl Functions {
     /// Undoes the changes later than `time`.
-    pub fn rewind(&mut self, time: Timestamp, router: ShardRouter) {
+    pub fn rewind(&mut self, time: Timestamp) {
         let undo = std::mem::take(&mut self.undo).into_iter().rev();
         let is_undone = |undo: &Undo| undo.time > time.get() && !is_injected(Bug::LateCatalog);
         for Undo { time: changed, before } in undo.filter(is_undone) {
@@ -110,17 +80,11 @@ impl Functions {
                     self.names.retain(|it| it.name != name);
                     self.names.extend(alias);
                 }
-                Before::Schedule(shard, name, schedule) => {
-                    let home = |it: &ScheduleContent| Some(router.shard(&unescape(&it.key).ok()?));
-                    let shard = Some(ShardId::new(shard));
-                    self.schedules.retain(|it| it.name != name || home(it) != shard);
-                    self.schedules.extend(schedule.map(|schedule| *schedule));
-                }
                 Before::Quota(prefix, Some(limit)) => drop(self.quotas.insert(prefix, limit)),
                 Before::Quota(prefix, None) => drop(self.quotas.remove(&prefix)),
                 Before::Retention(retention) => self.retention = Some(retention),
                 Before::Dropped(shard) => self.differences.push(format!(
-                    "aliases, schedules, quotas and retention on s{shard} are restored as of {}: \
+                    "aliases, quotas and retention on s{shard} are restored as of {}: \
                      their earlier history was compacted before it was backed up",
                     exact_time(Timestamp::new(changed))
                 )),
@@ -167,10 +131,6 @@ impl Undo {
             CatalogItem::Alias(name, alias) => {
                 Before::Name(name.to_string(), alias.map(|it| AliasContent::new(&name, &it)))
             }
-            CatalogItem::Schedule(name, schedule) => {
-                let content = schedule.map(|it| Box::new(ScheduleContent::new(&name, &it)));
-                Before::Schedule(shard.get(), name.to_string(), content)
-            }
             CatalogItem::Quota(prefix, limit) => Before::Quota(prefix, limit),
             CatalogItem::Retention(retention) => Before::Retention(retention),
             CatalogItem::Dropped => Before::Dropped(shard.get()),
@@ -189,47 +149,6 @@ impl AliasContent {
             canary: alias.canary.as_ref().map(|it| (it.pointed.component.to_string(), it.percent)),
             deployers: alias.targets().filter_map(deployer).collect(),
         }
-    }
-}
-
-impl ScheduleContent {
-    /// Converts a schedule to its representation in a backup.
-    pub fn new(name: &Name, schedule: &Schedule) -> ScheduleContent {
-        let Schedule { call, caller, due, every_ms, runs, last: _ } = schedule;
-        ScheduleContent {
-            name: name.to_string(),
-            key: escape(call.key.as_bytes()),
-            component: call.component.to_string(),
-            function: call.function.clone(),
-            args: HEXLOWER.encode(&call.args),
-            caller: HEXLOWER.encode(caller.as_bytes()),
-            principal: call.scope.principal.as_deref().cloned(),
-            key_scope: call.scope.keys.clone(),
-            due: due.get(),
-            every_ms: *every_ms,
-            runs: *runs,
-        }
-    }
-
-    /// Converts the stored representation back to a schedule. Returns `None` if it is invalid.
-    pub fn schedule(&self) -> Option<(Name, Schedule)> {
-        let component: ComponentRef = self.component.parse().ok()?;
-        let call = Call {
-            key: Key::new(unescape(&self.key).ok()?).ok()?,
-            component,
-            function: self.function.clone(),
-            args: HEXLOWER.decode(self.args.as_bytes()).ok()?.into(),
-            reads: vec![],
-            scope: CallScope {
-                keys: self.key_scope.clone(),
-                principal: self.principal.clone().map(Box::new),
-                single_tag: false,
-            },
-        };
-        let caller = Caller::new(HEXLOWER.decode(self.caller.as_bytes()).ok()?.try_into().ok()?);
-        let (due, every_ms, runs) = (Timestamp::new(self.due), self.every_ms, self.runs);
-        let schedule = Schedule { call, caller, due, every_ms, runs, last: None };
-        Some((Name::new(self.name.as_str()).ok()?, schedule))
     }
 }
 
@@ -256,7 +175,7 @@ mod tests {
         };
         let at = |time| {
             let mut functions = listed.clone();
-            functions.rewind(Timestamp::new(time), ShardRouter::new(1).unwrap());
+            functions.rewind(Timestamp::new(time));
             functions.drop_unsaved_components();
             (functions.names, functions.differences.concat())
         };

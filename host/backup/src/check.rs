@@ -11,7 +11,7 @@ use super::catalog::Functions;
 use super::chain::{CHANGES, Segment, numbers};
 use super::error::*;
 use super::files::Files;
-use super::functions::{check_schedules, decrypt, read_component};
+use super::functions::{decrypt, read_component};
 use super::hash::RecordsHash;
 use super::manifest::{Manifest, Totals};
 use super::part::PartReader;
@@ -132,6 +132,5 @@ fn check_segment(
 
 fn check_functions(files: &Files, functions: &Functions) -> Result<(), BackupError> {
     let functions = decrypt(files, functions)?;
-    check_schedules(files, &functions)?;
     functions.components.iter().try_for_each(|component| read_component(files, component).map(drop))
 }

@@ -106,11 +106,11 @@ async fn copy_catalog(
     let time = Timestamp::new(manifest.time);
     let mut listed = functions::copy(client, files, time).await?;
     if !has_history && !listed.undo.is_empty() {
-        let line = "aliases, schedules or quotas changed while the backup was starting and are \
-            slightly older than the keys: a scheduled call may run again after a restore";
+        let line = "aliases or quotas changed while the backup was starting and are \
+            slightly older than the keys";
         listed.differences.push(line.into());
     }
-    listed.rewind(time, *client.router());
+    listed.rewind(time);
     manifest.functions = functions::encrypt(files, listed, "functions.json".into())?;
     manifest.save_pending(files)
 }

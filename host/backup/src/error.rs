@@ -94,13 +94,6 @@ pub enum BackupError {
     /// The cluster rejected a component or alias.
     #[snafu(display("restoring {what}: {source}"))]
     Write { what: String, source: Error },
-    /// The schedules would exceed the per-shard limit in the new cluster.
-    #[snafu(display(
-        "a restored shard would have {count} schedules; the limit is {}: restore with the original \
-         {shards} shards",
-        aspen_core::limits::SCHEDULES_MAX
-    ))]
-    TooManySchedules { count: usize, shards: u16 },
 
     /// The new node rejected a batch of restored data.
     #[snafu(display("the new node rejected part of the backup: {refused}"))]

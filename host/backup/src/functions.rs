@@ -1,4 +1,4 @@
-//! Components, aliases, schedules and settings in a backup.
+//! Components, aliases and settings in a backup.
 //!
 //! Guarantees that each component is stored once under its hash and is verified when read.
 
@@ -12,7 +12,7 @@ use aspen_node::ShardedRaftNode;
 use futures::future::try_join_all;
 use snafu::{OptionExt, ResultExt, ensure};
 
-use super::catalog::{AliasContent, Functions, ScheduleContent, Undo};
+use super::catalog::{AliasContent, Functions, Undo};
 use super::error::*;
 use super::files::Files;
 use super::manifest::component_file;
@@ -25,8 +25,6 @@ pub async fn copy(
     after: Timestamp,
 ) -> Result<Functions, BackupError> {
     let mut listed = Functions { policy: client.admin().policy().await?, ..Functions::default() };
-    let schedules = client.functions().schedules().await?;
-    listed.schedules = schedules.iter().map(|(name, it)| ScheduleContent::new(name, it)).collect();
     for info in client.functions().list().await? {
         let alias = ignore_not_found(client.functions().history(info.name.as_str()).await)?;
         listed.names.extend(alias.map(|alias| AliasContent::new(&info.name, &alias)));
@@ -65,7 +63,7 @@ fn ignore_not_found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     }
 }
 
-/// Encrypts the aliases and schedules into the file `name` if the backup is encrypted.
+/// Encrypts the aliases and settings into the file `name` if the backup is encrypted.
 pub fn encrypt(
     files: &Files,
     functions: Functions,
@@ -79,7 +77,7 @@ pub fn encrypt(
     Ok(Functions { encrypted: Some(name), ..Functions::default() })
 }
 
-/// Returns the aliases and schedules, decrypting them if necessary.
+/// Returns the aliases and settings, decrypting them if necessary.
 pub fn decrypt(files: &Files, functions: &Functions) -> Result<Functions, BackupError> {
     let Some(name) = &functions.encrypted else { return Ok(functions.clone()) };
     let text = files.load(name)?;
@@ -220,13 +218,4 @@ async fn set_canary(
 
 fn writing(name: &AliasContent) -> WriteSnafu<String> {
     WriteSnafu { what: format!("alias {}", name.name) }
-}
-
-/// Fails if any schedule description is invalid.
-pub fn check_schedules(files: &Files, functions: &Functions) -> Result<(), BackupError> {
-    for content in &functions.schedules {
-        let reason = format!("cannot decode schedule {}", content.name);
-        ensure!(content.schedule().is_some(), CorruptSnafu { path: files.directory(), reason });
-    }
-    Ok(())
 }

@@ -8,7 +8,7 @@ use aspen_core::view::{HostError, Record, View};
 use aspen_node::Recovered;
 use snafu::ResultExt;
 
-use super::catalog::{AliasContent, Functions, ScheduleContent};
+use super::catalog::{AliasContent, Functions};
 use super::create::{ShardCopy, save_leases};
 use super::error::*;
 use super::files::Files;
@@ -58,8 +58,6 @@ fn list(
     files: &Files,
     listed: &mut Functions,
 ) -> Result<(), BackupError> {
-    let schedules = resident.schedules.iter().map(|(name, it)| ScheduleContent::new(name, it));
-    listed.schedules.extend(schedules);
     for quota in resident.quotas.iter() {
         listed.quotas.entry(quota.prefix.clone()).or_insert(quota.limit);
     }

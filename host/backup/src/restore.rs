@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! backup | records and leases -> the first node's log, many parts at a time | read back
-//!        | settings, components | schedules, last part
+//!        | settings, components | last part
 //! ```
 //!
 //! Guarantees that the restored data is read back and verified, and that no revision or lease ID
@@ -10,14 +10,13 @@
 //! unchanged; otherwise they get new ones. Out of scope: creating the node, which must not be
 //! serving clients yet (`join.rs`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use aspen_core::access::Policy;
 use aspen_core::entry::RestoredPart;
 use aspen_core::ids::Name;
 use aspen_core::ids::{ShardId, Timestamp};
-use aspen_core::key::{Key, unescape};
-use aspen_core::limits::{NAME_BYTES_MAX, SCHEDULES_MAX};
+use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
 use aspen_core::view::Record;
 use aspen_node::ShardedRaftNode;
@@ -26,7 +25,7 @@ use futures::stream::{StreamExt, TryStreamExt, unfold};
 use snafu::ensure;
 use tokio::sync::mpsc;
 
-use super::catalog::{Functions, ScheduleContent};
+use super::catalog::Functions;
 use super::create::in_background;
 use super::error::*;
 use super::files::Files;
@@ -44,10 +43,6 @@ const CONCURRENT_PARTS: usize = 8;
 /// Number of parts to read ahead. The single-threaded simulator reads all parts first.
 const PARTS_AHEAD: usize = if cfg!(madsim) { 1 << 20 } else { CONCURRENT_PARTS };
 
-/// Maximum length of the suffix added to make a schedule's name unique. The longest is `-256000`,
-/// because 256 shards hold at most 256,000 schedules.
-const SUFFIX_BYTES_MAX: usize = 7;
-
 /// A restore point whose files have been located.
 pub struct Restorable {
     restore_point: RestorePoint,
@@ -61,7 +56,7 @@ impl Restorable {
         let restore_point = find(files, to)?;
         let (directory, listed) = &restore_point.functions;
         let mut functions = functions::decrypt(directory, listed)?;
-        functions.rewind(restore_point.time, router_of(&restore_point)?);
+        functions.rewind(restore_point.time);
         functions.drop_unsaved_components();
         if let [last, earlier @ ..] = &restore_point.segments[..] {
             let before = match earlier.first() {
@@ -77,7 +72,6 @@ impl Restorable {
                 functions.differences.push(line);
             }
         }
-        functions::check_schedules(directory, &functions)?;
         Ok(Restorable { restore_point, functions })
     }
 
@@ -106,38 +100,6 @@ impl Restorable {
         &self.functions.policy
     }
 
-    /// Distributes the schedules over the shards of the new cluster. Names are unique only within a
-    /// shard, so they can collide. A colliding schedule gets a numeric suffix, and the rename is
-    /// reported in [`Self::differences`].
-    ///
-    /// # Errors
-    /// Fails if a shard would have more than [`SCHEDULES_MAX`] schedules.
-    pub fn place_schedules(&mut self, router: ShardRouter) -> Result<(), BackupError> {
-        let shards = self.shards();
-        let Functions { schedules, differences, .. } = &mut self.functions;
-        let mut taken: BTreeSet<String> = schedules.iter().map(|it| it.name.clone()).collect();
-        let mut placed: BTreeMap<ShardId, BTreeSet<String>> = BTreeMap::new();
-        for ScheduleContent { name, key, .. } in schedules {
-            // `find` has already validated the key and the name, so the name is known to be ASCII.
-            let shard = router.shard(&unescape(key).unwrap_or_default());
-            let names = placed.entry(shard).or_default();
-            if names.contains(name) {
-                let stem = &name[..name.len().min(NAME_BYTES_MAX - SUFFIX_BYTES_MAX)];
-                let mut candidates = (2..).map(|number| format!("{stem}-{number}"));
-                let free = candidates.find(|it| taken.insert(it.clone())).unwrap_or_default();
-                differences.push(format!(
-                    "schedule {name} with routing key {key} was renamed to {free}: the name is \
-                     already in use on {shard}"
-                ));
-                *name = free;
-            }
-            names.insert(name.clone());
-        }
-        let count = placed.values().map(BTreeSet::len).max().unwrap_or(0);
-        ensure!(count <= SCHEDULES_MAX, TooManySchedulesSnafu { count, shards });
-        Ok(())
-    }
-
     /// Reads the records as a restore does, and returns their size and hash.
     pub fn hash(self) -> Result<(Totals, RecordsHash), BackupError> {
         let (files, _) = &self.restore_point.functions;
@@ -149,14 +111,13 @@ impl Restorable {
     }
 
     /// Loads the backup into a new single-node cluster and returns its records hash. If `is_paused`
-    /// is set, no schedules run. Calls `progress` with the size of each part.
+    /// is set, no timers run. Calls `progress` with the size of each part.
     pub async fn restore(
-        mut self,
+        self,
         node: &ShardedRaftNode,
         is_paused: bool,
         progress: impl Fn(Totals),
     ) -> Result<RecordsHash, BackupError> {
-        self.place_schedules(node.router())?;
         let Restorable { restore_point, functions } = self;
         let (sender, receiver) = mpsc::channel(PARTS_AHEAD);
         let (files, _) = restore_point.functions.clone();
@@ -174,7 +135,7 @@ impl Restorable {
         let (read, proposed) = join(in_background(move || reader.read()), proposed).await;
         // A rejected part also stops the reader, so report the rejection first.
         let read = proposed.and(read)?;
-        // Verify the data before sending the last part, because TTLs can expire and schedules can
+        // Verify the data before sending the last part, because TTLs can expire and timers can
         // write as soon as that part is applied.
         let keys = |shard| node.shard_status(shard).map_or(0, |status| status.keys);
         let (found, expected) = (node.router().all().map(keys).sum::<u64>(), read.application_keys);
@@ -209,7 +170,7 @@ fn size_of(part: &RestoredPart) -> Totals {
     Totals { keys: part.records.len() as u64, bytes: part.records.iter().map(bytes).sum() }
 }
 
-/// Resumes lease expiry and starts the schedules.
+/// Resumes lease expiry and starts the timers.
 async fn finish(
     functions: &Functions,
     node: &ShardedRaftNode,
@@ -224,17 +185,11 @@ async fn finish(
         }));
     }
     for shard in node.router().all() {
-        let schedules = functions.schedules.iter().filter_map(ScheduleContent::schedule);
-        // A schedule that was paused stays paused: its author may have been revoked.
-        let schedules =
-            schedules.map(|(name, it)| (name, if is_paused { it.with_pause(true) } else { it }));
-        let is_here = |key: &Key| node.router().shard(key.as_bytes()) == shard;
-        let schedules = schedules.filter(|(_, schedule)| is_here(&schedule.call.key)).collect();
         let Floors { revision, lease: last_lease } = floors;
         let part = RestoredPart {
             revision,
             last_lease,
-            schedules,
+            pauses_timers: is_paused,
             deployers: deployers.clone(),
             is_last: true,
             ..RestoredPart::default()

@@ -31,7 +31,7 @@ pub struct RestorePoint {
     pub segments: Vec<Segment>,
     /// The directory of the segments.
     pub changes: Files,
-    /// Components, aliases and schedules as of the restore time or later, and their directory.
+    /// Components, aliases and settings as of the restore time or later, and their directory.
     pub functions: (Files, Functions),
 }
 

@@ -17,7 +17,7 @@ pub struct Leases<'a> {
     pub(crate) client: &'a Client,
 }
 
-/// The handle for function management: uploads, aliases, schedules and logs.
+/// The handle for function management: uploads, aliases and logs.
 ///
 /// Created by [`Client::functions`]. See [`crate::Error`] for the errors common to all requests.
 #[derive(Clone, Copy, Debug)]
@@ -25,6 +25,14 @@ pub struct Functions<'a> {
     pub(crate) client: &'a Client,
     /// Makes the schema changes that a deployment needs, unless they are disabled.
     pub(crate) tables: Option<Tables<'a>>,
+}
+
+/// The handle for timers. Managing a component's timers requires the `deploy` permission.
+///
+/// Created by [`Client::timers`]. See [`crate::Error`] for the errors common to all requests.
+#[derive(Clone, Copy, Debug)]
+pub struct Timers<'a> {
+    pub(crate) client: &'a Client,
 }
 
 /// The handle for tables.
@@ -112,6 +120,11 @@ impl Client {
     /// Returns the handle for function management.
     pub fn functions(&self) -> Functions<'_> {
         Functions { client: self, tables: Some(self.tables()) }
+    }
+
+    /// Returns the handle for timers.
+    pub fn timers(&self) -> Timers<'_> {
+        Timers { client: self }
     }
 
     /// Returns the handle for tables.

@@ -17,13 +17,14 @@ mod writer;
 mod reads;
 mod guard;
 mod quotas;
+mod timer_writes;
 mod scope;
 mod evaluate;
-mod call;
 mod transact;
+mod call;
 mod components;
 mod uploads;
-mod schedules;
+mod timers;
 mod prepare;
 mod decide;
 mod idempotency;
@@ -156,8 +157,8 @@ fn run<S: State>(
             idempotency::expire(state, context)?;
             quotas::count(state).map(|_| Outcome::Ticked.into())
         }
-        Command::RunSchedule(run) => schedules::run(state, functions, context, run),
-        Command::Release { owner, leases } => Ok(release(state, context, *owner, *leases).into()),
+        Command::FireTimer(run) => timers::fire(state, functions, context, run),
+        Command::Release { owner, leases } => release(state, context, *owner, *leases),
         Command::SetQuota { prefix, limit } => Ok(quotas::set(state, prefix, *limit)?.into()),
         // These commands have already taken effect or are handled by the replica.
         Command::Verify | Command::Resume { .. } | Command::Noop => Ok(Outcome::Ticked.into()),
@@ -175,9 +176,10 @@ fn run<S: State>(
         Command::Canary { name, canary, source } => {
             Ok(components::canary(state, deploy, name, canary.as_ref(), source.as_ref())?.into())
         }
-        Command::Schedule(new) => Ok(schedules::schedule(state, context, new)?.into()),
-        Command::Unschedule { name } => Ok(schedules::unschedule(state, name).into()),
-        Command::Unpause => Ok(schedules::unpause(state).into()),
+        Command::SetTimer(new) => timers::set(state, context, new),
+        Command::CancelTimer(id) => timers::cancel(state, context, id),
+        Command::RetryTimer(id) => timers::retry(state, context, id),
+        Command::Unpause => Ok(timers::unpause(state).into()),
         Command::SwitchProfile(profile) => Ok(switch_profile(state, functions, *profile)?.into()),
         Command::UploadPart(part) => Ok(uploads::part(state, context, part)?.into()),
         Command::Retain(retention) => Ok(retain(state, context, *retention).into()),
@@ -231,19 +233,23 @@ fn retain<S: State>(state: &mut S, context: &Context, retention: Retention) -> O
     Outcome::Retained
 }
 
-fn release<S: State>(state: &mut S, context: &Context, owner: Owner, leases: bool) -> Outcome {
+fn release<S: State>(
+    state: &mut S,
+    context: &Context,
+    owner: Owner,
+    leases: bool,
+) -> Result<Effect, HostError> {
     // Never release the admin owner's resources: they include everything that was allocated before
     // the access list was created.
     if owner.is_admin() {
-        return Outcome::Released;
+        return Ok(Outcome::Released { more: false }.into());
     }
     state.resident_mut().sessions.release(owner);
     if leases {
         state.resident_mut().leases.release(owner, context.time);
     }
-    schedules::release(state, owner);
     uploads::release(state, owner);
-    Outcome::Released
+    timers::release(state, context, owner)
 }
 
 fn open_session<S: State>(state: &mut S, context: &Context) -> Outcome {

@@ -14,9 +14,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{
-    Caller, ComponentHash, LeaseId, Name, Revision, ShardId, Timestamp, TxnId, Version,
-};
+use crate::ids::{Caller, ComponentHash, LeaseId, Revision, ShardId, Timestamp, TxnId, Version};
 use crate::key::{Key, KeyRange, Value};
 use crate::limits::{CHANGE_OVERHEAD_BYTES, CHANGE_SET_BYTES_MAX, VALUES_BEFORE_BYTES_MAX};
 use crate::view::Record;
@@ -67,8 +65,8 @@ pub enum Cause {
     /// A function call whose arguments were not retained because they exceed
     /// [`crate::limits::CALL_ARGUMENTS_KEPT_MAX`] bytes.
     Call { caller: Caller, component: ComponentHash, function: String },
-    /// A scheduled call.
-    Schedule { name: Name, component: ComponentHash, function: String },
+    /// A timer's call.
+    Timer { name: Key, component: ComponentHash, function: String },
     /// Lease or TTL expiry.
     Expiry,
     /// A cross-shard transaction or call. Its change sets have the same id on all shards.

@@ -79,7 +79,7 @@
 //! **Functions.** **Component** (an uploaded WebAssembly program; **large** if above 2 MiB),
 //! **part** (a chunk of a large upload), **alias** (a name that points to a component), **canary**
 //! (a second component that gets a share of an alias's calls), **function** (a component export),
-//! **call**, **query** (a read-only call), **schedule** (a call that the shard runs later),
+//! **call**, **query** (a read-only call), **timer** (a call that the shard runs later),
 //! **fuel** (the unit of guest work), **profile** (the execution settings for functions), **guest**
 //! (a component's code), **host** (Aspen). A **name** is the string that identifies an alias;
 //! `RemoveName` and `TooManyNames` refer to aliases.

@@ -62,7 +62,7 @@ pub const LEASE_RESUME_MS: u64 = 10_000;
 /// deleted by later entries.
 pub const EXPIRE_KEYS_MAX: usize = 1024;
 
-/// Maximum length of a component, function or schedule name. A name of this length fits on a
+/// Maximum length of a component or function name. A name of this length fits on a
 /// terminal line.
 pub const NAME_BYTES_MAX: usize = 64;
 
@@ -139,15 +139,28 @@ pub const SCAN_ENTRIES_MAX: usize = 1000;
 /// one entry.
 pub const SCAN_PAGE_BYTES: usize = 1 << 20;
 
-/// Maximum number of schedules per shard.
-pub const SCHEDULES_MAX: usize = 1000;
+/// Maximum number of timers per shard, which gives each tenant a million. Timers are stored on
+/// disk.
+pub const TIMERS_MAX: usize = 4_000_000;
 
-/// Maximum encoded size of a scheduled call's arguments, chosen so that all of a shard's schedules
-/// fit in one 8 MiB response.
-pub const SCHEDULE_ARGS_BYTES_MAX: usize = 4 << 10;
+/// Maximum total size of a shard's timers. A typical timer takes 200 bytes.
+pub const TIMERS_BYTES_MAX: usize = 2 << 30;
 
-/// The allowed range for a schedule's interval, in milliseconds: one second to ten 365-day years.
-pub const SCHEDULE_INTERVAL_MS: std::ops::RangeInclusive<u64> = 1000..=10 * 365 * 24 * 3_600_000;
+/// Maximum length of a timer's name, which must fit in a key together with an alias.
+pub const TIMER_NAME_BYTES_MAX: usize = 512;
+
+/// The latest due time of a timer, in Unix milliseconds: the end of the year 9999, which every
+/// client can represent. Later times are reduced to it.
+pub const TIMER_DUE_MS_MAX: u64 = 253_402_300_799_999;
+
+/// The size at which a page of timers ends, well below the limit of a response.
+pub const TIMER_PAGE_BYTES: usize = 1 << 20;
+
+/// Maximum encoded size of a timer's arguments. Each run of a repeating timer rewrites them.
+pub const TIMER_ARGS_BYTES_MAX: usize = 4 << 10;
+
+/// The allowed range for a timer's interval, in milliseconds: one second to ten 365-day years.
+pub const TIMER_INTERVAL_MS: std::ops::RangeInclusive<u64> = 1000..=10 * 365 * 24 * 3_600_000;
 
 /// Maximum number of outcomes that a session retains for deduplication. This is also the number of
 /// requests that one client may have in flight on one shard.
@@ -255,9 +268,7 @@ pub const CHANGE_LOG_BYTES_DEFAULT: u64 = 64 << 20;
 /// a time, so it may exceed its retention by one part.
 pub const CHANGE_LOG_PARTS: u64 = 256;
 
-/// Maximum encoded size of a shard's catalog log, which must fit in one response. Each run of a
-/// schedule adds about 200 bytes, so this holds an hour of history for a schedule that runs every
-/// second.
+/// Maximum encoded size of a shard's catalog log, which must fit in one response.
 pub const CATALOG_LOG_BYTES_MAX: usize = 1 << 20;
 
 /// Maximum encoded size of a log entry. Large enough for a transaction or a component, plus
@@ -344,9 +355,6 @@ const _: () = assert!(
         <= CHANGE_SET_BYTES_MAX
 );
 const _: () = assert!(VALUE_BYTES_MAX <= VALUES_BEFORE_BYTES_MAX);
-// Allows for two keys: the call's routing key, and a key that the call was not permitted to access.
-const _: () =
-    assert!(SCHEDULES_MAX * (SCHEDULE_ARGS_BYTES_MAX + 2 * KEY_BYTES_MAX + 512) < 7 << 20);
 const _: () =
     assert!(BATCH_OPERATIONS_MAX <= u8::MAX as usize, "the batch length must fit in one byte");
 const _: () = assert!(VALS_BYTES_MAX + 4096 <= ENTRY_BYTES_MAX);

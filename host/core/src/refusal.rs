@@ -14,8 +14,9 @@ use crate::key::{Key, Pattern};
 use crate::limits::{
     ALIASES_MAX, COMPONENTS_MAX, IDEMPOTENCY_BYTES_MAX, LARGE_COMPONENT_BYTES_MAX,
     LARGE_COMPONENTS_MAX, LEASE_KEYS_MAX, LEASE_TTL_MS_MAX, LEASES_MAX, PREPARED_MAX, QUOTAS_MAX,
-    RANGE_READ_KEYS_MAX, READ_BYTES_MAX, READS_BYTES_MAX, RESULTS_BYTES_MAX, SCHEDULE_INTERVAL_MS,
-    SCHEDULES_MAX, TXN_BYTES_MAX, TXN_OPS_MAX, TXN_SHARDS_MAX, UPLOADS_MAX, VALS_BYTES_MAX,
+    RANGE_READ_KEYS_MAX, READ_BYTES_MAX, READS_BYTES_MAX, RESULTS_BYTES_MAX, TIMER_ARGS_BYTES_MAX,
+    TIMER_INTERVAL_MS, TIMER_NAME_BYTES_MAX, TIMERS_BYTES_MAX, TIMERS_MAX, TXN_BYTES_MAX,
+    TXN_OPS_MAX, TXN_SHARDS_MAX, UPLOADS_MAX, VALS_BYTES_MAX,
 };
 use crate::placement::Routing;
 
@@ -113,18 +114,20 @@ pub enum Refusal {
     /// The shard has reached its alias limit.
     #[snafu(display("shard has reached the limit of {ALIASES_MAX} aliases"))]
     TooManyNames,
-    /// The shard has reached its schedule limit.
-    #[snafu(display("shard has reached the limit of {SCHEDULES_MAX} schedules"))]
-    TooManySchedules,
-    /// The schedule's interval is too short or too long.
+    /// The shard has reached its timer limit.
+    #[snafu(display(
+        "shard has reached the limit of {TIMERS_MAX} timers or {TIMERS_BYTES_MAX} bytes"
+    ))]
+    TooManyTimers,
+    /// The timer's interval is too short or too long.
     #[snafu(display(
         "interval is {every_ms} ms; the valid range is {} to {}",
-        SCHEDULE_INTERVAL_MS.start(), SCHEDULE_INTERVAL_MS.end()
+        TIMER_INTERVAL_MS.start(), TIMER_INTERVAL_MS.end()
     ))]
     IntervalOutOfRange { every_ms: u64 },
-    /// A scheduled call has read preconditions.
-    #[snafu(display("a scheduled call cannot depend on earlier reads"))]
-    ScheduleWithReads,
+    /// A timer has read preconditions.
+    #[snafu(display("a timer cannot depend on earlier reads"))]
+    TimerWithReads,
     /// A cross-shard transaction has locked one of the keys. The command had no effect; the node
     /// retries it when that transaction finishes.
     #[snafu(display("key is locked by cross-shard transaction {by}"))]
@@ -201,11 +204,11 @@ pub enum Refusal {
          revoke each lease in a separate transaction"
     ))]
     RevokesTooMany,
-    /// The principal that created the schedule was removed, has expired, or lacks a permission that
-    /// the schedule requires.
+    /// The principal that created the timer was removed, has expired, or lacks a permission that
+    /// the timer requires.
     #[snafu(display(
-        "the schedule's owner was removed, has expired or is missing a permission: restore access \
-         and run `aspen cluster unpause`, or recreate the schedule"
+        "the timer's owner was removed, has expired or is missing a permission: restore access \
+         and run `aspen function timer retry`, or set the timer again"
     ))]
     AuthorRevoked,
     /// The idempotency key has the outcome of a different request.
@@ -231,24 +234,32 @@ pub enum Refusal {
         if routing.cross_shard { "cross-shard routing" } else { "tag" }
     ))]
     Misrouted { routing: Box<Routing> },
+    /// A timer's name is too long or reserved.
+    #[snafu(display("a timer's name must be a valid key of at most {TIMER_NAME_BYTES_MAX} bytes"))]
+    BadTimerName,
+    /// A timer's encoded arguments are too long.
+    #[snafu(display("timer arguments are {bytes} bytes; the limit is {TIMER_ARGS_BYTES_MAX}"))]
+    TimerTooLarge { bytes: u64 },
 }
 
 /// A shard resource that is divided among tenants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Resource {
     Leases,
-    Schedules,
+    Timers,
     Names,
     Components,
     LargeComponents,
     Uploads,
+    TimerBytes,
 }
 
 impl fmt::Display for Resource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (capacity, what) = match self {
             Self::Leases => (LEASES_MAX, "leases and keys with a TTL"),
-            Self::Schedules => (SCHEDULES_MAX, "schedules"),
+            Self::Timers => (TIMERS_MAX, "timers"),
+            Self::TimerBytes => (TIMERS_BYTES_MAX, "bytes of timers"),
             Self::Names => (ALIASES_MAX, "aliases"),
             Self::Components => (COMPONENTS_MAX, "components"),
             Self::LargeComponents => (LARGE_COMPONENTS_MAX, "large components"),

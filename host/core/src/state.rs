@@ -6,7 +6,6 @@
 mod session;
 mod lease;
 mod tombstone;
-mod schedule;
 mod upload;
 mod change_log;
 mod quota;
@@ -14,6 +13,8 @@ mod catalog_log;
 mod resident;
 mod shard;
 mod internal;
+mod timer;
+mod timer_queue;
 mod model;
 mod hash;
 
@@ -25,9 +26,13 @@ pub use lease::{LeaseChanges, LeaseImage, Leases};
 pub use model::Model;
 pub use quota::{Amount, Quota, QuotaLimit, Quotas};
 pub use resident::{Resident, ResidentChanges};
-pub use schedule::{FirstRun, LastRun, NewSchedule, Schedule, ScheduledRun, Schedules};
 pub use session::{RequestStatus, SessionChange, SessionImage, Sessions};
 pub use shard::{Header, State};
+pub use timer::{
+    Authority, FirstRun, KeyLimit, LastRun, NewTimer, Timer, TimerChange, TimerId, TimerRun,
+    TimerState,
+};
+pub use timer_queue::{QueuedTimer, TimerFilter, TimerPage, TimerQueue};
 pub use tombstone::{TombstoneChanges, Tombstones};
 pub(crate) use upload::upload_row;
 pub use upload::{UploadId, UploadParts, Uploads};

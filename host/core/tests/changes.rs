@@ -13,9 +13,9 @@ mod shard;
 
 use aspen_core::change::{Cause, ChangeSet};
 use aspen_core::entry::{Command, Outcome};
-use aspen_core::ids::{Caller, ComponentRef, LeaseId, Name, Revision, ShardId, Timestamp, TxnId};
+use aspen_core::ids::{Caller, ComponentRef, LeaseId, Revision, ShardId, Timestamp, TxnId};
 use aspen_core::limits::{LEASE_KEYS_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX};
-use aspen_core::state::{FirstRun, NewSchedule, Retention, ScheduledRun, State};
+use aspen_core::state::{FirstRun, NewTimer, Retention, State, TimerQueue};
 use aspen_core::transaction::{Expiry, Operation, Transact, WriteOp};
 use aspen_core::two_phase::Prepare;
 use shard::{Shard, call, delete, key, set, value_of};
@@ -36,14 +36,13 @@ fn each_change_records_its_cause() {
     let Command::Call(called) = call("append") else { unreachable!() };
     let ComponentRef::Hash(component) = called.component else { unreachable!() };
     let (home, args) = (called.key.clone(), called.args.clone());
-    let (name, first) = (Name::new("s").unwrap(), FirstRun::After(100));
-    let new = NewSchedule { name: name.clone(), call: called, first, every_ms: None };
-    shard.run(Command::Schedule(new));
-    // TTL expiration gets its own revision, before the entry that runs the schedule.
+    let (name, first) = (home.clone(), FirstRun::After(100));
+    let new = NewTimer { call: called, first, every_ms: None };
+    shard.run(Command::SetTimer(new));
+    // TTL expiration gets its own revision, before the entry that runs the timer.
     shard.clock += 100;
-    let (_, due) = shard.model.resident().schedules.iter().next().unwrap();
-    let run = ScheduledRun::new(&name, due, Some(Default::default()));
-    shard.entry(None, Command::RunSchedule(run));
+    let run = TimerQueue::first_run(&shard.model, Timestamp::new(shard.clock)).unwrap().unwrap();
+    shard.entry(None, Command::FireTimer(run));
     let txn = TxnId { begun: Timestamp::new(shard.clock), coordinator: ShardId::new(0), nonce: 1 };
     let part = Transact::writes([set("a", "2")]);
     shard.entry(None, Command::Prepare(Prepare { txn, part, owner: Default::default() }));
@@ -63,8 +62,9 @@ fn each_change_records_its_cause() {
                 args,
             },
         ),
+        (1_000, Cause::Transaction { caller }),
         (1_100, Cause::Expiry),
-        (1_100, Cause::Schedule { name, component, function }),
+        (1_100, Cause::Timer { name, component, function }),
     ];
     assert_eq!(found, want, "and what is only prepared changes nothing");
 }

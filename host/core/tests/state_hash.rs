@@ -12,7 +12,7 @@ mod shard;
 use aspen_core::entry::Command;
 use aspen_core::function::Call;
 use aspen_core::ids::{ComponentRef, Name, Revision, ShardId, Timestamp, TxnId, Version};
-use aspen_core::state::{FirstRun, Model, NewSchedule, Resident, State, StateHash, hash_state};
+use aspen_core::state::{FirstRun, Model, NewTimer, Resident, State, StateHash, hash_state};
 use aspen_core::transaction::{Expiry, Operation, Transact, WriteOp};
 use aspen_core::two_phase::Prepare;
 use aspen_core::val::encode_vals;
@@ -27,7 +27,7 @@ fn hash(shard: &Shard) -> StateHash {
     hash_with(&shard.model, shard.model.resident(), shard)
 }
 
-/// Returns a shard with keys, a lease with an attached key, a tombstone, a schedule and a prepared
+/// Returns a shard with keys, a lease with an attached key, a tombstone, a timer and a prepared
 /// transaction, in addition to the fixture's initial sessions and component.
 fn filled() -> Shard {
     let mut shard = Shard::new();
@@ -46,8 +46,8 @@ fn filled() -> Shard {
         reads: vec![],
         scope: Default::default(),
     };
-    let (name, first) = (Name::new("later").unwrap(), FirstRun::After(9_000));
-    shard.entry(None, Command::Schedule(NewSchedule { name, call, first, every_ms: None }));
+    let first = FirstRun::After(9_000);
+    shard.entry(None, Command::SetTimer(NewTimer { call, first, every_ms: None }));
     let part = Transact { then: vec![Operation::Write(set("e", "5"))], ..Transact::default() };
     shard.entry(None, Command::Prepare(Prepare { txn, part, owner: Default::default() }));
     shard
@@ -78,8 +78,8 @@ fn hash_is_pinned() {
         aspen_core::state::Header { profile: aspen_core::ids::ProfileId::new(2), ..model.header() };
     let hashed = hash_state(&model, model.resident(), &header, &|_| true);
     let hash = hashed.unwrap().unwrap();
-    assert_eq!((hash.keys, hash.bytes), (1, 67));
-    let want = "e0138cdde9123271aa40fdcbbde10c82d4978b2499529d406f61d953c6545573";
+    assert_eq!((hash.keys, hash.bytes), (1, 68));
+    let want = "5941f9adf357b554ade40da62da02837687b01dbaafecb5d8c03104e9ab88bfc";
     assert_eq!(hash.to_string(), want);
 }
 
@@ -118,12 +118,11 @@ fn hash_covers_names_and_in_memory_state() {
     let (name, _) = model.aliases().unwrap().remove(0);
     model.remove_alias(&name);
     assert_ne!(hash_with(&model, model.resident(), &shard).hash, whole.hash);
-    let parts: [fn(&mut Resident); 5] = [
+    let parts: [fn(&mut Resident); 4] = [
         |resident| resident.sessions = Default::default(),
         |resident| resident.leases = Default::default(),
         |resident| resident.tombstones = Default::default(),
         |resident| resident.locks = Default::default(),
-        |resident| resident.schedules = Default::default(),
     ];
     for forget in parts {
         let mut resident = shard.model.resident().clone();

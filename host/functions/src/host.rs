@@ -12,3 +12,4 @@ pub(crate) mod imports;
 mod overlay;
 mod scan;
 mod tables;
+pub(crate) mod timer_call;

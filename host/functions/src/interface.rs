@@ -5,6 +5,7 @@
 
 pub(crate) const STORE: &str = "aspen:function/store@0.1.0";
 pub(crate) const TABLES: &str = "aspen:function/tables@0.1.0";
+pub(crate) const TIMERS: &str = "aspen:function/timers@0.1.0";
 pub(crate) const CONTEXT: &str = "aspen:function/context@0.1.0";
 pub(crate) const TYPES: &str = "aspen:function/types@0.1.0";
 
@@ -30,6 +31,14 @@ pub(crate) fn offered(interface: &str) -> Option<&'static [&'static str]> {
             ),
             "put: func(key: list<u8>, value: list<u8>)",
             "delete: func(key: list<u8>) -> bool",
+            "expire: func(key: list<u8>, ttl-ms: u64) -> bool",
+        ],
+        TIMERS => &[
+            concat!(
+                "set: func(name: list<u8>, at-ms: u64, every-ms: option<u64>, function: string, ",
+                "args: list<u8>)"
+            ),
+            "cancel: func(name: list<u8>)",
         ],
         TABLES => &[concat!(
             "execute: func(table: string, operation: ",

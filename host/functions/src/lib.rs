@@ -62,12 +62,14 @@ mod tests;
 
 pub use check::{ComponentError, check, unsupported};
 pub use compile::cache::COMPONENTS_READY_MAX;
+pub use compile::code_cache::CodeCache;
 pub use compile::engine::{EngineError, Level};
 pub use compile_check::{
     COMPILE_CPU_SECONDS, COMPILE_MEMORY_MIB, CompileCheck, CompileError, CompilePermit,
     compile_check,
 };
 pub use functions::{Options, WasmFunctions};
+pub use host::timer_call::timer_call;
 pub use profile::limits::{CONCURRENT_CALLS_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, STACK_BYTES};
 pub use profile::{PROFILE_VERSION, WASMTIME_VERSION, limits, prices};
 pub use warnings::warnings;

@@ -139,7 +139,7 @@ fn check_size(command: &Command) -> Result<(), Refusal> {
     match command {
         Command::Transact(transact) => transact.check(),
         Command::Call(call) => call.check(),
-        Command::Schedule(schedule) => schedule.check(),
+        Command::SetTimer(timer) => timer.check(),
         _ => Ok(()),
     }
 }

@@ -1,4 +1,4 @@
-//! Describes audited requests: changes to permissions, aliases, schedules, membership and limits.
+//! Describes audited requests: changes to permissions, aliases, timers, membership and limits.
 //!
 //! Guarantees that a change has the same description on every shard, and that the description
 //! contains no values or arguments. Out of scope: key writes, whose callers are recorded in the
@@ -8,9 +8,10 @@ use crate::request::Request;
 use aspen_core::access::AuditKind;
 use aspen_core::codec::encode;
 use aspen_core::entry::{Command, Upload};
+use aspen_core::function::Call;
 use aspen_core::ids::ComponentHash;
 use aspen_core::placement::PlacementChange;
-use aspen_core::state::{NewSchedule, QuotaLimit, Retention};
+use aspen_core::state::{QuotaLimit, Retention};
 
 /// Describes the cluster change that a request makes, if any.
 pub fn change_of(request: &Request) -> Option<(AuditKind, String)> {
@@ -67,18 +68,16 @@ fn of_command(command: &Command) -> Option<String> {
         }
         Command::Canary { name, canary: None, .. } => format!("alias {name} has no canary"),
         Command::RemoveName { name } => format!("alias {name} removed"),
-        Command::Schedule(new @ NewSchedule { name, call, .. }) => {
-            format!(
-                "schedule {name} calls {} {} ({})",
-                call.component,
-                call.function,
-                fingerprint(&encode(new))
-            )
+        Command::SetTimer(new) => {
+            let Call { component, key, function, .. } = &new.call;
+            let fingerprint = fingerprint(&encode(new));
+            format!("timer {key} of {component} calls {function} ({fingerprint})")
         }
-        Command::Unschedule { name } => format!("schedule {name} removed"),
+        Command::CancelTimer(id) => format!("timer {} of {} canceled", id.name, id.component),
+        Command::RetryTimer(id) => format!("timer {} of {} retried", id.name, id.component),
         Command::Release { owner, leases: false } => format!("owner {owner} released"),
         Command::Release { owner, leases: true } => format!("owner {owner} released, with leases"),
-        Command::Unpause => "schedules unpaused".into(),
+        Command::Unpause => "timers unpaused".into(),
         Command::Retain(Retention { ms, bytes }) => format!("retention {ms} ms, {bytes} bytes"),
         Command::SetQuota { prefix, limit: Some(QuotaLimit { keys, bytes }) } => {
             let text = |limit: &Option<u64>| limit.map_or("any".into(), |limit| limit.to_string());
@@ -91,6 +90,6 @@ fn of_command(command: &Command) -> Option<String> {
         Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => return None,
         Command::Noop | Command::Conclude(_) | Command::Forget(_) => return None,
         Command::Tick | Command::SwitchProfile(_) | Command::Verify => return None,
-        Command::Resume { .. } | Command::Restore(_) | Command::RunSchedule(_) => return None,
+        Command::Resume { .. } | Command::Restore(_) | Command::FireTimer(_) => return None,
     })
 }

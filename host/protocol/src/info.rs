@@ -61,7 +61,7 @@ pub struct Holdings {
     pub session_bytes: u64,
     /// Number of leases, including one for each key with a TTL.
     pub leases: u64,
-    pub schedules: u64,
+    pub timers: u64,
     /// Number of aliases whose current component was deployed by the owner.
     pub names: u64,
     /// Number of unfinished uploads.

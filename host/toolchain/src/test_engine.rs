@@ -22,20 +22,22 @@ use aspen_core::key::{Key, KeyRange, Value, escape};
 use aspen_core::limits::{READ_BYTES_MAX, TXN_OPS_MAX};
 use aspen_core::placement::{ShardRouter, descriptor_key, is_descriptor_key, range_tag, tag};
 use aspen_core::refusal::Refusal;
-use aspen_core::state::{Model, State};
+use aspen_core::state::{Model, State, TimerId};
 use aspen_core::transaction::WriteOp;
 use aspen_core::val::{decode_vals, encode_vals};
 use aspen_core::view::{Components, HostError, Record, View};
-use aspen_functions::{Level, Options, PROFILE_VERSION, WasmFunctions};
+use aspen_functions::{Options, PROFILE_VERSION, WasmFunctions};
 use aspen_tables::descriptor::Descriptor;
 use aspen_tables::schema::Schema;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
+use self::deadlines::Event;
 use self::values::{Error, case, from_json, hex, to_json, unhex};
 
 mod values;
+mod deadlines;
 
 /// A compiled component, and the calls that it has run.
 pub struct TestEngine {
@@ -63,13 +65,22 @@ pub const ARGUMENTS_SHOWN_MAX: usize = 60;
 enum Request {
     Describe,
     Call(Box<CallRequest>),
+    Advance(Box<CallRequest>),
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct CallRequest {
+    #[serde(default)]
     function: String,
+    #[serde(default)]
     args: Vec<Json>,
+    /// The time up to which `advance` looks for an event.
+    #[serde(default)]
+    until_ms: String,
+    /// The timer that makes the call, if any.
+    #[serde(skip)]
+    timer: Option<Event>,
     records: Vec<WireRecord>,
     revision: String,
     time_ms: String,
@@ -95,9 +106,8 @@ impl TestEngine {
     /// # Errors
     /// Fails if a node would reject the component.
     pub fn new(component: &Bytes) -> Result<Self, Box<dyn std::error::Error>> {
-        // The optimization level affects neither results nor fuel usage, so use the level that
-        // compiles fastest.
-        let functions = WasmFunctions::new(Options { level: Level::None, ..Options::default() })?;
+        // The settings are those of a node, so a later upload finds the code in the cache.
+        let functions = WasmFunctions::new(Options::cached())?;
         let manifest = functions.describe(component)?;
         functions.compile(&manifest.component, component, &|| false)?;
         Ok(Self { functions, manifest, calls: Mutex::default() })
@@ -126,14 +136,44 @@ impl TestEngine {
         match serde_json::from_str(line)? {
             Request::Describe => Ok(json!({ "functions": self.manifest.functions })),
             Request::Call(request) => self.call(*request),
+            Request::Advance(request) => self.advance(*request),
         }
     }
 
-    fn call(&self, request: CallRequest) -> Result<Json, Error> {
+    /// Expires the next key or fires the next timer. The response has no time if nothing is due.
+    fn advance(&self, request: CallRequest) -> Result<Json, Error> {
+        let model = load(&self.manifest, &request.records)?;
+        let (now_ms, until_ms) = (request.time_ms.parse()?, request.until_ms.parse()?);
+        let Some(mut event) = deadlines::next(&model, &self.manifest, now_ms, until_ms)? else {
+            return Ok(json!({ "time_ms": null }));
+        };
+        let (name, time_ms) = (event.name.clone(), event.time_ms.to_string());
+        let Some((function, args)) = event.call.take() else {
+            let revision = Revision::new(request.revision.parse()?).next();
+            let (written, deleted) = changes(&model, event.writes, revision)?;
+            return Ok(json!({
+                "time_ms": time_ms, "fault": null, "fuel": 0, "log": [],
+                "revision": revision.get().to_string(), "written": written, "deleted": deleted,
+            }));
+        };
+        let (timer, time) = (Some(event), json!(time_ms));
+        let request = CallRequest { function, args, time_ms, timer, cross_shard: false, ..request };
+        let mut response = self.call(request)?;
+        if let Some(fault) = response["fault"].as_str() {
+            response["fault"] = format!("timer {name} failed: {fault}").into();
+        }
+        response["time_ms"] = time;
+        Ok(response)
+    }
+
+    fn call(&self, mut request: CallRequest) -> Result<Json, Error> {
         let name = &request.function;
         let signature = self.manifest.functions.iter().find(|function| function.name == *name);
         let signature = signature.ok_or_else(|| format!("the component has no function {name}"))?;
         let args = arguments(signature, &request.args)?;
+        let timer = request.timer.take();
+        let key = timer.as_ref().map(|it| it.name.clone()).or(declared_key(signature, &args)?);
+        request.cross_shard |= signature.routing.cross_shard;
         let model = load(&self.manifest, &request.records)?;
         let before = Revision::new(request.revision.parse()?);
         let caller = unhex(&request.caller)?.try_into().map_err(|_| "caller must be 32 bytes")?;
@@ -145,6 +185,7 @@ impl TestEngine {
             component: self.manifest.component,
             function: name,
             args: &args,
+            key: key.as_ref().map_or(&[], Key::as_bytes),
             shard: (!request.cross_shard).then_some(ShardId::new(0)),
             router: ShardRouter::new(1)?,
             revision: (!request.cross_shard).then(|| before.next()),
@@ -155,25 +196,20 @@ impl TestEngine {
             profile: ProfileId::new(PROFILE_VERSION),
         };
         let view = RuleCheck::new(&model);
+        key.iter().for_each(|key| view.record_key(key.as_bytes()));
         let mut called = self.functions.call(&view, &input)?;
-        if called.end == CallEnd::Faulted(GuestFault::GlobalIndex) {
+        if called.end == CallEnd::Faulted(GuestFault::GlobalIndex) && timer.is_none() {
             // A client also repeats such a call.
             return self.call(CallRequest { cross_shard: true, ..request });
         }
-        called.writes.iter().for_each(|write| view.record_key(write.key().as_bytes()));
+        called.writes.iter().for_each(|write| view.record_write(write.key()));
         let log = called.take_lines();
         let broken_rule = if request.cross_shard {
             view.limit_fault(called.writes.len())
         } else {
             view.tag_fault()
         };
-        let (result, fault) = match (broken_rule, &called.end) {
-            (_, CallEnd::Refused(refusal)) => return Err(refusal.to_string().into()),
-            (Some(fault), _) => (Json::Null, Some(fault)),
-            (None, CallEnd::Faulted(fault)) => (Json::Null, Some(fault.explained(&log))),
-            (None, CallEnd::Returned(bytes)) => (result(signature, "ok", bytes)?, None),
-            (None, CallEnd::Aborted(bytes)) => (result(signature, "err", bytes)?, None),
-        };
+        let (result, fault) = ending(signature, &called.end, &log, broken_rule, timer.is_some())?;
         let CallResult { fuel, mut writes, .. } = called;
         if fault.is_some() {
             writes.clear();
@@ -183,6 +219,9 @@ impl TestEngine {
             args: wave::print_encoded(&args).chars().take(ARGUMENTS_SHOWN_MAX).collect(),
             fuel: fault.is_none().then_some(fuel.get()),
         });
+        let mut writes = deadlines::store(writes, input.time.get(), before.next())?;
+        let done = timer.and_then(|mut timer| timer.writes.pop());
+        writes.extend(done.filter(|done| writes.iter().all(|write| write.key() != done.key())));
         let revision = if writes.is_empty() { before } else { before.next() };
         let (written, deleted) = changes(&model, writes, revision)?;
         Ok(json!({
@@ -230,6 +269,10 @@ impl<'a> RuleCheck<'a> {
             return None;
         };
         Some(refusal.to_string())
+    }
+
+    fn record_write(&self, key: &Key) {
+        self.record_key(TimerId::of(key).as_ref().map_or(key, |id| &id.name).as_bytes());
     }
 
     fn record_key(&self, key: &[u8]) {
@@ -298,6 +341,33 @@ fn arguments(signature: &FunctionSignature, args: &[Json]) -> Result<Bytes, Erro
         from_json(&param.ty, arg).map_err(|error| format!("argument {}: {error}", param.name))
     });
     Ok(encode_vals(&args.collect::<Result<Vec<_>, _>>()?)?)
+}
+
+/// Returns the routing key that a client would derive, if the function declares a tag.
+fn declared_key(signature: &FunctionSignature, args: &Bytes) -> Result<Option<Key>, Error> {
+    let Some(name) = signature.tag_name() else { return Ok(None) };
+    let key = signature.routing.key(&signature.name, &decode_vals(args)?);
+    Ok(Some(key.ok_or(format!("the tag {name} must be non-empty, fit in a key, and have no }}"))?))
+}
+
+/// Returns a call's result or its fault. A timer has no caller, so its error counts as a fault.
+fn ending(
+    signature: &FunctionSignature,
+    end: &CallEnd,
+    log: &[String],
+    broken_rule: Option<String>,
+    is_timer: bool,
+) -> Result<(Json, Option<String>), Error> {
+    Ok(match (broken_rule, end) {
+        (_, CallEnd::Refused(refusal)) => return Err(refusal.to_string().into()),
+        (Some(fault), _) => (Json::Null, Some(fault)),
+        (None, CallEnd::Faulted(fault)) => (Json::Null, Some(fault.explained(log))),
+        (None, CallEnd::Aborted(bytes)) if is_timer => {
+            (Json::Null, Some(format!("returned the error {}", wave::print_encoded(bytes))))
+        }
+        (None, CallEnd::Returned(bytes)) => (result(signature, "ok", bytes)?, None),
+        (None, CallEnd::Aborted(bytes)) => (result(signature, "err", bytes)?, None),
+    })
 }
 
 /// Reconstructs a function's full return value by restoring the outer `ok` or `err` that the

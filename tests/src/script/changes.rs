@@ -56,8 +56,8 @@ fn cause(cause: &Cause) -> String {
         | Cause::CallWithArguments { caller, function, .. } => {
             format!("a call of {function} by {caller}")
         }
-        Cause::Schedule { name, function, .. } => {
-            format!("schedule {name}, which calls {function}")
+        Cause::Timer { name, function, .. } => {
+            format!("timer {name}, which calls {function}")
         }
         Cause::Expiry => "lease expiration".into(),
         Cause::CrossShard { txn } => format!("{txn} across shards"),

@@ -105,6 +105,6 @@ fn name_of(text: &str) -> Name {
     Name::new(text).unwrap_or_else(|error| panic!("{text:?}: {error}"))
 }
 
-fn key_of(text: &str) -> Key {
+pub(super) fn key_of(text: &str) -> Key {
     Key::try_from(text).unwrap_or_else(|error| panic!("{text:?}: {error}"))
 }

@@ -19,9 +19,9 @@ pub fn print(outcome: &Outcome) -> Vec<String> {
         Outcome::Pointed => "pointed".into(),
         Outcome::NameRemoved { existed: false, .. } => "no such name".into(),
         Outcome::NameRemoved { components, .. } => format!("removed with {components} components"),
-        Outcome::Scheduled { due } => format!("due at {} ms", due.get()),
-        Outcome::Unscheduled { existed: true } => "ended".into(),
-        Outcome::Unscheduled { existed: false } => "no such schedule".into(),
+        Outcome::TimerSet { due } => format!("due at {} ms", due.get()),
+        Outcome::TimerChanged { existed: true } => "ended".into(),
+        Outcome::TimerChanged { existed: false } => "no such timer".into(),
         Outcome::Returned { revision, writes, .. } => {
             format!("returned with {writes} writes at revision {}", revision.get())
         }

@@ -3,7 +3,7 @@
 //! | invariant | checked by |
 //! |---|---|
 //! | the tenant's keys, accounts and leases are unchanged | `Victim::check` |
-//! | other clients' leases, timers and backups work | workloads `leases`, `schedules`, `restores` |
+//! | other clients' leases, timers and backups work | workloads `leases`, `timers`, `restores` |
 //! | no other client's key or value is disclosed | `crate::hostile::check_response` |
 //! | administrators are served | workload `counters`; a scan while the attacker hoards views |
 //! | removal stops the attacker's work, and release frees its resources | final checks |
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use aspen_client::{
     AccessChange, Client, Error, ErrorKind, FirstRun, Item, KeyRange, Lease, Options, Owner,
-    ReadAt, ScanOptions, ScheduledCall, Val,
+    ReadAt, ScanOptions, Val,
 };
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::{Caller, ComponentHash, Name, ShardId};
@@ -90,7 +90,7 @@ pub async fn attack_tenants(site: &Site<'_>, admin: &Client) {
     let scan = retry_until_ok(|| admin.scan_all(KeyRange::prefix("none/"), consistent));
     assert!(timeout(SCAN_WAIT, scan).await.is_ok(), "reserve: an administrator's scan is blocked");
     victim.check().await;
-    remove_and_release(admin, &client).await;
+    remove_and_release(admin, &client, ComponentHash::of(bank)).await;
 }
 
 /// Sends forbidden requests in the same batches as permitted ones.
@@ -131,7 +131,7 @@ async fn change(admin: &Client, change: AccessChange) {
 }
 
 /// Returns a client on a machine of its own, and its socket.
-async fn connect(site: &Site<'_>, number: u8) -> (Client, Arc<SimTransport>) {
+pub async fn connect(site: &Site<'_>, number: u8) -> (Client, Arc<SimTransport>) {
     let address = client_address(number);
     let handle = Handle::current();
     let machine = handle.create_node().name(format!("c{number}")).ip(socket_of(&address).ip());
@@ -157,22 +157,24 @@ async fn sometimes_crash(site: &Site<'_>) {
     }
 }
 
-async fn remove_and_release(admin: &Client, hostile: &Client) {
-    let call = ScheduledCall::new("vault", "touch", "{h}", &[]).expect("the call is short");
+async fn remove_and_release(admin: &Client, hostile: &Client, bank: ComponentHash) {
+    retry_until_ok(|| admin.functions().set_alias("h-last", bank)).await;
     let every = Some(Duration::from_secs(1));
     retry_until_ok(|| {
-        hostile.functions().schedule("h-last", call.clone(), FirstRun::After(0), every)
+        hostile.timers().set("h-last", "{h}", "touch", &[], FirstRun::After(0), every)
     })
     .await;
     change(admin, AccessChange::RemovePrincipal { principal: name("hostile") }).await;
     let owner = Owner::of(&name("hostile"));
     let runs = async || {
-        let all = retry_until_ok(|| admin.functions().schedules()).await.into_iter();
-        all.filter(|(it, _)| it.as_str().starts_with('h')).map(|(_, it)| it.runs).sum::<u64>()
+        let all = retry_until_ok(|| admin.timers().list(Default::default(), usize::MAX))
+            .await
+            .into_iter();
+        all.filter(|it| it.owner() == owner).map(|it| it.runs).sum::<u64>()
     };
     let before = runs().await;
     sleep(Duration::from_millis(2_500)).await;
-    assert_eq!(runs().await, before, "revocation: a schedule runs without its author");
+    assert_eq!(runs().await, before, "revocation: a timer runs without its author");
     // The run's leak check detects any resources that are not released.
     retry_until_ok(|| admin.admin().release(owner, true)).await;
 }

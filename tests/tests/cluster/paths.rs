@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use aspen_client::{Client, FirstRun, ReadAt, ScheduledCall, Val};
+use aspen_client::{Client, FirstRun, ReadAt, Val};
 use aspen_core::function::CallEndKind;
 use aspen_core::placement::ShardRouter;
 use aspen_node::Timing;
@@ -21,7 +21,7 @@ enum Path {
     CrossShard,
     Query,
     DryRun,
-    Schedule,
+    Timer,
     HistoricalQuery,
     CrossShardQuery,
     CrossShardDryRun,
@@ -40,7 +40,7 @@ const PATHS: [Path; 9] = [
     Path::CrossShard,
     Path::Query,
     Path::DryRun,
-    Path::Schedule,
+    Path::Timer,
     Path::HistoricalQuery,
     Path::CrossShardQuery,
     Path::CrossShardDryRun,
@@ -48,14 +48,18 @@ const PATHS: [Path; 9] = [
 ];
 
 /// The imports of `store`, each with the text that the probe returns for the keys `a` and `b`.
-const STORE: [(&str, &str); 6] = [
+const STORE: [(&str, &str); 7] = [
     ("get", r#"Some("1")"#),
     ("get-many", r#"[Some("2"), None, Some("1")]"#),
     ("exists", "[true, false]"),
     ("scan", "a b"),
     ("put", r#"Some("3")"#),
     ("delete", "false"),
+    ("expire", "false"),
 ];
+
+/// The imports of `timers`. They always write, so queries reject them.
+const TIMERS: [&str; 2] = ["set", "cancel"];
 
 /// Returns a prefix whose tag differs from [`HOME`], on the same or a different shard.
 fn other_tag(same_shard: bool) -> String {
@@ -108,31 +112,29 @@ async fn run(client: &Client, path: Path, case: &str, prefix: &str) -> Result<St
             let at = ReadAt::Time(client.watermark(..).await.unwrap().time);
             client.query_cross_shard("probe", "run", HOME, &args, at).await.map(|it| it.value)
         }
-        Path::Schedule => return run_scheduled(client, &args).await,
+        Path::Timer => return run_by_timer(client, &args).await,
     };
     match value {
         Ok(Some(Val::String(text))) => Ok(text),
+        Err(error) if error.reply().is_some() && TIMERS.contains(&case) => Err(error.to_string()),
         Err(error) if error.fault().is_some() => Err(error.fault().unwrap().to_string()),
         other => panic!("{case} on {path:?}: {other:?}"),
     }
 }
 
-async fn run_scheduled(client: &Client, args: &[Val]) -> Result<String, String> {
-    let call = ScheduledCall::new("probe", "run", HOME, args).unwrap();
+async fn run_by_timer(client: &Client, args: &[Val]) -> Result<String, String> {
     let (begun, every) = (Instant::now(), Some(Duration::from_secs(3600)));
-    client
-        .functions()
-        .schedule("probe", call, FirstRun::At(Default::default()), every)
-        .await
-        .unwrap();
+    client.timers().set("probe", HOME, "run", args, FirstRun::After(0), every).await.unwrap();
     let ended = loop {
-        if let Some(last) = client.functions().schedules().await.unwrap().remove(0).1.last {
+        if let Some(last) =
+            client.timers().list(Default::default(), usize::MAX).await.unwrap().remove(0).last
+        {
             break last.ended.unwrap();
         }
-        assert!(begun.elapsed().as_secs() < 60, "the schedule does not run");
+        assert!(begun.elapsed().as_secs() < 60, "the timer does not run");
         pause().await;
     };
-    client.functions().unschedule("probe", HOME).await.unwrap();
+    client.timers().cancel("probe", HOME).await.unwrap();
     if let CallEndKind::Faulted(fault) = ended {
         return Err(fault.to_string());
     }
@@ -170,7 +172,10 @@ async fn cluster_every_import_behaves_the_same_on_every_path() {
     let table: Vec<_> = STORE.into_iter().chain(context).chain([("execute", "Some(7)")]).collect();
     for line in include_str!("../../../wit/aspen.wit").lines() {
         let Some((import, _)) = line.trim().split_once(": func(") else { continue };
-        assert!(table.iter().any(|(case, _)| *case == import), "{import} has no case");
+        assert!(
+            TIMERS.contains(&import) || table.iter().any(|(case, _)| *case == import),
+            "{import} has no case"
+        );
     }
     for (case, text) in table.into_iter().chain([("random", "true")]) {
         for path in PATHS {
@@ -181,6 +186,16 @@ async fn cluster_every_import_behaves_the_same_on_every_path() {
                 assert_eq!(seen.as_deref(), Ok(text), "{case} on {path:?}");
             }
         }
+    }
+    for (path, case) in PATHS.into_iter().flat_map(|path| TIMERS.map(|case| (path, case))) {
+        let commits = matches!(path, Path::Apply | Path::CrossShard | Path::Timer);
+        let may_write = commits || matches!(path, Path::DryRun | Path::CrossShardDryRun);
+        match run(&client, path, case, HOME).await {
+            Ok(_) => assert!(may_write, "{case} on {path:?}"),
+            Err(error) => assert!(!may_write && error.contains("{home}/t"), "{path:?}: {error}"),
+        }
+        let timers = client.timers().list(Default::default(), 9).await.unwrap();
+        assert_eq!(timers.len(), usize::from(commits && case == "set"), "{case} on {path:?}");
     }
     client.close().await;
     cluster.stop().await;
@@ -206,9 +221,13 @@ async fn cluster_tag_rule_holds_on_every_path_regardless_of_data() {
     let (cluster, client) = start(&[HOME, &near]).await;
     assert_eq!(run(&client, Path::Apply, "scan", &near).await.as_deref(), Ok("a b"));
     cluster.servers[0].as_ref().unwrap().node().check_tags();
+    for case in TIMERS {
+        let fault = run(&client, Path::Apply, case, &near).await.unwrap_err();
+        assert!(fault.contains("does not share the call's tag"), "{fault}");
+    }
     for case in STORE {
         only_cross_shard(&client, case, &near, "does not share the call's tag").await;
-        assert_eq!(run(&client, Path::Schedule, case.0, HOME).await.as_deref(), Ok(case.1));
+        assert_eq!(run(&client, Path::Timer, case.0, HOME).await.as_deref(), Ok(case.1));
     }
     only_cross_shard(
         &client,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use aspen_backup::{self as backup, Files, Keys, RecordsHash, Restorable};
 use aspen_client::{
     AccessChange, Client, ErrorKind, FirstRun, KeyRange, Options, Owner, ReadAt, ScanOptions,
-    ScheduledCall, Secret, Ticket, Val,
+    Secret, Ticket, TimerState, Val,
 };
 use aspen_core::codec::{decode, encode};
 use aspen_core::entry::{Command, Outcome};
@@ -99,7 +99,7 @@ async fn start(nodes: u16, shards: u16) -> (Cluster, Client) {
     (cluster, admin)
 }
 
-async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+pub async fn until(what: &str, holds: impl AsyncFn() -> bool) {
     let begun = Instant::now();
     while !holds().await {
         assert!(begun.elapsed() < PATIENCE, "{what}");
@@ -216,21 +216,21 @@ async fn cluster_invitation_for_a_node_key_needs_that_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_schedule_follows_the_permissions_and_the_budget_of_its_author() {
+async fn cluster_timer_follows_the_permissions_and_the_budget_of_its_author() {
     let (cluster, admin) = start(1, 1).await;
-    let eve = tenant(&cluster, &admin, "eve", &["deploy:job*", "call:vault"]).await;
-    let call =
-        ScheduledCall::new("vault", "balance", "{v}", &[Val::String("{v}a".into())]).unwrap();
+    let eve = tenant(&cluster, &admin, "eve", &["deploy:vault", "call:vault"]).await;
+    let args = [Val::String("{v}a".into())];
     let every = Some(Duration::from_secs(1));
-    let schedule = async |name: &str| {
+    let timer = async |name: &str| {
         eve.client
-            .functions()
-            .schedule(name, call.clone(), FirstRun::After(0), every)
+            .timers()
+            .set("vault", name, "balance", &args, FirstRun::After(0), every)
             .await
             .unwrap()
     };
-    schedule("job").await;
-    let last = async || format!("{:?}", admin.functions().schedules().await.unwrap()[0].1.last);
+    timer("job").await;
+    let all = async || admin.timers().list(Default::default(), usize::MAX).await.unwrap();
+    let last = async || format!("{:?}", all().await[0].last);
     until("it runs", async || last().await.contains("Returned")).await;
     let scope = |keys| AccessChange::SetKeyScope { names: "vault".parse().unwrap(), keys };
     admin.admin().change_access(scope(vec!["other".parse().unwrap()])).await.unwrap();
@@ -238,12 +238,10 @@ async fn cluster_schedule_follows_the_permissions_and_the_budget_of_its_author()
     admin.admin().change_access(scope(vec![])).await.unwrap();
 
     for number in 0..40 {
-        schedule(&format!("job{number}")).await;
+        timer(&format!("job{number}")).await;
     }
     admin.admin().change_access(set("eve", None, None, Some(2))).await.unwrap();
-    let runs = async || {
-        admin.functions().schedules().await.unwrap().iter().map(|(_, it)| it.runs).sum::<u64>()
-    };
+    let runs = async || all().await.iter().map(|it| it.runs).sum::<u64>();
     let (begun, before) = (Instant::now(), runs().await);
     until("they run", async || runs().await >= before + 6).await;
     assert!(begun.elapsed() > Duration::from_millis(1_500), "two runs per second at most");
@@ -254,12 +252,11 @@ async fn cluster_schedule_follows_the_permissions_and_the_budget_of_its_author()
         .await
         .unwrap();
     let before = runs().await;
-    let are_paused =
-        async || admin.functions().schedules().await.unwrap().iter().all(|(_, it)| it.is_paused());
-    until("they are paused", are_paused).await;
+    let have_failed = async || all().await.iter().all(|it| it.state == TimerState::Failed);
+    until("they have failed", have_failed).await;
     assert!(runs().await == before && last().await.contains("AuthorRevoked"));
     admin.admin().release(Owner::of(&name("eve")), false).await.unwrap();
-    assert_eq!(admin.functions().schedules().await.unwrap(), []);
+    assert_eq!(all().await, []);
     cluster.stop().await;
 }
 

@@ -21,7 +21,7 @@ use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::{Placement, PlacementChange};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{
-    FirstRun, LastRun, NewSchedule, Retention, Schedule, StateHash, Verification,
+    FirstRun, LastRun, NewTimer, Retention, StateHash, Timer, TimerPage, Verification,
 };
 use aspen_core::transaction::{
     Actual, Compare, ConflictError, Expectation, Expiry, Operation, OperationResult, Read,
@@ -108,12 +108,12 @@ fn commands() -> Vec<Command> {
     let txn = TxnId { begun: Timestamp::new(300), coordinator: SHARD, nonce: 9 };
     let (prepare_ids, time) = (vec![(SHARD, 4)], Timestamp::new(300));
     let decision = Decision::Commit { branch: Branch::Then, prepare_ids, time };
-    let scheduled = Call { reads: vec![], ..call.clone() };
+    let later = Call { reads: vec![], ..call.clone() };
     let (first, every_ms) = (FirstRun::After(300), Some(3_000));
     let (name, component) = (|| Name::new("n").unwrap(), ComponentHash::new([7; 32]));
     vec![
-        Command::Schedule(NewSchedule { name: name(), call: scheduled, first, every_ms }),
-        Command::Unschedule { name: name() },
+        Command::SetTimer(NewTimer { call: later, first, every_ms }),
+        Command::CancelTimer(timer().id()),
         Command::Retain(Retention { ms: 300, bytes: 1 << 30 }),
         Command::SwitchProfile(ProfileId::new(300)),
         Command::Prepare(Prepare { txn, part: transact.clone(), owner: Default::default() }),
@@ -183,8 +183,8 @@ fn outcomes() -> Vec<Outcome> {
         Outcome::PartStored { bytes: 300 },
         Outcome::NameRemoved { existed: true, components: 300 },
         Outcome::Ticked,
-        Outcome::Scheduled { due: time },
-        Outcome::Unscheduled { existed: true },
+        Outcome::TimerSet { due: time },
+        Outcome::TimerChanged { existed: true },
         Outcome::ProfileSwitched { profile: ProfileId::new(300) },
         Outcome::Prepared(Vote {
             prepare_id: 4,
@@ -249,7 +249,7 @@ fn requests() -> Vec<Request> {
             of: Some("n".parse().unwrap()),
         },
         Request::Statistics { shard: SHARD },
-        Request::Schedules { shard: SHARD },
+        Request::Timers { shard: SHARD, filter: Default::default(), after: None },
         Request::SwitchProfile { shard: SHARD, profile: ProfileId::new(300) },
         Request::Verify { shard: SHARD },
         Request::Verified { shard: SHARD, index: LogIndex::new(300) },
@@ -334,7 +334,7 @@ fn responses() -> Vec<Response> {
     responses
 }
 
-/// Responses about functions, schedules and verification.
+/// Responses about functions, timers and verification.
 fn responses_about_functions() -> Vec<Response> {
     vec![
         Response::Query(QueryReply {
@@ -362,7 +362,7 @@ fn responses_about_functions() -> Vec<Response> {
             lines: vec!["line".into()],
         }]),
         Response::Statistics(vec![statistics()]),
-        Response::Schedules(vec![(Name::new("n").unwrap(), schedule())]),
+        Response::Timers(TimerPage { timers: vec![timer()], next: Some(key("n")) }),
         Response::Error(ErrorReply::QueryWrites { key: key("a") }),
         Response::Verifying { index: LogIndex::new(300) },
         Response::Verified(Verification::Running { keys: 3, of: 300 }),
@@ -391,14 +391,15 @@ fn shard_status() -> ReplicaStatus {
     }
 }
 
-fn schedule() -> Schedule {
+fn timer() -> Timer {
     let component = ComponentRef::Hash(ComponentHash::new([7; 32]));
     let (function, args) = ("f".into(), encode_vals(&vals()).unwrap());
     let call = Call::new(key("c"), component, function, args);
     let (time, ended) = (Timestamp::new(300), Ok(CallEndKind::Faulted(GuestFault::OutOfFuel)));
     let last = Some(LastRun { time, ended });
     let (caller, due) = (Caller::LOCAL, Timestamp::new(900));
-    Schedule { call, caller, due, every_ms: Some(300), runs: 3, last }
+    let new = NewTimer { call, first: FirstRun::At(due), every_ms: Some(3_000) };
+    Timer { runs: 3, last, ..Timer::new(new, caller, time).unwrap() }
 }
 
 fn statistics() -> FunctionStatistics {

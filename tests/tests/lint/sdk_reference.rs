@@ -23,12 +23,13 @@ type Module = (String, Vec<Entry>);
 
 #[test]
 fn rust_reference_is_current() {
-    let modules: [(_, &[_]); 9] = [
+    let modules: [(_, &[_]); 10] = [
         ("aspen_guest", &["lib"]),
         ("store", &["store", "record"]),
         ("table", &["table", "table/row", "table/select", "table/column"]),
         ("range", &["range"]),
         ("keys", &["keys"]),
+        ("timer", &["timer"]),
         ("context", &["context"]),
         ("random", &["random"]),
         ("testing", &["testing", "testing/harness", "testing/engine"]),
@@ -39,12 +40,13 @@ fn rust_reference_is_current() {
 
 #[test]
 fn typescript_reference_is_current() {
-    let modules: [(_, &[_]); 7] = [
+    let modules: [(_, &[_]); 8] = [
         ("aspen-guest", &["index"]),
         ("store", &["store", "host.d"]),
         ("tables", &["tables"]),
         ("t", &["columns"]),
         ("keys", &["keys"]),
+        ("timers", &["timers"]),
         ("context", &["context"]),
         ("testing", &["testing"]),
     ];
@@ -53,11 +55,12 @@ fn typescript_reference_is_current() {
 
 #[test]
 fn python_reference_is_current() {
-    let modules: [(_, &[_]); 6] = [
+    let modules: [(_, &[_]); 7] = [
         ("aspen_guest", &["__init__"]),
         ("store", &["store"]),
         ("tables", &["tables"]),
         ("keys", &["keys"]),
+        ("timers", &["timers"]),
         ("context", &["context"]),
         ("testing", &["testing"]),
     ];

@@ -5,7 +5,7 @@
 //! {..}small/N {..}large/N {..}gone/N   inline records, out-of-line records, tombstones
 //! {..}leased/N {..}fading              with a one-day lease; with a TTL of nine years
 //! one key on tag {0}                   written by a session whose outcomes are retained
-//! bank                                 an alias (two components, a canary); accounts; a schedule
+//! bank                                 an alias (two components, a canary); accounts; a timer
 //! one upload                           multipart, with only the first part stored
 //! {..}tail/N                           written last: in the log, but not in the state file
 //! {..}across/N                         pairs with equal values, each written by one transaction
@@ -16,7 +16,7 @@
 
 use std::time::Duration;
 
-use aspen_client::{FirstRun, ScheduledCall, Timestamp, Transact, Val, WriteOp, ttl};
+use aspen_client::{FirstRun, Timestamp, Transact, Val, WriteOp, ttl};
 use aspen_core::entry::{Command, Outcome, UploadPart};
 use aspen_core::ids::{ComponentHash, ShardId};
 use aspen_core::key::{Key, Value};
@@ -38,8 +38,8 @@ pub const BEFORE: u64 = BASE - DAY;
 pub const MINUTE: u64 = 60_000;
 pub const DAY: u64 = 24 * 60 * MINUTE;
 
-/// The delay from [`BASE`] until the schedule first runs.
-pub const SCHEDULE_AFTER: u64 = 10 * MINUTE;
+/// The delay from [`BASE`] until the timer first runs.
+pub const TIMER_AFTER: u64 = 10 * MINUTE;
 
 /// The number of requests in the stored session whose outcomes are retained. The session's next
 /// request sends the first part of the upload.
@@ -153,15 +153,14 @@ async fn components(store: &Store) {
     client.functions().upload("bank", bank(2)).await.unwrap();
     client.functions().canary("bank", Some((first, 30))).await.unwrap();
     let every = Some(Duration::from_millis(7 * DAY));
-    let at = FirstRun::At(Timestamp::new(BASE + SCHEDULE_AFTER));
+    let at = FirstRun::At(Timestamp::new(BASE + TIMER_AFTER));
     for tag in tags() {
         for (name, cents) in [("ada", 100u64), ("ben", 0)] {
             client.call("bank", "open", &tag, &[account(&tag, name), cents.into()]).await.unwrap();
         }
         transfer(store, &tag, 30).await;
         let args = [account(&tag, "ada"), account(&tag, "ben"), 1u64.into()];
-        let call = ScheduledCall::new("bank", "transfer", &tag, &args).unwrap();
-        client.functions().schedule("daily", call, at, every).await.unwrap();
+        client.timers().set("bank", &tag, "transfer", &args, at, every).await.unwrap();
     }
 }
 

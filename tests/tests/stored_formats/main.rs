@@ -2,7 +2,7 @@
 //!
 //! `tests/golden/directory-N` holds three small archived data directories for each set of format
 //! versions, each with a text description. Checks that each one opens and matches its description,
-//! and that its leases, sessions, uploads, schedules and calls still work. An unsupported format is
+//! and that its leases, sessions, uploads, timers and calls still work. An unsupported format is
 //! rejected with its version and a remedy (`refusals`).
 //!
 //! A release that changes a stored format keeps the existing directories, increments [`FORMATS`]

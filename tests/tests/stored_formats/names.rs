@@ -20,9 +20,9 @@ use aspen_core::key::KeyRange;
 use aspen_core::placement::{PlacedNode, Placement, PlacementChange, Replicas};
 use aspen_core::refusal::{QuotaUnit, Refusal, Resource};
 use aspen_core::state::{
-    Amount, CatalogChange, CatalogItem, ChangeLog, ChangeLogStatus, FirstRun, Header, LastRun,
-    LeaseImage, NewSchedule, Quota, QuotaLimit, Retention, Schedule, ScheduledRun, SessionImage,
-    StateHash, UploadParts, Verification,
+    Amount, Authority, CatalogChange, CatalogItem, ChangeLog, ChangeLogStatus, FirstRun, Header,
+    KeyLimit, LastRun, LeaseImage, NewTimer, Quota, QuotaLimit, Retention, SessionImage, StateHash,
+    Timer, TimerFilter, TimerId, TimerPage, TimerRun, TimerState, UploadParts, Verification,
 };
 use aspen_core::transaction::{
     Actual, Compare, ConflictError, Expectation, Expiry, Operation, OperationResult, Read,
@@ -54,7 +54,7 @@ fn lines() -> String {
         Expiry Operation OperationResult Read Relation Transact WriteOp Call CallEnd
         CallEndKind CallRecord Field FunctionSignature FunctionStatistics GuestFault Histogram
         Manifest Type Branch CommitReply Decide Decision Finish FunctionRun PendingPrepare
-        Prepare Vote FirstRun Header LastRun LeaseImage NewSchedule Schedule SessionImage
+        Prepare Vote FirstRun Header LastRun LeaseImage NewTimer Timer SessionImage
         StateHash UploadParts Verification ClusterInfo Command ComponentInfo Consistency
         DryRun Entry ErrorReply Item LeaseInfo NodeStatus Outcome Page Query QueryReply
         ReplicaStatus Request Response ScanRequest ScanToken Upload UploadPart ViewInfo
@@ -63,7 +63,8 @@ fn lines() -> String {
         RestoredPart LeasePage ComponentPart ReplayedCall AccessList Principal AccessEvent
         AccessChange ClientUsage NodeMetrics Amount Quota QuotaLimit QuotaUnit Signature
         AuditEvent AuditKind CallerPrincipal NodeActivity BudgetUsage
-        CatalogChange CatalogItem Policy Tenant PreviousKey Resource ScheduledRun PrincipalPolicy
+        CatalogChange CatalogItem Policy Tenant PreviousKey Resource TimerRun PrincipalPolicy
+        Authority KeyLimit TimerFilter TimerId TimerPage TimerState
     }
 }
 

@@ -110,7 +110,7 @@ async fn removed(store: &Store, shard: ShardId, tag: &str) -> String {
     format!("{shard} changed: {}\n", keys.join(" "))
 }
 
-/// Lists the aliases with their components, and the schedules.
+/// Lists the aliases with their components, and the timers.
 async fn names(store: &Store) -> String {
     let (client, mut text) = (&store.client, String::new());
     for component in client.functions().list().await.unwrap() {
@@ -126,13 +126,12 @@ async fn names(store: &Store) -> String {
             writeln!(text, "{name} has {function}").unwrap();
         }
     }
-    for (name, schedule) in client.functions().schedules().await.unwrap() {
-        let (key, call) = (schedule.call.key.as_bytes().escape_ascii(), &schedule.call);
-        let (due, every, runs) =
-            (schedule.due, schedule.every_ms.unwrap_or_default(), schedule.runs);
+    for timer in client.timers().list(Default::default(), usize::MAX).await.unwrap() {
+        let (key, call) = (timer.call.key.as_bytes().escape_ascii(), &timer.call);
+        let (due, every, runs) = (timer.due, timer.every_ms.unwrap_or_default(), timer.runs);
         writeln!(
             text,
-            "{name} calls {} {} for {key} at {due}, every {every} ms, {runs} runs",
+            "{key} calls {} {} at {due}, every {every} ms, {runs} runs",
             call.component, call.function,
         )
         .unwrap();

@@ -1,7 +1,7 @@
 //! Checks that a store opened from a golden directory resumes where the earlier build left off, and
 //! can then be stopped and reopened.
 //!
-//! Checks that leases, sessions, uploads, schedules and functions work both before and after their
+//! Checks that leases, sessions, uploads, timers and functions work both before and after their
 //! deadlines, and that old changes are readable. Out of scope: completeness (`reading.rs`).
 
 use std::path::Path;
@@ -13,8 +13,8 @@ use aspen_core::refusal::Refusal;
 use aspen_tests::lone_node::{NO_SNAPSHOTS, Store, until};
 
 use crate::content::{
-    BASE, BEFORE, DAY, DELIVERED, PAIRS, SCHEDULE_AFTER, SHARDS, account, bank, part, reported,
-    tags, transfer,
+    BASE, BEFORE, DAY, DELIVERED, PAIRS, SHARDS, TIMER_AFTER, account, bank, part, reported, tags,
+    transfer,
 };
 use crate::generate::Kind;
 use crate::reading;
@@ -30,7 +30,7 @@ pub async fn continues(store: Store, path: &Path, kind: Kind) {
     }
     keeps_alive(&store).await;
     finishes_upload(&store).await;
-    runs_schedule(&store).await;
+    runs_timer(&store).await;
     for verified in client.admin().verify().await.unwrap() {
         assert!(verified.is_equal(), "{verified:?}");
     }
@@ -120,8 +120,8 @@ async fn balance(store: &Store, tag: &str, name: &str) -> u64 {
     }
 }
 
-/// The schedule transfers one cent when it is due.
-async fn runs_schedule(store: &Store) {
+/// The timer transfers one cent when it is due.
+async fn runs_timer(store: &Store) {
     for tag in tags() {
         transfer(store, &tag, 2).await;
         assert_eq!(balance(store, &tag, "ada").await + balance(store, &tag, "ben").await, 100);
@@ -130,10 +130,10 @@ async fn runs_schedule(store: &Store) {
     for tag in tags() {
         before.push(balance(store, &tag, "ben").await);
     }
-    store.set_clock(BASE + SCHEDULE_AFTER + 1);
-    until("the schedules run", async || {
-        let all = store.client.functions().schedules().await.unwrap();
-        all.len() == tags().len() && all.iter().all(|(_, schedule)| schedule.runs == 1)
+    store.set_clock(BASE + TIMER_AFTER + 1);
+    until("the timers run", async || {
+        let all = store.client.timers().list(Default::default(), usize::MAX).await.unwrap();
+        all.len() == tags().len() && all.iter().all(|timer| timer.runs == 1)
     })
     .await;
     for (tag, before) in tags().iter().zip(before) {

@@ -16,7 +16,7 @@ use crate::print::{time, try_print};
 const AUDIT_HELP: &str = "\
 Event kinds:
   change           A request to change permissions, membership, quotas or retention
-  deploy           A request to change an alias or a schedule
+  deploy           A request to change an alias or a timer
   denial           A request that was denied because of a missing permission
   unauthenticated  A connection attempt with an unknown public key
 

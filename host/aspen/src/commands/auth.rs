@@ -38,7 +38,7 @@ Permissions:
   dry-run:shop:sell  Run this function as a dry run or a historical query
   read:orders/*      Get, scan and watch keys with this prefix, including their history
   write:orders/*     Put and delete keys with this prefix
-  deploy:shop        Upload components to this alias, read their logs and schedule calls
+  deploy:shop        Upload components to this alias, read their logs and manage their timers
   sign:shop          Sign components for this alias, which then rejects unsigned ones
   observe            Read node status and metrics
   backup             Read all data that a backup contains
@@ -147,7 +147,7 @@ pub enum AuthCommand {
     Rotate(Rotate),
     /// Show each principal's highest per-shard usage of shared resources.
     Holdings,
-    /// Release a principal's sessions, read views, schedules and unfinished uploads.
+    /// Release a principal's sessions, read views, timers and unfinished uploads.
     Release {
         /// The name of a current or removed principal, or its ID from `aspen auth holdings`.
         #[arg(value_parser = owner)]

@@ -325,8 +325,8 @@ fn cause_text(cause: &Cause) -> String {
         | Cause::CallWithArguments { caller, function, .. } => {
             format!("client {}, which called {function}", &caller.to_string()[..8])
         }
-        Cause::Schedule { name, function, .. } => {
-            format!("schedule {name}, which calls {function}")
+        Cause::Timer { name, function, .. } => {
+            format!("timer {name}, which calls {function}")
         }
         Cause::Expiry => "TTL expiry".into(),
         Cause::CrossShard { txn } => format!("cross-shard transaction {txn}"),
@@ -348,8 +348,8 @@ fn set_json(set: &ChangeSet, has_before: bool) -> Json {
             "kind": "call", "caller": caller.to_string(), "component": component.to_string(),
             "function": function, "key": bytes_json(key.as_bytes()), "arguments": vals(args),
         }),
-        Cause::Schedule { name, component, function } => json!({
-            "kind": "schedule", "name": name.as_str(), "component": component.to_string(),
+        Cause::Timer { name, component, function } => json!({
+            "kind": "timer", "name": name.to_string(), "component": component.to_string(),
             "function": function,
         }),
         Cause::Expiry => json!({ "kind": "expiry" }),

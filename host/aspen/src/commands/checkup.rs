@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 
-use aspen_client::{Client, Error, ErrorKind, Profiles, Timestamp};
+use aspen_client::{Client, Error, ErrorKind, Profiles, TimerFilter, TimerState, Timestamp};
 use aspen_core::access::{AccessList, Permission, Principal};
 use aspen_protocol::NodeMetrics;
 use serde_json::json;
@@ -27,8 +27,11 @@ use crate::print::{exact_time, print_json, print_line, time};
 use crate::txn_print::print_ms;
 use aspen_backup::{BackupError, Files, check, latest};
 
-/// Maximum number of paused schedules or consumers to list, chosen to fit on about one line.
+/// Maximum number of paused timers or consumers to list, chosen to fit on about one line.
 const NAMES_MAX: usize = 5;
+
+/// Maximum number of timers to read. A restore pauses all of them, so a sample is enough.
+const TIMERS_EXAMINED_MAX: usize = 1000;
 
 /// A backup older than this is reported as a problem.
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -74,16 +77,23 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     }
 }
 
-/// Returns messages that list the paused schedules and consumers.
+/// Returns messages that list paused and failed timers, and paused consumers.
 async fn paused(client: &Client) -> Vec<String> {
-    let schedules = client.functions().schedules().await.map(|all| {
-        let paused = all.iter().filter(|(_, schedule)| schedule.is_paused());
-        paused.map(|(name, _)| name.to_string()).collect::<Vec<String>>()
+    let timers = async |failed| {
+        client.timers().list(TimerFilter { component: None, failed }, TIMERS_EXAMINED_MAX).await
+    };
+    let paused = timers(false).await.map(|all| {
+        let paused = all.iter().filter(|timer| timer.state == TimerState::Paused);
+        paused.map(|timer| timer.name().to_string()).collect::<Vec<String>>()
     });
+    // An error is reported with the paused timers.
+    let has_failed = timers(true).await.is_ok_and(|failed| !failed.is_empty());
+    let failed = "some timers have failed: see `aspen function timer list --failed`";
     let consumers = client.admin().paused_consumers().await;
     let consumers = consumers.map(|all| all.into_iter().map(|it| it.name).collect::<Vec<String>>());
-    paused_line("schedules", schedules)
+    paused_line("timers", paused)
         .into_iter()
+        .chain(has_failed.then(|| failed.into()))
         .chain(paused_line("consumers", consumers))
         .collect()
 }
@@ -203,9 +213,9 @@ mod tests {
     }
 
     #[test]
-    fn long_list_of_paused_schedules_is_truncated() {
+    fn long_list_of_paused_timers_is_truncated() {
         let line =
-            |count: u32| paused_line("schedules", Ok((0..count).map(|n| n.to_string()).collect()));
+            |count: u32| paused_line("timers", Ok((0..count).map(|n| n.to_string()).collect()));
         assert_eq!(line(0), None);
         assert!(
             line(7)

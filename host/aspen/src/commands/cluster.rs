@@ -24,9 +24,9 @@ const BOOTSTRAP_TICKET: &str = "\
     the bootstrap node's directory contains the cluster's first ticket, which remains valid; \
      if that disk may be compromised, revoke the ticket with `aspen auth rotate founder`";
 
-const NODE_SCHEDULES: &str = "\
-    schedules created with this node's ticket will be paused: check `aspen function schedules` \
-     and recreate them";
+const NODE_TIMERS: &str = "\
+    timers created with this node's ticket will fail: check `aspen function timer list` \
+     and set them again";
 
 /// `aspen cluster`
 #[derive(Debug, Subcommand)]
@@ -56,7 +56,7 @@ pub enum Cluster {
     Metrics(metrics::Metrics),
     /// Show or set how long changes are retained for watches and historical reads.
     Retention(changes::Retain),
-    /// Resume a restored cluster's schedules and consumers.
+    /// Resume a restored cluster's timers and consumers.
     Unpause(restore::Unpause),
     /// Add a node before it starts; `aspen node --join` does this automatically.
     AddNode {
@@ -156,7 +156,7 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
             if node == NodeId::new(1) {
                 eprintln!("aspen: warning: {BOOTSTRAP_TICKET}");
             } else {
-                eprintln!("{NODE_SCHEDULES}");
+                eprintln!("{NODE_TIMERS}");
             }
             let text = if *no_wait {
                 format!("node {node} is being removed")

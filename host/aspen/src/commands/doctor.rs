@@ -117,7 +117,7 @@ fn open_file_warning(shards: u16) -> Option<String> {
 fn late_clock(last_entry: Timestamp, now: Timestamp) -> Option<String> {
     let line = format!(
         "the system time is {}, but the last log entry was written at {}: synchronize the clock \
-         before starting the node; if it is already correct, schedules will run early until it \
+         before starting the node; if it is already correct, timers will run early until it \
          catches up",
         time(now),
         time(last_entry)

@@ -1,14 +1,15 @@
 //! Formats a dry run's reads, writes and log lines as text or JSON.
 
-use aspen_client::{DryRun, WriteOp};
+use aspen_client::{DryRun, Expiry, Timer, TimerChange, WriteOp};
 use serde_json::{Value as Json, json};
 
 use crate::failure::Failure;
-use crate::print::{bytes_json, print_line, value_text, with_value};
+use crate::print::{bytes_json, print_line, time, vals, value_text, with_value};
+use crate::txn_print::print_ms;
 
 /// Prints the reads, writes and log lines, one per line.
 pub fn print_effects(did: &DryRun) -> Result<(), Failure> {
-    let DryRun { reads, more_reads, writes, log } = did;
+    let DryRun { reads, more_reads, log, .. } = did;
     for (key, version) in reads {
         match version.get() {
             0 => print_line(&format!("read    {key}: absent"))?,
@@ -18,8 +19,11 @@ pub fn print_effects(did: &DryRun) -> Result<(), Failure> {
     if *more_reads > 0 {
         print_line(&format!("read    ({more_reads} more reads not shown)"))?;
     }
-    for write in writes {
+    for write in did.key_writes() {
         print_line(&match write {
+            WriteOp::Set { key, value, expiry: Expiry::After(ttl_ms) } => {
+                format!("set     {key} to {} for {}", value_text(key, value), print_ms(*ttl_ms))
+            }
             WriteOp::Set { key, value, .. } => {
                 format!("set     {key} to {}", value_text(key, value))
             }
@@ -27,6 +31,7 @@ pub fn print_effects(did: &DryRun) -> Result<(), Failure> {
             WriteOp::Expire { key, .. } => format!("expire  {key}"),
         })?;
     }
+    did.timers().try_for_each(|change| print_line(&timer_line(&change)))?;
     log.iter().try_for_each(|line| print_line(&format!("log     {line}")))
 }
 
@@ -36,13 +41,44 @@ pub fn effects_json(did: &DryRun) -> Json {
         |(key, version)| json!({ "key": bytes_json(key.as_bytes()), "version": version.get() }),
     );
     let reads: Vec<Json> = reads.collect();
-    let writes: Vec<Json> = did.writes.iter().map(write_json).collect();
-    json!({ "reads": reads, "more_reads": did.more_reads, "writes": writes, "log": did.log })
+    let writes: Vec<Json> = did.key_writes().map(write_json).collect();
+    let timers: Vec<Json> = did.timers().map(timer_json).collect();
+    json!({
+        "reads": reads, "more_reads": did.more_reads, "writes": writes, "timers": timers,
+        "log": did.log,
+    })
+}
+
+/// True if two runs, possibly of different components, change keys and timers in the same way.
+pub fn has_same_writes(one: &DryRun, other: &DryRun) -> bool {
+    one.key_writes().eq(other.key_writes())
+        && one.timers().map(timer_json).eq(other.timers().map(timer_json))
+}
+
+fn timer_line(change: &TimerChange) -> String {
+    let name = change.name();
+    let Some(Timer { call, due, every_ms, .. }) = change.timer() else {
+        return format!("cancel  timer {name}");
+    };
+    let again = every_ms.map(|ms| format!(", then every {}", print_ms(ms))).unwrap_or_default();
+    format!("timer   {name} calls {}({}) at {}{again}", call.function, vals(&call.args), time(*due))
+}
+
+fn timer_json(change: TimerChange) -> Json {
+    let name = bytes_json(change.name().as_bytes());
+    let Some(timer) = change.timer() else { return json!({ "cancel": name }) };
+    json!({
+        "set": name, "function": timer.call.function, "args": vals(&timer.call.args),
+        "due_ms": timer.due.get(), "every_ms": timer.every_ms,
+    })
 }
 
 fn write_json(write: &WriteOp) -> Json {
     let key = bytes_json(write.key().as_bytes());
     match write {
+        WriteOp::Set { value, expiry: Expiry::After(ttl_ms), .. } => {
+            with_value(json!({ "set": key, "ttl_ms": ttl_ms }), write.key(), value)
+        }
         WriteOp::Set { value, .. } => with_value(json!({ "set": key }), write.key(), value),
         WriteOp::Delete { .. } => json!({ "delete": key }),
         WriteOp::Expire { .. } => json!({ "expire": key }),

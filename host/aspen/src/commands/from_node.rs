@@ -139,7 +139,8 @@ async fn save(
     scratch: &Path,
 ) -> Result<(), Failure> {
     let failed = Failure::other;
-    let functions = WasmFunctions::new(Default::default()).map_err(|it| failed(text_of(&it)))?;
+    let functions = WasmFunctions::new(aspen_functions::Options::cached())
+        .map_err(|it| failed(text_of(&it)))?;
     let bar = Bar::new("copied");
     let rebuilt = |shard| bar.bar.set_message(format!("rebuilt {shard}"));
     let recovered = recover(sources, scratch, &functions, rebuilt).await;
@@ -177,7 +178,7 @@ fn differences(recovered: &Recovered) -> Vec<String> {
     let mut lines: Vec<String> = incomplete().map(lost).collect();
     let missing = recovered.missing();
     if !missing.is_empty() {
-        lines.push(format!("all keys and schedules on {} are lost", names(&missing)));
+        lines.push(format!("all keys and timers on {} are lost", names(&missing)));
     }
     let earliest = incomplete().map(|shard| shard.time).min();
     if let Some(time) = earliest.filter(|_| recovered.router.shards() > 1) {

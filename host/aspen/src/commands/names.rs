@@ -1,4 +1,4 @@
-//! Resolves user-supplied component, function and schedule names.
+//! Resolves user-supplied component and function names.
 //!
 //! Guarantees that the error for an unknown name suggests a close match or lists existing names,
 //! and that a hash prefix is accepted wherever a component is expected.

@@ -66,8 +66,8 @@ fn print_replayed(replayed: &ReplayReport, shard: ShardId, index: u64) -> Result
         }
         None => print_line(&format!("command {}", entry.command))?,
     }
-    if let Some((_, caller)) = &replayed.scheduled {
-        print_line(&format!("source  a schedule created by {caller}"))?;
+    if let Some((_, caller)) = &replayed.timer {
+        print_line(&format!("source  a timer created by {caller}"))?;
     }
     if let Some((component, did, fuel)) = call {
         print_line(&format!("ran     {component}"))?;
@@ -90,14 +90,14 @@ fn log(replayed: &ReplayReport) -> &[String] {
 
 /// Returns the entry's function call, if any.
 fn made(replayed: &ReplayReport) -> Option<&Call> {
-    match (&replayed.scheduled, &replayed.entry.command) {
+    match (&replayed.timer, &replayed.entry.command) {
         (Some((call, _)), _) | (None, Command::Call(call)) => Some(call),
         _ => None,
     }
 }
 
 fn replayed_json(replayed: &ReplayReport, shard: ShardId, index: u64) -> Json {
-    let ReplayReport { entry, outcome, call, scheduled } = replayed;
+    let ReplayReport { entry, outcome, call, timer } = replayed;
     let made = made(replayed).map(|call| (call.function.clone(), vals(&call.args)));
     let (function, args) = made.unzip();
     let (result, error) = match outcome {
@@ -116,7 +116,7 @@ fn replayed_json(replayed: &ReplayReport, shard: ShardId, index: u64) -> Json {
     json!({
         "shard": shard.get(), "index": index, "time_ms": entry.stamp.get(),
         "caller": entry.caller.to_string(), "does": entry.command.to_string(),
-        "scheduled_by": scheduled.as_ref().map(|(_, caller)| caller.to_string()),
+        "timer_set_by": timer.as_ref().map(|(_, caller)| caller.to_string()),
         "function": function, "args": args, "ran": ran, "result": result, "error": error,
     })
 }

@@ -10,7 +10,7 @@ use clap::Args;
 use futures::stream::{StreamExt, TryStreamExt, iter};
 use serde_json::{Value as Json, json};
 
-use crate::commands::dry_run::{effects_json, print_effects};
+use crate::commands::dry_run::{effects_json, has_same_writes, print_effects};
 use crate::commands::names;
 use crate::commands::values::past;
 use crate::failure::Failure;
@@ -19,7 +19,7 @@ use crate::print::{print_json, print_line, progress_bar, vals};
 const DRY_RUN_HELP: &str = "\
 Calls are read from the change log, which records calls that wrote data and have at most 256
 bytes of arguments. Each is replayed with its original state, caller and timestamp, but with
-a new random seed and the caller's current roles. Scheduled and cross-shard calls are skipped.
+a new random seed and the caller's current roles. Timers and cross-shard calls are skipped.
 
 Examples:
   # Upload the new version under a separate alias
@@ -72,7 +72,7 @@ struct Differences {
 #[derive(Default)]
 struct Skipped {
     without_arguments: u64,
-    scheduled: u64,
+    timers: u64,
     beyond_limit: u64,
 }
 
@@ -80,7 +80,7 @@ struct Skipped {
 pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
     let component = names::hash_of(client, &options.component).await?;
     let (calls, skipped) = calls(client, options).await?;
-    let Skipped { without_arguments, scheduled, beyond_limit } = skipped;
+    let Skipped { without_arguments, timers, beyond_limit } = skipped;
     let replay_call = |set: ChangeSet| async move {
         let (was, now) = client.functions().replay(set.shard, set.revision, component).await?;
         Ok::<_, Failure>((set, was, now))
@@ -104,7 +104,7 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
         return print_json(&json!({
             "calls": calls, "other_results": results, "other_writes": writes, "other_fuel": fuel,
             "fuel_was": fuel_was, "fuel_now": fuel_now, "without_arguments": without_arguments,
-            "scheduled": scheduled, "beyond_limit": beyond_limit, "first": first,
+            "timers": timers, "beyond_limit": beyond_limit, "first": first,
         }));
     }
     let ratio = fuel_now as f64 / fuel_was.max(1) as f64;
@@ -114,7 +114,7 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
     ))?;
     for (count, reason) in [
         (without_arguments, "whose arguments were too large to retain"),
-        (scheduled, "made by schedules"),
+        (timers, "made by timers"),
         (beyond_limit, "beyond --limit"),
     ] {
         if count > 0 {
@@ -153,8 +153,8 @@ async fn calls(client: &Client, options: &DryRun) -> Result<(Vec<ChangeSet>, Ski
             Cause::Call { component, .. } if components.contains(component) => {
                 skipped.without_arguments += 1;
             }
-            Cause::Schedule { component, .. } if components.contains(component) => {
-                skipped.scheduled += 1;
+            Cause::Timer { component, .. } if components.contains(component) => {
+                skipped.timers += 1;
             }
             _ => {}
         }
@@ -169,7 +169,7 @@ impl Differences {
     fn add(mut self, (set, was, now): CallComparison) -> Differences {
         let fuel = |reply: &DryRunReply| reply.reply.as_ref().map_or(0, |reply| reply.fuel.get());
         let (other_result, other_writes) =
-            (result(&was) != result(&now), was.effects.writes != now.effects.writes);
+            (result(&was) != result(&now), !has_same_writes(&was.effects, &now.effects));
         self.calls += 1;
         self.results += u64::from(other_result);
         self.writes += u64::from(other_writes);

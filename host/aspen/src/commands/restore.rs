@@ -1,12 +1,11 @@
 //! `aspen backup restore` and `aspen cluster unpause`: create a cluster from a backup, and resume
-//! its schedules and consumers.
+//! its timers and consumers.
 
 use std::path::PathBuf;
 
 use aspen_client::{Client, PausedConsumer, Timestamp};
 use aspen_core::access::{Policy, PrincipalPolicy};
 use aspen_core::limits::REPLICATION_FACTOR_DEFAULT;
-use aspen_core::placement::ShardRouter;
 use aspen_node::ShardedRaftNode;
 use clap::Args;
 use serde_json::json;
@@ -27,7 +26,7 @@ missed changes. This command lists the affected keys and leaves such consumers p
 Deleted keys cannot be listed.
 
 Examples:
-  # Resume all schedules, and the consumers that missed no changes
+  # Resume all timers, and the consumers that missed no changes
   aspen cluster unpause
   # Resume everything and save the missed keys for manual processing
   aspen cluster unpause --skip --json > missed";
@@ -55,8 +54,8 @@ pub struct Restore {
     /// Replicas per shard (1, 3 or 5), limited by the node count.
     #[arg(long, default_value_t = REPLICATION_FACTOR_DEFAULT)]
     pub replicas: u8,
-    /// Pause schedules until `aspen cluster unpause`; use this when testing a backup. Consumers are
-    /// always paused. Schedules are also always paused if the original cluster had access control
+    /// Pause timers until `aspen cluster unpause`; use this when testing a backup. Consumers are
+    /// always paused. Timers are also always paused if the original cluster had access control
     /// enabled.
     #[arg(long)]
     pub paused: bool,
@@ -72,7 +71,7 @@ pub struct Unpause {
     /// Resume consumers even if they missed changes.
     #[arg(long)]
     pub skip: bool,
-    /// Print a line of JSON for each schedule, consumer and missed key.
+    /// Print a line of JSON for the timers, and for each consumer and missed key.
     #[arg(long)]
     pub json: bool,
 }
@@ -83,11 +82,7 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     compile_in_subprocess();
     let Restore { directory, data, to, key_file, shards, replicas, paused, json } = options;
     let files = Files::new(directory, secret_keys(key_file.as_deref())?);
-    let mut restore_point = Restorable::find(&files, to.map(Timestamp::new))?;
-    // An invalid shard count is reported later, when the cluster is created.
-    if let Some(Ok(router)) = shards.map(ShardRouter::new) {
-        restore_point.place_schedules(router)?;
-    }
+    let restore_point = Restorable::find(&files, to.map(Timestamp::new))?;
     let (bar, time, before) = (Bar::new("restored"), restore_point.time(), restore_point.shards());
     let (differences, policy) =
         (restore_point.differences().to_vec(), restore_point.policy().clone());
@@ -97,7 +92,7 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
             restore_point.components()
         );
     }
-    // The old cluster may have revoked the permissions of a schedule's creator, which the new
+    // The old cluster may have revoked the permissions of a timer's creator, which the new
     // cluster cannot detect.
     let paused = *paused || !policy.roles.is_empty();
     let fill = async |node: &ShardedRaftNode| {
@@ -120,7 +115,7 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
         print_credentials(&policy);
         eprintln!(
             "{}consumers are paused until you run `aspen cluster unpause`",
-            if paused { "schedules and " } else { "" }
+            if paused { "timers and " } else { "" }
         );
     }
     Ok(())
@@ -133,7 +128,7 @@ fn print_credentials(policy: &Policy) {
     }
     eprintln!(
         "the access policy was restored; the new ticket belongs to the administrator `founder`, \
-         and other principals need new credentials; review `aspen function schedules` before you \
+         and other principals need new credentials; review `aspen function timer list` before you \
          resume them"
     );
     let now = now().get() / 1_000;
@@ -150,7 +145,7 @@ fn print_credentials(policy: &Policy) {
     }
 }
 
-/// Resumes schedules and consumers.
+/// Resumes timers and consumers.
 pub async fn unpause(client: &Client, options: &Unpause) -> Result<(), Failure> {
     let continues = |kind: &str, name: &str| {
         emit(
@@ -159,10 +154,12 @@ pub async fn unpause(client: &Client, options: &Unpause) -> Result<(), Failure> 
             &json!({ kind: name, "paused": false }),
         )
     };
-    let schedules = client.functions().unpause_schedules().await?;
-    schedules.iter().try_for_each(|name| continues("schedule", name.as_str()))?;
+    let had_timers = client.timers().unpause().await?;
+    if had_timers {
+        emit(options.json, "timers resumed", &json!({ "timers": "all", "paused": false }))?;
+    }
     let (consumers, mut left) = (client.admin().paused_consumers().await?, vec![]);
-    if schedules.is_empty() && consumers.is_empty() {
+    if !had_timers && consumers.is_empty() {
         eprintln!("aspen: nothing is paused");
     }
     for consumer in consumers {

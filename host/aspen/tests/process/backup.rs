@@ -90,7 +90,7 @@ fn process_backup_restores_everything() {
     let first = upload_names(&node);
     let open = ["bank", "open", "ada", "7", "--key", "account/ada"];
     node.ok(&[&["call"], &open[..]].concat());
-    node.ok(&[&["function", "schedule", "later", "--in", "5h"], &open[..]].concat());
+    node.does("function timer set bank later open ada 7 --in 5h");
 
     let backup = at("backup");
     let reported = node.ok(&["backup", path(&backup)]);
@@ -112,7 +112,7 @@ fn process_backup_restores_everything() {
     let back = ok(&same, &["function", "rollback", "other"]);
     assert!(back.starts_with(&format!("other is now sha256:{first} (was")), "{back}");
     assert_eq!(ok(&same, &["call", "bank", "balance", "ada", "--key", "account/ada"]), "7");
-    assert!(ok(&same, &["function", "schedules"]).contains("later"));
+    assert!(ok(&same, &["function", "timer", "list"]).contains("later"));
     ok(&same, &["cluster", "verify"]);
     let version = |dir: &Path| {
         let written = ok(dir, &["put", "k1", "after", "--json"]);
@@ -128,7 +128,9 @@ fn process_backup_restores_everything() {
     assert_eq!(values(&other), values(&same));
     assert!(ok(&other, &["get", "k2", "--json"]).contains(r#""version":2"#));
     assert!(ok(&other, &["get", "held", "--json"]).contains(r#""lease":""#));
-    assert!(ok(&other, &["function", "schedules"]).contains("next after `aspen cluster unpause`"));
+    assert!(
+        ok(&other, &["function", "timer", "list"]).contains("next after `aspen cluster unpause`")
+    );
     ok(&other, &["cluster", "verify"]);
 }
 
@@ -143,7 +145,7 @@ fn process_backup_stream_contains_records_and_settings() {
     std::fs::write(&bank, component("bank")).unwrap();
     node.does(&format!("upload {bank} --name bank"));
     node.does("auth scope bank account/*");
-    node.does("function schedule later --in 5h bank open ada 7 --key account/ada");
+    node.does("function timer set bank later open ada 7 --in 5h");
     [&spool, &backup].iter().for_each(|directory| std::fs::create_dir(directory).unwrap());
     for (file, is_saved) in [("/dev/full", false), (&archive, true)] {
         let mut command = aspen(&node.dir);

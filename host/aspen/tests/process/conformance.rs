@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use aspen_client::{
     ChangeSet, Client, ClientTransaction, Consumer, ConsumerOptions, Error, ErrorKind, FirstRun,
-    Item, KeyRange, Lease, Options, ReadAt, Record, Revision, ScanOptions, ScanToken,
-    ScheduledCall, Ticket, Timestamp, Val, Watch, WatchFrom, WatchOptions,
+    Item, KeyRange, Lease, Options, ReadAt, Record, Revision, ScanOptions, ScanToken, Ticket,
+    TimerFilter, Timestamp, Val, Watch, WatchFrom, WatchOptions,
 };
 use aspen_tests::guests;
 use futures::TryStreamExt;
@@ -219,15 +219,15 @@ impl Steps {
                 client.leases().keep_alive(self.lease.unwrap()).await.map(|_| Json::Null)?
             }
             "revoke" => client.leases().revoke(self.lease.unwrap()).await?.into(),
-            "call" | "callIf" | "query" | "schedule" => self.call(operation, args).await?,
-            "unschedule" => {
-                client.functions().unschedule(text(&args[0]), text(&args[1])).await?.into()
-            }
-            "schedules" => {
-                let rows = client.functions().schedules().await?.into_iter().map(|(name, it)| {
-                    let (name, component) = (name.to_string(), it.call.component.to_string());
-                    let key = json_of(it.call.key.as_bytes());
-                    json!([name, component, it.call.function, key, it.every_ms, it.runs])
+            "call" | "callIf" | "query" | "setTimer" => self.call(operation, args).await?,
+            "cancelTimer" => client.timers().cancel(text(&args[0]), text(&args[1])).await?.into(),
+            "retryTimer" => client.timers().retry(text(&args[0]), text(&args[1])).await?.into(),
+            "timers" => {
+                let filter =
+                    TimerFilter { component: text(&args[0]).parse().ok(), failed: args[1] == true };
+                let rows = client.timers().list(filter, 9).await?.into_iter().map(|it| {
+                    let name = json_of(it.name().as_bytes());
+                    json!([name, it.call.function, it.state.as_str(), it.every_ms, it.runs])
                 });
                 rows.collect()
             }
@@ -384,10 +384,12 @@ impl Steps {
                 let reads = vec![aspen_bindings::precondition(key.into(), expected)?];
                 client.call_if(component, function, key, &vals, reads).await?.value
             }
-            "schedule" => {
-                let call = ScheduledCall::new(component, function, key, &vals)?;
-                let every = args[5].as_u64().map(Duration::from_millis);
-                client.functions().schedule(text(option), call, FirstRun::After(0), every).await?;
+            "setTimer" => {
+                let every = option.as_u64().map(Duration::from_millis);
+                client
+                    .timers()
+                    .set(component, key, function, &vals, FirstRun::After(0), every)
+                    .await?;
                 None
             }
             _ if option == true => {

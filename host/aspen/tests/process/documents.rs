@@ -51,7 +51,7 @@ pages! {
     canaries: "docs/guides/canaries.md", &counter();
     debugging_functions: "docs/guides/debugging-functions.md", &counter();
     deploying_functions: "docs/guides/deploying-functions.md", &counter();
-    schedules: "docs/guides/schedules.md", &counter();
+    timers: "docs/guides/timers.md", CLUSTER;
     typed_clients: "docs/guides/typed-clients.md", &counter();
     access_control: "docs/operations/access-control.md", &counter();
     key_scopes: "docs/operations/key-scopes.md", &counter();

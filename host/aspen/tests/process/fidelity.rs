@@ -33,11 +33,10 @@ fn process_restore_rewinds_catalog_changes_made_while_no_backup_was_running() {
     let upload = |name| {
         node.with_client(async |it| drop(it.functions().upload(name, component("bank")).await))
     };
-    let schedule = |name, of| {
-        node.ok(&["function", "schedule", name, of, "touch", "--key", "k", "--every", "1h"])
-    };
+    let timer =
+        |name, of| node.ok(&["function", "timer", "set", of, name, "touch", "--every", "1h"]);
     upload("bank");
-    schedule("billing", "bank");
+    timer("billing", "bank");
     node.ok(&["auth", "quota", "log/*", "--keys", "7"]);
     drop(followed(&node, &backup, &[]));
     let settings = |dir: &Path| {
@@ -48,17 +47,17 @@ fn process_restore_rewinds_catalog_changes_made_while_no_backup_was_running() {
         let retention = ok(dir, &["cluster", "retention"]).split(':').next().map(String::from);
         (
             first_words("function list"),
-            first_words("function schedules"),
+            first_words("function timer list"),
             ok(dir, &["auth", "quota"]),
             retention,
         )
     };
     let ((time, _), before) = (moment(&node), settings(&node.dir));
 
-    node.ok(&["function", "unschedule", "billing"]);
+    node.ok(&["function", "timer", "cancel", "bank", "billing"]);
     node.ok(&["function", "remove", "bank"]);
     upload("later");
-    schedule("wipe", "later");
+    timer("wipe", "later");
     node.ok(&["auth", "quota", "log/*", "--keys", "8"]);
     node.ok(&["cluster", "retention", "--time", "2h"]);
     Follower::start(&node, &backup, &[]).until(moment(&node).0);

@@ -216,17 +216,16 @@ fn process_backup_follow_captures_short_lived_objects() {
     assert!(code != 0 && errors.contains("not found"), "{errors}");
 }
 
-/// The schedule list at the end of the segment omits a schedule that has already run.
 #[test]
-fn process_backup_keeps_a_schedule_that_ran_after_the_restore_point() {
+fn process_backup_keeps_a_timer_that_ran_after_the_restore_point() {
     let node = Node::start(1);
     let (bank, backup) = (node.file("bank.wasm"), node.file("all"));
     std::fs::write(&bank, component("bank")).unwrap();
     node.does(&format!("upload {bank} --name bank"));
-    // Retry until a segment captures the schedule before it is due.
+    // Retry until a segment captures the timer before it is due.
     let due = (1..).find_map(|seconds| {
         let made = node.does(&format!(
-            "function schedule opening --in {seconds}s bank open ada 7 --key account/ada --json"
+            "function timer set bank opening open a{seconds} 7 --in {seconds}s --json"
         ));
         let due = made.parse::<Json>().unwrap()["due_ms"].as_u64().unwrap();
         let follower = Follower::start(&node, Path::new(&backup), &["--full-every", "100ms"]);
@@ -235,14 +234,14 @@ fn process_backup_keeps_a_schedule_that_ran_after_the_restore_point() {
         drop(follower);
         (moment(&node).0.get() + 1 < due).then_some(due)
     });
-    while node.does("function schedules").contains("opening") {}
+    while node.does("function timer list").contains("opening") {}
     Follower::start(&node, Path::new(&backup), &[]).until(moment(&node).0);
     let at =
         |time| Node::restore(&format!("{backup} --paused --to {}", text(Timestamp::new(time))));
-    assert!(at(due.unwrap() - 1).does("function schedules").contains("opening"));
+    assert!(at(due.unwrap() - 1).does("function timer list").contains("opening"));
     assert!(
         !Node::restore(&format!("{backup} --paused"))
-            .does("function schedules")
+            .does("function timer list")
             .contains("opening")
     );
 }

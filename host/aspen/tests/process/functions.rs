@@ -77,8 +77,8 @@ fn writing_commands_print_json(dir: &Path, file: &Path) {
         &["function", "rollback", "f"],
         &["function", "canary", "f", "--to", "g", "--percent", "5", "--allow-breaking"],
         &["call", "h", "touch", "k", "--key", "k"],
-        &["function", "schedule", "s", "h", "touch", "k", "--key", "k", "--in", "1h"],
-        &["function", "unschedule", "s"],
+        &["function", "timer", "set", "h", "k", "touch", "k", "--in", "1h"],
+        &["function", "timer", "cancel", "h", "k"],
         &["lease", "keepalive", lease],
         &["lease", "revoke", lease],
     ] {
@@ -155,14 +155,8 @@ fn process_dry_run_replays_past_calls() {
     node.ok(&[&["call", "bank", "open", "ben", "0"][..], &key].concat());
     node.ok(&[&["call", "bank", "transfer", "ada", "ben", "5"][..], &key].concat());
     node.ok(&[&["call", "bank", "open", &"c".repeat(300), "0"][..], &key].concat());
-    assert_eq!(
-        node.run(&[
-            "function", "schedule", "s", "bank", "open", "dan", "0", "--key", "k", "--in", "1s"
-        ])
-        .0,
-        0
-    );
-    // The watch exits once the schedule has run.
+    node.does("function timer set bank k open dan 0 --in 1s");
+    // The watch exits once the timer has run.
     node.does("watch account/dan --from start --commits 1 --json --timeout 60s");
     let before = node.ok(&["scan", "--json"]);
 
@@ -181,7 +175,7 @@ fn process_dry_run_replays_past_calls() {
         "3 calls: 0 with a different result, 0 with different writes, 0 with different fuel \
          usage; fuel ratio 1.00",
         "skipped 1 calls whose arguments were too large to retain",
-        "skipped 1 calls made by schedules",
+        "skipped 1 calls made by timers",
     ];
     assert_eq!(same, want.join("\n"));
     let differs = try_with("other", &["--limit", "1"]);
@@ -200,7 +194,7 @@ fn process_dry_run_replays_past_calls() {
     assert!(differs.contains("read    account/ada: version 1"), "as it was then: {differs}");
     let json = try_with("other", &["--json", "--since", "10m"]);
     let json = json.parse::<serde_json::Value>().unwrap();
-    let counts = ["calls", "other_results", "other_fuel", "scheduled", "beyond_limit"];
+    let counts = ["calls", "other_results", "other_fuel", "timers", "beyond_limit"];
     assert_eq!(counts.map(|name| json[name].as_u64().unwrap()), [3, 3, 3, 1, 0], "{json}");
     assert_eq!(node.ok(&["scan", "--json"]), before, "nothing is written");
     refuses_dry_runs(&node, ComponentHash::of(&bank));

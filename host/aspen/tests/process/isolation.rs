@@ -117,54 +117,54 @@ fn process_restore_keeps_the_owners_of_leases_and_the_scope_of_deployers() {
     assert_eq!(with(&ada, &revoke).0, 0);
 }
 
-/// Waits until the named schedule is paused, and returns its run count.
-fn wait_until_paused(ticket: &str, name: &str) -> Json {
+/// Waits until the named timer has failed, and returns its run count.
+fn wait_until_failed(ticket: &str, name: &str) -> Json {
     let begun = Instant::now();
     loop {
-        let found = schedule(ticket, name);
-        if found["paused"] == true {
+        let found = timer(ticket, name);
+        if found["state"] == "failed" {
             return found["runs"].clone();
         }
         assert!(begun.elapsed() < Duration::from_secs(60), "it still runs: {found}");
     }
 }
 
-fn schedule(ticket: &str, name: &str) -> Json {
-    let listed = with(ticket, "function schedules --json").1;
+fn timer(ticket: &str, name: &str) -> Json {
+    let listed = with(ticket, "function timer list --json").1;
     listed.lines().map(|line| line.parse::<Json>().unwrap()).find(|it| it["name"] == name).unwrap()
 }
 
 #[test]
-fn process_schedule_of_a_removed_node_pauses_and_stays_paused_in_a_restore() {
+fn process_timer_of_a_removed_node_fails_and_stays_failed_in_a_restore() {
     let node = Node::start(1);
     let (first, second) = (node.dir.to_str().unwrap(), node.file("n2"));
     node.does(&format!("upload {} --name bank", bank(&node)));
     let _joined = Server::start(&["node", "--data", &second, "--join", first]);
-    assert_eq!(with(&second, "function schedule orphan --every 1s bank touch --key k").0, 0);
-    node.does("function schedule kept --every 1s bank touch --key k");
-    node.fails("cluster remove-node 2 --force", 0, "ticket will be paused");
-    wait_until_paused(first, "orphan");
+    assert_eq!(with(&second, "function timer set bank orphan touch --every 1s").0, 0);
+    node.does("function timer set bank kept touch --every 1s");
+    node.fails("cluster remove-node 2 --force", 0, "ticket will fail");
+    wait_until_failed(first, "orphan");
     node.does(&format!("backup {}", node.file("backup")));
     let restored = Node::restore(&node.file("backup"));
-    let is_paused = |name| schedule(restored.dir.to_str().unwrap(), name)["paused"] == true;
-    assert_eq!(["orphan", "kept"].map(is_paused), [true, false]);
+    let has_failed = |name| timer(restored.dir.to_str().unwrap(), name)["state"] == "failed";
+    assert_eq!(["orphan", "kept"].map(has_failed), [true, false]);
 }
 
 #[test]
-fn process_schedule_from_before_the_access_list_pauses_with_its_author() {
+fn process_timer_from_before_the_access_list_fails_with_its_author() {
     let node = Node::start(1);
     node.does(&format!("upload {} --name bank", bank(&node)));
-    node.does("function schedule early --every 1s bank touch --key k");
-    node.does("function schedule late --in 5h bank touch --key k");
+    node.does("function timer set bank early touch --every 1s");
+    node.does("function timer set bank late touch --in 5h");
     let ada = node.does("auth add ada --role admin");
     assert_eq!(with(&ada, "auth remove founder").0, 0);
-    let runs = wait_until_paused(&ada, "early");
-    assert_eq!(with(&ada, "cluster unpause").0, 0);
-    assert_eq!(wait_until_paused(&ada, "early"), runs);
+    let runs = wait_until_failed(&ada, "early");
+    assert_eq!(with(&ada, "function timer retry bank").1, "retrying timer early");
+    assert_eq!(wait_until_failed(&ada, "early"), runs);
     // The restored cluster has a new principal that is also named `founder`.
     assert_eq!(with(&ada, &format!("backup {}", node.file("backup"))).0, 0);
     let restored = Node::restore(&node.file("backup"));
-    assert_eq!(schedule(restored.dir.to_str().unwrap(), "late")["paused"], true);
+    assert_eq!(timer(restored.dir.to_str().unwrap(), "late")["state"], "paused");
 }
 
 #[test]
@@ -175,26 +175,23 @@ fn process_invitation_cannot_be_rotated() {
 }
 
 #[test]
-fn process_restore_keeps_same_named_tenant_schedules_and_reports_limits() {
+fn process_restore_keeps_tenant_timers_and_reports_limits() {
     let node = Node::start(2);
     node.does(&format!("upload {} --name bank", bank(&node)));
-    node.does("auth role app deploy:job* call:bank");
+    node.does("auth role app deploy:bank call:bank");
     let eve = node.does("auth add eve --role app --budget 700 --expires 30d");
     // These keys span both shards.
     for key in 'a'..='l' {
-        assert_eq!(
-            with(&eve, &format!("function schedule job --in 5h bank touch --key {key}")).0,
-            0
-        );
+        assert_eq!(with(&eve, &format!("function timer set bank {key} touch --in 5h")).0, 0);
     }
     let (backup, data) = (node.file("backup"), node.file("restored"));
     node.does(&format!("backup {backup}"));
     let (code, _, report) =
         node.run(&["backup", "restore", &backup, "--shards", "1", "--data", &data]);
-    assert!(code == 0 && report.contains("was renamed to job-2"), "{report}");
+    assert_eq!(code, 0, "{report}");
     assert!(report.contains("auth add eve --role app --budget 700 --expires 259"), "{report}");
     let _server = Server::start(&["node", "--data", &data]);
-    assert_ne!(schedule(&data, "job")["key"], schedule(&data, "job-2")["key"]);
+    assert_eq!(with(&data, "function timer list").1.lines().count(), 12);
 }
 
 #[test]

@@ -280,7 +280,7 @@ fn process_audit_log_is_a_range_that_administrators_scan_and_watch() {
         keeper.commit(client.transaction()).await.unwrap();
 
         let mut watch = client.watch(all(), Default::default()).await.unwrap();
-        assert_eq!(with(&ada, "function unschedule x --key k").0, 9);
+        assert_eq!(with(&ada, "function timer cancel x k").0, 9);
         let (key, event) = loop {
             let change = watch.recv().await.unwrap().changes.pop().unwrap();
             let event: Json =

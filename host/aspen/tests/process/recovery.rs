@@ -110,7 +110,7 @@ fn process_backup_from_a_node_with_missing_shards_is_opt_in() {
     refused(one, "--allow-missing-shards");
     let saved =
         run(one, &["backup", "from-node", path(one), path(&part), "--allow-missing-shards"]);
-    assert!(saved.0 == 0 && saved.2.contains("all keys and schedules on s"), "{saved:?}");
+    assert!(saved.0 == 0 && saved.2.contains("all keys and timers on s"), "{saved:?}");
     refused(&directory.path().join("none"), "does not contain an Aspen node");
     // An empty log file is treated as a lost log. If the node started a new log, it could vote
     // twice.
@@ -140,16 +140,16 @@ fn process_cluster_of_five_recovers_from_three_directories() {
 }
 
 #[test]
-fn process_recovery_needs_no_change_log_and_runs_no_schedule() {
+fn process_recovery_needs_no_change_log_and_runs_no_timer() {
     let (root, dirs) = directories(1);
     let (mut servers, dir) = (cluster(&dirs, "2", "1"), &dirs[0]);
     let (bank, backup) = (root.path().join("bank.wasm"), root.path().join("backup"));
     std::fs::write(&bank, component("bank")).unwrap();
     ok(dir, &["upload", path(&bank), "--name", "bank"]);
     ok(dir, &["cluster", "retention", "--time", "0"]);
-    ok(dir, &["function", "schedule", "each", "bank", "touch", "--key", "k", "--every", "1s"]);
+    ok(dir, &["function", "timer", "set", "bank", "k", "touch", "--every", "1s"]);
     servers.remove(0).kill();
-    // The schedule is overdue during every later attempt, but all attempts must still recover the
+    // The timer is overdue during every later attempt, but all attempts must still recover the
     // same state.
     let begun = Instant::now();
     let manifest = || {
@@ -160,8 +160,11 @@ fn process_recovery_needs_no_change_log_and_runs_no_schedule() {
         manifest
     };
     let first = manifest();
-    assert!(first.contains("\"name\": \"each\""), "{first}");
     while begun.elapsed() < Duration::from_millis(1_500) {
         assert_eq!(manifest(), first);
     }
+    ok(dir, &["backup", "from-node", path(dir), path(&backup)]);
+    let new = root.path().join("new");
+    let _server = restored(&backup, &new, &[]);
+    assert!(ok(&new, &["function", "timer", "list"]).starts_with("k: bank touch()"));
 }

@@ -1,4 +1,4 @@
-//! Tests restored clusters (the hash of their records, and paused schedules and consumers), and
+//! Tests restored clusters (the hash of their records, and paused timers and consumers), and
 //! checks that an incompletely imported cluster does not serve requests.
 
 use std::io::Write;
@@ -71,39 +71,34 @@ fn process_records_hash_is_the_same_in_backup_and_both_clusters() {
 }
 
 #[test]
-fn process_restore_pauses_schedules_until_they_are_unpaused() {
+fn process_restore_pauses_timers_until_they_are_unpaused() {
     let node = Node::start(2);
     let (bank, backup) = (node.file("bank.wasm"), node.file("backup"));
     std::fs::write(&bank, component("bank")).unwrap();
     node.does(&format!("upload {bank} --name bank"));
-    node.does("function schedule opening --in 5h bank open ada 7 --key account/ada");
+    node.does("function timer set bank account/ada open ada 7 --in 5h");
     node.does(&format!("backup {backup}"));
-    // Make the backup appear six hours old, so that the scheduled call is due.
     let file = node.file("backup/manifest.json");
-    let mut manifest: Json = std::fs::read_to_string(&file).unwrap().parse().unwrap();
-    manifest["schedules"][0]["due"] = json!(manifest["time"].as_u64().unwrap() - 3_600_000);
-    std::fs::write(&file, with_checksum(manifest.clone())).unwrap();
+    let manifest: Json = std::fs::read_to_string(&file).unwrap().parse().unwrap();
 
     let new = Node::restore(&format!("{backup} --paused")).crash();
-    let has_run = |name: &str| while new.does("function schedules").contains(name) {};
-    // A shard's schedules run in order of due time.
-    new.does("function schedule later --in 1ms bank balance ada --key account/ada");
-    has_run("later");
-    new.fails("get account/ada", 4, "not found");
-    assert!(new.does("function schedules --json").contains(r#""paused":true"#));
+    let has_run = |name: &str| while new.does("function timer list").contains(name) {};
+    assert!(new.does("function timer list --json").contains(r#""state":"paused""#));
+    new.does("function timer set bank account/ada open ada 7 --in 1ms");
     let reported = new.run(&["cluster", "doctor"]).1;
     assert!(
-        reported.contains("paused schedules: opening; resume them with `aspen cluster unpause`"),
+        reported.contains("paused timers: account/ada; resume them with `aspen cluster unpause`"),
         "{reported}"
     );
-    assert_eq!(new.does("cluster unpause"), "schedule opening resumed");
-    has_run("opening");
+    new.fails("get account/ada", 4, "not found");
+    assert_eq!(new.does("cluster unpause"), "timers resumed");
+    has_run("account/ada");
     assert_eq!(new.does("call bank balance ada --key account/ada"), "7");
     new.fails("cluster unpause", 0, "nothing is paused");
     refuses_to_lose_functions(&node, &manifest);
 }
 
-/// Corrupts the schedule and the component in the backup of a two-shard node.
+/// Corrupts the component in the backup of a two-shard node.
 fn refuses_to_lose_functions(node: &Node, manifest: &Json) {
     let backup = node.file("backup");
     let restore = format!("backup restore {backup} --shards 1 --data {}", node.file("never"));
@@ -111,22 +106,6 @@ fn refuses_to_lose_functions(node: &Node, manifest: &Json) {
         node.fails(&format!("backup check {backup}"), 1, words);
         node.fails(&restore, 1, words);
     };
-    let save_with_schedules = |field: &str, values: &[&str]| {
-        let changed = values.iter().map(|value| {
-            let mut schedule = manifest["schedules"][0].clone();
-            schedule[field] = json!(value);
-            schedule
-        });
-        let mut edited = manifest.clone();
-        edited["schedules"] = Json::Array(changed.collect());
-        std::fs::write(node.file("backup/manifest.json"), with_checksum(edited)).unwrap();
-    };
-    let names: Vec<String> = (0..1_001).map(|number| format!("job{number}")).collect();
-    save_with_schedules("name", &names.iter().map(String::as_str).collect::<Vec<_>>());
-    node.fails(&restore, 1, "1001 schedules; the limit is 1000");
-    save_with_schedules("args", &["no hex"]);
-    both_fail("cannot decode schedule opening");
-    save_with_schedules("name", &[]);
     let file = format!("{backup}/component-{}.wasm", manifest["components"][0].as_str().unwrap());
     std::fs::write(&file, padded(&component("bank"), 10)).unwrap();
     both_fail(&format!("{file} is corrupt: component hash does not match"));

@@ -91,7 +91,7 @@ fn process_exit_code_reports_the_kind_of_failure() {
     for command in ["logs", "stats", "history", "rollback", "remove", "describe"] {
         check(&["function", command, "ehco"], 4, "; did you mean echo?");
     }
-    check(&["function", "unschedule", "x"], 4, "schedule x does not exist; none are defined");
+    check(&["function", "timer", "cancel", "echo", "x"], 4, "echo has no timer x");
     check(
         &["debug", "replay", "0", "1", "--data", "nowhere"],
         4,

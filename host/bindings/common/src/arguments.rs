@@ -57,7 +57,7 @@ pub fn read_at(mode: &str, operand: f64) -> Result<ReadAt, Error> {
     }
 }
 
-/// Converts a Unix time (if `is_absolute`) or a delay to the time of a schedule's first run.
+/// Converts a Unix time (if `is_absolute`) or a delay to the time of a timer's first run.
 pub fn first_run(ms: f64, is_absolute: bool) -> Result<FirstRun, Error> {
     let ms = milliseconds(ms).map(|_| ms.round() as u64)?;
     Ok(if is_absolute { FirstRun::At(Timestamp::new(ms)) } else { FirstRun::After(ms) })

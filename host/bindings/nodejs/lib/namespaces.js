@@ -10,10 +10,10 @@ import { InvalidArgument, NotFound } from './errors.js';
 import { run } from './native.js';
 import { camel, encodeArguments } from './values.js';
 
-/** @import { Abortable, Data, Schedule } from './types.js' */
+/** @import { Abortable, Data, Timer } from './types.js' */
 /** @import { Signature } from './values.js' */
 
-/** Manages components and schedules. */
+/** Manages components. */
 export class Functions {
   /** Cached signatures, by component. @type {Map<string, Signature[]>} */
   #signatures = new Map();
@@ -58,66 +58,15 @@ export class Functions {
   }
 
   /**
-   * Schedules a call and returns the time of its first run, in Unix milliseconds.
-   *
-   * `first` is a delay in milliseconds or a time. The call repeats if `everyMs` (at least 1000) is
-   * given. Replaces any schedule with the same name on the shard that owns `key`.
-   *
-   * @param {string} scheduleName
-   * @param {string} component
-   * @param {string} name
-   * @param {readonly unknown[]} args
-   * @param {Abortable & { key: Data, first?: number | Date, everyMs?: number }} options
-   * @param {[]} extra
-   * @returns {Promise<number>}
-   */
-  async schedule(scheduleName, component, name, args, options, ...extra) {
-    checkOptions('schedule', options, ['key', 'first', 'everyMs', 'signal'], extra);
-    const { key, first = 0, everyMs, signal } = options;
-    const isAbsolute = types.isDate(first);
-    if (!isAbsolute && typeof first !== 'number') typeError(first, 'number or Date', 'first');
-    const timing = { firstMs: Number(first), isAbsolute, everyMs };
-    return this.invoke({ component, name, args, key }, signal, (target) =>
-      run(signal, (abort) => this.#inner.schedule(target, scheduleName, timing, abort)),
-    );
-  }
-
-  /**
-   * Cancels a schedule on the shard that owns `key`. Returns whether it existed.
-   *
-   * @param {string} name
-   * @param {Data} key
-   * @param {Abortable} [options]
-   * @param {[]} extra
-   * @returns {Promise<boolean>}
-   */
-  async unschedule(name, key, options = {}, ...extra) {
-    const { signal } = checkOptions('unschedule', options, ['signal'], extra);
-    return run(signal, (abort) => this.#inner.unschedule(name, bytes(key), abort));
-  }
-
-  /**
-   * Returns all schedules, sorted by name.
-   *
-   * @param {Abortable} [options]
-   * @param {[]} extra
-   * @returns {Promise<Schedule[]>}
-   */
-  async schedules(options = {}, ...extra) {
-    const { signal } = checkOptions('schedules', options, ['signal'], extra);
-    return run(signal, (abort) => this.#inner.schedules(abort));
-  }
-
-  /**
    * Looks up a function's signature, encodes its arguments, and passes both to `send`.
    *
    * @internal
-   * @param {{ component: string, name: string, args: readonly unknown[], key: Data }} call
+   * @param {{ component: string, name: string, args: readonly unknown[], key?: Data }} call
    * @param {AbortSignal | null | undefined} signal
    * @param {(target: object, signature: Signature) => Promise<any>} send
    */
   async invoke({ component, name, args, key }, signal, send) {
-    const target = { component, key: bytes(key ?? typeError(key, 'string or Uint8Array', 'key')) };
+    const target = { component, key: key === undefined ? key : bytes(key) };
     const matches = (/** @type {Signature} */ it) => it.name === name || camel(it.name) === name;
     if (!this.#signatures.get(component)?.some(matches)) await this.describe(component, { signal });
     const signature = this.#signatures.get(component)?.find(matches);
@@ -132,6 +81,89 @@ export class Functions {
       }
       throw error;
     }
+  }
+}
+
+/** Manages timers, which call functions later. Requires the `deploy` permission for the alias. */
+export class Timers {
+  /** @type {any} */
+  #inner;
+  #functions;
+
+  /**
+   * @internal
+   * @param {any} inner
+   * @param {Functions} functions
+   */
+  constructor(inner, functions) {
+    this.#inner = inner;
+    this.#functions = functions;
+  }
+
+  /**
+   * Creates or replaces a timer, and returns its due time in Unix milliseconds.
+   *
+   * `name` is also the call's routing key. `first` is a delay in milliseconds or a time. The call
+   * repeats if `everyMs` (at least 1000) is given.
+   *
+   * @param {string} component
+   * @param {Data} name
+   * @param {string} target The function to call.
+   * @param {readonly unknown[]} args
+   * @param {Abortable & { first?: number | Date, everyMs?: number }} [options]
+   * @param {[]} extra
+   * @returns {Promise<number>}
+   */
+  async set(component, name, target, args, options = {}, ...extra) {
+    checkOptions('set', options, ['first', 'everyMs', 'signal'], extra);
+    const { first = 0, everyMs, signal } = options;
+    const isAbsolute = types.isDate(first);
+    if (!isAbsolute && typeof first !== 'number') typeError(first, 'number or Date', 'first');
+    const timing = { firstMs: Number(first), isAbsolute, everyMs };
+    return this.#functions.invoke({ component, name: target, args, key: name }, signal, (call) =>
+      run(signal, (abort) => this.#inner.setTimer(call, timing, abort)),
+    );
+  }
+
+  /**
+   * Deletes a timer. Returns whether it existed.
+   *
+   * @param {string} component
+   * @param {Data} name
+   * @param {Abortable} [options]
+   * @param {[]} extra
+   * @returns {Promise<boolean>}
+   */
+  async cancel(component, name, options = {}, ...extra) {
+    const { signal } = checkOptions('cancel', options, ['signal'], extra);
+    return run(signal, (abort) => this.#inner.cancelTimer(component, bytes(name), abort));
+  }
+
+  /**
+   * Makes a failed timer fire again. Returns false if there is no such failed timer.
+   *
+   * @param {string} component
+   * @param {Data} name
+   * @param {Abortable} [options]
+   * @param {[]} extra
+   * @returns {Promise<boolean>}
+   */
+  async retry(component, name, options = {}, ...extra) {
+    const { signal } = checkOptions('retry', options, ['signal'], extra);
+    return run(signal, (abort) => this.#inner.retryTimer(component, bytes(name), abort));
+  }
+
+  /**
+   * Returns up to `limit` timers (default: 1000), sorted by component and name.
+   *
+   * @param {Abortable & { component?: string, failed?: boolean, limit?: number }} [options]
+   * @param {[]} extra
+   * @returns {Promise<Timer[]>}
+   */
+  async list(options = {}, ...extra) {
+    checkOptions('list', options, ['component', 'failed', 'limit', 'signal'], extra);
+    const { component, failed = false, limit = 1000, signal } = options;
+    return run(signal, (abort) => this.#inner.timers(component, failed, limit, abort));
   }
 }
 

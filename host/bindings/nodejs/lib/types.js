@@ -99,18 +99,20 @@
  * @property {any} value The return value.
  * @property {{ key: Buffer, version?: number }[]} reads A missing key has no version.
  * @property {{ key: Buffer, value?: Buffer }[]} writes A deletion or a TTL change has no value.
+ * @property {{ name: Buffer, timer?: Timer }[]} timers A cancellation has no timer.
  * @property {string[]} log The function's log lines.
  */
 
 /**
  * A one-time or recurring function call.
  *
- * @typedef {object} Schedule
- * @property {string} name
+ * @typedef {object} Timer
  * @property {string} component
+ * @property {Buffer} name
  * @property {string} function
- * @property {Buffer} key
- * @property {number} [dueMs] The time of the next run, in Unix milliseconds; absent if paused.
+ * @property {'pending' | 'failed' | 'paused'} state
+ * @property {string} [error] Why the last run wrote nothing, if it failed.
+ * @property {number} dueMs The due time, in Unix milliseconds.
  * @property {number} [everyMs] The interval between runs; absent for a one-time call.
  * @property {number} runs The number of runs so far.
  */

@@ -66,7 +66,7 @@ pub struct ConsumerArguments {
     pub takeover_ms: Option<f64>,
 }
 
-/// When a schedule runs. `first_ms` is a Unix time if `is_absolute`, and a delay otherwise.
+/// When a timer runs. `first_ms` is a Unix time if `is_absolute`, and a delay otherwise.
 #[napi(object)]
 pub struct Timing {
     pub first_ms: f64,
@@ -93,13 +93,13 @@ impl Expected {
 pub struct Target {
     pub component: String,
     pub function: String,
-    pub key: Buffer,
+    pub key: Option<Buffer>,
     pub args: Buffer,
 }
 
 impl Target {
     pub fn convert(self) -> Result<Invocation, Error> {
-        let (key, args) = (self.key.to_vec(), decode_vals(&self.args.to_vec().into())?);
+        let (key, args) = (self.key.map(Vec::from), decode_vals(&self.args.to_vec().into())?);
         Ok(Invocation { component: self.component, function: self.function, key, args })
     }
 }

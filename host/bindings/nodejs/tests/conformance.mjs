@@ -105,12 +105,13 @@ const steps = {
       .then(plain),
   query: (component, name, args, key, at) =>
     client.query(component, name, args, { key, at: readAt[at] }).then(plain),
-  schedule: (component, name, args, key, schedule, everyMs) =>
-    client.functions.schedule(schedule, component, name, args, { key, everyMs }),
-  unschedule: (name, key) => client.functions.unschedule(name, key),
-  async schedules() {
-    const all = await client.functions.schedules();
-    return all.map((it) => [it.name, it.component, it.function, text(it.key), it.everyMs, it.runs]);
+  setTimer: (component, target, args, name, everyMs) =>
+    client.timers.set(component, name, target, args, { everyMs }),
+  cancelTimer: (component, name) => client.timers.cancel(component, name),
+  retryTimer: (component, name) => client.timers.retry(component, name),
+  async timers(component, failed) {
+    const all = await client.timers.list({ component, failed });
+    return all.map((it) => [text(it.name), it.function, it.state, it.everyMs, it.runs]);
   },
   watch: async (prefix, start) => (watch = await client.watch(prefix, { start })),
   async scanAndWatch(prefix) {

@@ -1,4 +1,4 @@
-//! Converts records, rows, changes and schedules to `aspen.types` objects.
+//! Converts records, rows, changes and timers to `aspen.types` objects.
 
 use std::num::NonZero;
 
@@ -7,8 +7,7 @@ use aspen_client::tables::RowChange;
 use aspen_client::{
     Change, ChangeSet, DryRun, Image, Item, Key, LeaseId, Record, Version, WriteOp,
 };
-use aspen_core::ids::Name;
-use aspen_core::state::Schedule;
+use aspen_core::state::Timer;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyList, PyTuple};
@@ -113,18 +112,20 @@ pub fn dry_run<'py>(
         (PyBytes::new(py, write.key().as_bytes()), value)
     };
     let reads = PyList::new(py, effects.reads.iter().map(read))?;
-    let writes = PyList::new(py, effects.writes.iter().map(write))?;
-    instance(py, "DryRun", (value, reads, writes, &effects.log))
+    let writes = PyList::new(py, effects.key_writes().map(write).collect::<Vec<_>>())?;
+    let timers = effects.timers().map(|change| {
+        let set = change.timer().map(|it| timer(py, it)).transpose()?;
+        Ok((PyBytes::new(py, change.name().as_bytes()), set))
+    });
+    let timers = timers.collect::<PyResult<Vec<_>>>()?;
+    instance(py, "DryRun", (value, reads, writes, &effects.log, timers))
 }
 
-/// Creates a `Schedule`.
-pub fn schedule<'py>(
-    py: Python<'py>,
-    (name, schedule): &(Name, Schedule),
-) -> PyResult<Bound<'py, PyAny>> {
-    let Schedule { call, every_ms, runs, .. } = schedule;
-    let due_ms = (!schedule.is_paused()).then(|| schedule.due.get());
-    let (name, component, key) =
-        (name.to_string(), call.component.to_string(), call.key.as_bytes());
-    instance(py, "Schedule", (name, component, &*call.function, key, due_ms, *every_ms, *runs))
+/// Creates a `Timer`.
+pub fn timer<'py>(py: Python<'py>, timer: &Timer) -> PyResult<Bound<'py, PyAny>> {
+    let Timer { call, state, due, every_ms, runs, last, .. } = timer;
+    let (component, name) = (call.component.to_string(), call.key.as_bytes());
+    let (state, error) = (state.as_str(), last.as_ref().and_then(|last| last.error()));
+    let fields = (component, name, &*call.function, state, due.get(), *every_ms, *runs, error);
+    instance(py, "Timer", fields)
 }

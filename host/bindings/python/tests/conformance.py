@@ -158,21 +158,18 @@ class Steps:
     ) -> Any:
         return self.client.query(component, name, *args, key=key, at=self.at[at])
 
-    def schedule(
-        self, component: str, name: str, args: list[Any], key: str, schedule: str, every_ms: int
-    ) -> None:
-        self.client.functions.schedule(
-            schedule, component, name, *args, key=key, every=every_ms / 1000
-        )
+    def setTimer(self, component: str, function: str, args: list[Any], name: str, ms: int) -> None:
+        self.client.timers.set(component, name, function, *args, every=ms / 1000)
 
-    def unschedule(self, name: str, key: str) -> bool:
-        return self.client.functions.unschedule(name, key)
+    def cancelTimer(self, component: str, name: str) -> bool:
+        return self.client.timers.cancel(component, name)
 
-    def schedules(self) -> Any:
-        return [
-            [it.name, it.component, it.function, it.key.decode(), it.every_ms, it.runs]
-            for it in self.client.functions.schedules()
-        ]
+    def retryTimer(self, component: str, name: str) -> bool:
+        return self.client.timers.retry(component, name)
+
+    def timers(self, component: str, failed: bool) -> Any:
+        found = self.client.timers.list(component, failed=failed)
+        return [[it.name.decode(), it.function, it.state, it.every_ms, it.runs] for it in found]
 
     def watch(self, prefix: str, token: str | None = None) -> None:
         self.watched = self.client.watch(prefix, start=token)

@@ -7,7 +7,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use aspen_core::access::{AccessChange, AccessList, AuditEvent, AuditKind, Policy, Signature};
-use aspen_core::entry::Command;
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{NodeId, Owner};
 use aspen_core::key::Pattern;
 use aspen_net::PeerAddr;
@@ -46,7 +46,7 @@ impl Admin<'_> {
         self.client.read_all_shards(of_shard).await
     }
 
-    /// Releases a principal's sessions, read views, schedules and unfinished uploads, shard by
+    /// Releases a principal's sessions, read views, timers and unfinished uploads, shard by
     /// shard. If `leases` is true, also revokes the principal's leases and TTLs, which deletes
     /// their keys. Requires the `admin` permission.
     ///
@@ -54,11 +54,14 @@ impl Admin<'_> {
     /// `OutcomeUnknown` if some shards may have been updated; repeat the request to update the
     /// remaining shards.
     pub async fn release(self, owner: Owner, leases: bool) -> Result<(), Error> {
-        let command = Command::Release { owner, leases };
-        self.client
-            .update_all_shards(|shard| self.client.must_propose(shard, &command))
-            .await
-            .map(drop)
+        let command = &Command::Release { owner, leases };
+        let release = |shard| async move {
+            // Each entry deletes a bounded number of timers.
+            let unfinished = Outcome::Released { more: true };
+            while self.client.must_propose(shard, command).await? == unfinished {}
+            Ok(())
+        };
+        self.client.update_all_shards(release).await.map(drop)
     }
 
     /// Limits the work units per second that each node spends on a prefix; `None` removes the

@@ -33,7 +33,7 @@ impl Admin<'_> {
             .await
     }
 
-    /// Returns changes to a shard's aliases, schedules, quotas and retention since `after`, oldest
+    /// Returns changes to a shard's aliases, quotas and retention since `after`, oldest
     /// first. Requires the `backup` permission.
     pub async fn catalog_log(
         self,

@@ -29,7 +29,7 @@ pub enum AuditKind {
     Denial,
     /// A client with an unknown public key tried to connect.
     Unauthenticated,
-    /// An authorized request to change an alias or a schedule.
+    /// An authorized request to change an alias or a timer.
     Deploy,
 }
 

@@ -175,7 +175,7 @@ impl Grant {
         }
     }
 
-    /// Fails unless the client may upload components or create schedules under this name.
+    /// Fails unless the client may upload components or manage timers under this name.
     pub fn deploy(&self, name: &Name) -> Result<(), Permission> {
         self.require(Permission::Deploy(Pattern::of_name(name.as_str())))
     }

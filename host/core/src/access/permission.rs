@@ -21,7 +21,7 @@ pub enum Permission {
     /// `join:KEY`: add one node whose public key matches these hex digits. The node then has full
     /// access.
     Join(Pattern),
-    /// `backup`: read everything a backup needs: keys, changes, components, schedules and leases.
+    /// `backup`: read everything a backup needs: keys, changes, components, timers and leases.
     Backup,
     /// `read:KEYS`: get, scan and watch keys, including historical reads.
     Read(Pattern),
@@ -31,7 +31,7 @@ pub enum Permission {
     /// Functions read and write on behalf of the caller, who needs no key permissions. Running a
     /// component by hash requires `admin`, because key scopes are defined only for aliases.
     Run { mode: RunMode, component: Pattern, function: Pattern },
-    /// `deploy:NAMES`: upload components, read their logs, and create schedules under these names.
+    /// `deploy:NAMES`: upload components, read their logs, and manage timers under these names.
     Deploy(Pattern),
     /// `sign:NAMES`: sign components for these aliases. While any role has this permission, the
     /// aliases reject unsigned components.

@@ -5,25 +5,36 @@ use bytes::Bytes;
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
 use crate::apply::evaluate::evaluate;
+use crate::apply::timer_writes::check_share;
+use crate::apply::transact::check_grants;
 use crate::apply::writer::Writer;
 use crate::apply::{quotas, reads};
 use crate::change::Cause;
 use crate::codec::encode_inline;
 use crate::entry::Outcome;
 use crate::function::{Call, CallEnd, CallEndKind, CallReport, CallResult, Functions};
-use crate::ids::{Caller, ComponentHash, Name};
+use crate::ids::{Caller, ComponentHash};
 use crate::limits::CALL_ARGUMENTS_KEPT_MAX;
 use crate::refusal::Refusal;
-use crate::state::State;
+use crate::state::{Authority, State};
+use crate::transaction::{Expiry, WriteOp};
 use crate::view::HostError;
 
-/// Runs one call. `by` indicates whether a client or a schedule made the call.
+/// The timer that makes a call.
+pub struct Firing<'a> {
+    pub authority: &'a Authority,
+    /// The write that deletes or advances the timer. It commits with the call's writes, unless the
+    /// function sets or cancels this timer itself.
+    pub done: WriteOp,
+}
+
+/// Runs one call for a client, or for the timer `by`.
 pub fn run<S: State>(
     state: &mut S,
     functions: &dyn Functions,
     context: &Context,
     call: &Call,
-    by: Option<&Name>,
+    by: Option<&Firing<'_>>,
 ) -> Result<Effect, HostError> {
     let checked = call.check().and_then(|()| context.check_home([&call.key].into_iter()));
     if let Err(refusal) = checked.and_then(|()| context.check_reads(&call.reads)) {
@@ -41,7 +52,8 @@ pub fn run<S: State>(
         Ok(_) => {}
     }
     let locks = &state.resident().locks;
-    let called = evaluate(state, locks, functions, context, revision.next(), call)?;
+    let authority = by.map(|timer| timer.authority);
+    let called = evaluate(state, locks, functions, context, revision.next(), call, authority)?;
     let (component, mut result) = match called {
         Ok(called) => called,
         Err(refusal) => return Ok(refusal.into()),
@@ -49,22 +61,24 @@ pub fn run<S: State>(
     let log = result.take_lines();
     let CallResult { end, fuel, writes, .. } = result;
     let ended = CallEndKind::of(&end);
-    let called = ended.map(|ended| CallReport { component, ended, fuel, log, scheduled: None });
+    let called = ended.map(|ended| CallReport { component, ended, fuel, log, timer: None });
     if !matches!(end, CallEnd::Returned(_)) {
         return Ok(Effect::Answer { outcome: Outcome::of_call(end, revision, fuel, 0), called });
     }
-    if let Some(refusal) = quotas::check(state, context, writes.iter())? {
+    let done = by.map(|timer| &timer.done);
+    let done = done.filter(|done| writes.iter().all(|write| write.key() != done.key()));
+    if let Some(refusal) = check_limits(state, context, &writes, done)? {
         return Ok(refusal.into());
     }
     let mut writer = Writer::begin(state).owned_by(context.owner);
-    for write in &writes {
+    for write in writes.iter().chain(done) {
         writer.write(write)?;
     }
     let count = writes.len() as u32;
     let cause = || {
         let function = || call.function.clone();
         match by {
-            Some(name) => Cause::Schedule { name: name.clone(), component, function: function() },
+            Some(_) => Cause::Timer { name: call.key.clone(), component, function: function() },
             None => cause_of(context.caller, component, call),
         }
     };
@@ -72,6 +86,23 @@ pub fn run<S: State>(
         encode_inline(&Outcome::of_call(end, revision, fuel, count))
     });
     Ok(Effect::Done { outcome, called })
+}
+
+/// Returns a refusal if the writes exceed a quota, or the caller's share of leases or timers.
+fn check_limits<S: State>(
+    state: &S,
+    context: &Context,
+    writes: &[WriteOp],
+    done: Option<&WriteOp>,
+) -> Result<Option<Refusal>, HostError> {
+    let ttls = writes.iter().filter(|write| write.expiry() != Expiry::Never).count();
+    if let Err(refusal) = check_grants(state.resident(), context.owner, ttls) {
+        return Ok(Some(refusal));
+    }
+    // A timer that is deleted frees its part of the share, but recording a run is always allowed.
+    let deleted = done.filter(|done| matches!(done, WriteOp::Delete { .. }));
+    let over_share = check_share(state, context.owner, writes.iter().chain(deleted))?;
+    Ok(over_share.or(quotas::check(state, context, writes.iter())?))
 }
 
 fn cause_of(caller: Caller, component: ComponentHash, call: &Call) -> Cause {

@@ -8,11 +8,12 @@ use std::sync::Arc;
 use crate::access::Tenant;
 use crate::apply::context::Context;
 use crate::apply::guard::GuardedView;
-use crate::apply::scope::call_in_scope;
+use crate::apply::scope::call_with_authority;
 use crate::function::{Call, CallInput, CallResult, Functions};
 use crate::ids::{ComponentHash, ComponentRef, Revision};
 use crate::key::Key;
 use crate::refusal::Refusal;
+use crate::state::Authority;
 use crate::two_phase::Locks;
 use crate::view::{Alias, HostError, View};
 
@@ -25,6 +26,7 @@ pub(crate) fn evaluate(
     context: &Context,
     revision: Revision,
     call: &Call,
+    authority: Option<&Authority>,
 ) -> Result<Result<(ComponentHash, CallResult), Refusal>, HostError> {
     let Some(resolved) = resolve(view, &call.component, &call.key)? else {
         return Ok(Err(Refusal::ComponentUnknown));
@@ -36,6 +38,7 @@ pub(crate) fn evaluate(
         component,
         function,
         args,
+        key: call.key.as_bytes(),
         shard: Some(shard),
         router,
         revision: Some(revision),
@@ -46,11 +49,11 @@ pub(crate) fn evaluate(
         profile,
     };
     if locks.is_free() {
-        let called = call_in_scope(functions, view, &input, call, deployer)?;
+        let called = call_with_authority(functions, view, &input, call, deployer, authority)?;
         return Ok(Ok((component, called)));
     }
     let view = GuardedView::new(view, locks);
-    let called = call_in_scope(functions, &view, &input, call, deployer)?;
+    let called = call_with_authority(functions, &view, &input, call, deployer, authority)?;
     Ok(match view.met(&called.writes) {
         Some(by) => Err(Refusal::Locked { by }),
         None => Ok((component, called)),

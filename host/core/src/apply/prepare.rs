@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
+use crate::apply::timer_writes::check_share;
 use crate::apply::transact::check_grants;
 use crate::apply::{quotas, reads};
 use crate::entry::Outcome;
@@ -51,6 +52,9 @@ pub fn prepare<S: State>(
         return Ok(Refusal::TooManyPrepared.into());
     }
     if let Err(refusal) = check_grants(state.resident(), owner, part.leases()) {
+        return Ok(refusal.into());
+    }
+    if let Some(refusal) = check_share(state, owner, quotas::writes_of(&part.then))? {
         return Ok(refusal.into());
     }
     let prepare_id = state.header().last_prepare_id + 1;

@@ -35,7 +35,7 @@ pub fn query(
     }
     let seen = ReadTrace::new(view);
     let next = header.revision.next();
-    let mut called = match evaluate(&seen, locks, functions, context, next, call)? {
+    let mut called = match evaluate(&seen, locks, functions, context, next, call, None)? {
         Ok((_, called)) => called,
         Err(refusal) => return refused(refusal),
     };

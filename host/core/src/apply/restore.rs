@@ -13,9 +13,8 @@ use crate::digest::DigestBuilder;
 use crate::entry::{Outcome, RestoredPart};
 use crate::ids::LeaseId;
 use crate::key::is_internal;
-use crate::limits::SCHEDULES_MAX;
 use crate::refusal::Refusal;
-use crate::state::{Internal, Resident, State};
+use crate::state::{Internal, Resident, State, TimerQueue};
 use crate::view::HostError;
 
 /// Applies a backup part, skipping anything that the shard already has.
@@ -55,6 +54,9 @@ pub fn restore<S: State>(
     }
     header.revision = header.revision.max(part.revision);
     header.last_lease = header.last_lease.max(part.last_lease);
+    // The timers' components are uploaded just before the last part.
+    header.timers_paused =
+        (part.pauses_timers || !part.is_last) && TimerQueue::last_change(state)?.is_some();
     header.digest = digest.finish();
     state.set_header(header);
     if part.is_last || part.records.iter().any(|(key, _)| is_internal(key.as_bytes())) {
@@ -66,9 +68,6 @@ pub fn restore<S: State>(
     resident.change_log.begin_after(header.revision, context.time);
     if part.is_last {
         resident.leases.rebase(RestoredPart::DUE, context.time);
-        for (name, schedule) in &part.schedules {
-            resident.schedules.set(name.clone(), schedule.clone());
-        }
     }
     part.deployers.iter().try_for_each(|deployer| restore_deployer(state, deployer))?;
     Ok(Outcome::Restored.into())
@@ -76,14 +75,9 @@ pub fn restore<S: State>(
 
 fn check(resident: &Resident, context: &Context, part: &RestoredPart) -> Result<(), Refusal> {
     let keys = part.records.iter().map(|(key, _)| key);
-    let calls = part.schedules.iter().map(|(_, schedule)| &schedule.call.key);
-    context.check_home(keys.chain(calls))?;
+    context.check_home(keys)?;
     if !resident.leases.has_capacity_for(part.leases.len()) {
         return Err(Refusal::TooManyLeases);
-    }
-    let new = part.schedules.iter().filter(|(name, _)| resident.schedules.get(name).is_none());
-    if resident.schedules.iter().count() + new.count() > SCHEDULES_MAX {
-        return Err(Refusal::TooManySchedules);
     }
     let come: BTreeSet<LeaseId> = part.leases.iter().map(|image| image.lease).collect();
     let is_granted = |lease: LeaseId| {

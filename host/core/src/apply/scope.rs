@@ -6,11 +6,15 @@
 //! written nor revealed.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 
 use crate::access::Tenant;
+use crate::apply::timer_writes::{adopt, is_timer};
+use crate::bug::{Bug, is_injected};
 use crate::function::{Call, CallEnd, CallInput, CallResult, Functions, GuestFault};
 use crate::key::{Key, KeyRange, Pattern};
 use crate::placement::{is_descriptor_key, range_tag, tag};
+use crate::state::{Authority, KeyLimit};
 use crate::view::{Components, HostError, Record, View};
 
 /// Runs the function of `call` within the call's scope. If the call has no key scope, it is limited
@@ -25,21 +29,61 @@ pub fn call_in_scope(
     call: &Call,
     deployer: Option<&Tenant>,
 ) -> Result<CallResult, HostError> {
-    let keys = call.scope.keys.as_deref().or(deployer.map(|it| &it.read[..]));
-    let writable = call.scope.keys.as_deref().or(deployer.map(|it| &it.write[..]));
-    let tag = call.scope.single_tag.then(|| tag(call.key.as_bytes()));
-    if keys.is_none() && tag.is_none() {
-        return functions.call(view, input);
+    call_with_authority(functions, view, input, call, deployer, None)
+}
+
+/// Like [`call_in_scope`]. If a timer makes the call, its `authority` also limits the key scope.
+pub(super) fn call_with_authority(
+    functions: &dyn Functions,
+    view: &dyn View,
+    input: &CallInput<'_>,
+    call: &Call,
+    deployer: Option<&Tenant>,
+    authority: Option<&Authority>,
+) -> Result<CallResult, HostError> {
+    let mut keys = call.scope.keys.as_deref().or(deployer.map(|it| &it.read[..]));
+    let mut writable = call.scope.keys.as_deref().or(deployer.map(|it| &it.write[..]));
+    let limit = authority.and_then(|authority| authority.keys.as_ref());
+    let narrowed = limit.map(|it| (intersect(&it.read, keys), intersect(&it.write, writable)));
+    if let Some((read, write)) = &narrowed {
+        (keys, writable) = (Some(&read[..]), Some(&write[..]));
     }
-    let scoped = ScopedView { view, keys, tag, violation: RefCell::default() };
-    let mut called = functions.call(&scoped, input)?;
-    let writes = ScopedView { view, keys: writable, tag, violation: RefCell::default() };
-    let written = called.writes.iter().find_map(|write| writes.key_fault(write.key()));
-    if let Some(fault) = scoped.violation.into_inner().or(written) {
+    let tag = call.scope.single_tag.then(|| tag(call.key.as_bytes()));
+    let (mut called, mut fault) = if keys.is_none() && tag.is_none() {
+        (functions.call(view, input)?, None)
+    } else {
+        let scoped = ScopedView { view, keys, tag, violation: RefCell::default() };
+        let called = functions.call(&scoped, input)?;
+        let writes = ScopedView { view, keys: writable, tag, violation: RefCell::default() };
+        let mut written = called.writes.iter().filter(|write| !is_timer(write));
+        let written = written.find_map(|write| writes.key_fault(write.key()));
+        (called, scoped.violation.into_inner().or(written))
+    };
+    if input.shard.is_none() && is_injected(Bug::LocalTimers) {
+        called.writes.retain(|write| !is_timer(write));
+    }
+    // The records of timers sort after all other keys.
+    if fault.is_none() && called.writes.last().is_some_and(is_timer) {
+        let authority = Authority {
+            function: authority.map_or(&call.function, |it| &it.function).clone(),
+            is_direct: authority.is_some_and(|it| it.is_direct),
+            keys: keys.zip(writable).map(|it| KeyLimit { read: it.0.into(), write: it.1.into() }),
+        };
+        fault = adopt(&mut called.writes, call, &authority).err();
+    }
+    if let Some(fault) = fault {
         called.end = CallEnd::Faulted(fault);
         (called.writes, called.cause) = (vec![], None);
     }
     Ok(called)
+}
+
+/// Returns the keys of `limit` that are also in `scope`. Two patterns are nested or disjoint.
+fn intersect(limit: &[Pattern], scope: Option<&[Pattern]>) -> Vec<Pattern> {
+    let scope = scope.unwrap_or(limit);
+    let is_in = |all: &[Pattern], keys: &Pattern| all.iter().any(|allowed| allowed.includes(keys));
+    let both = limit.iter().chain(scope).filter(|keys| is_in(limit, keys) && is_in(scope, keys));
+    both.collect::<BTreeSet<_>>().into_iter().cloned().collect()
 }
 
 /// A view that exposes only the keys in a scope and records the first attempt to read any other

@@ -18,7 +18,7 @@ use crate::ids::{
 };
 use crate::key::{Key, Pattern};
 use crate::limits::{BATCH_OPERATIONS_MAX, BATCH_READERS_MAX};
-use crate::state::{LeaseImage, NewSchedule, QuotaLimit, Retention, Schedule, ScheduledRun};
+use crate::state::{LeaseImage, NewTimer, QuotaLimit, Retention, TimerId, TimerRun};
 use crate::transaction::{Operation, Transact};
 use crate::two_phase::{Decide, Decision, Finish, Prepare};
 use crate::view::Record;
@@ -86,13 +86,10 @@ pub enum Command {
     },
     /// Removes an alias and any components that no other alias references.
     RemoveName { name: Name },
-    /// Schedules a one-time or recurring call.
-    Schedule(NewSchedule),
-    /// Cancels a schedule.
-    Unschedule {
-        /// The name of the schedule on this shard.
-        name: Name,
-    },
+    /// Creates or replaces a timer.
+    SetTimer(NewTimer),
+    /// Deletes a timer.
+    CancelTimer(TimerId),
     /// Validates and locks this shard's part of a cross-shard transaction. Proposed by nodes.
     Prepare(Prepare),
     /// Decides a cross-shard transaction that this shard coordinates. Proposed by nodes.
@@ -132,11 +129,11 @@ pub enum Command {
         /// The total limit across all shards; `None` removes the quota.
         limit: Option<QuotaLimit>,
     },
-    /// Resumes paused schedules.
+    /// Resumes the timers that a restore paused.
     Unpause,
-    /// Runs or pauses a schedule that is due. Proposed by the leader.
-    RunSchedule(ScheduledRun),
-    /// Removes a tenant's sessions, schedules and unfinished uploads.
+    /// Fires a timer that is due. Proposed by the leader.
+    FireTimer(TimerRun),
+    /// Removes a tenant's sessions, timers and unfinished uploads.
     Release {
         owner: Owner,
         /// If true, also expires the tenant's leases and TTLs, which deletes the attached keys.
@@ -147,6 +144,8 @@ pub enum Command {
     Bind { retention_ms: u64 },
     /// Returns the outcome stored for the entry's idempotency key, if there is one.
     Recall,
+    /// Makes a failed timer pending again.
+    RetryTimer(TimerId),
 }
 
 impl Command {
@@ -157,13 +156,16 @@ impl Command {
             Command::Call(_) | Command::Upload(_) | Command::SetQuota { .. } => true,
             Command::UploadPart(_) | Command::FinishUpload { .. } => true,
             Command::Point { .. } | Command::RemoveName { .. } | Command::Canary { .. } => true,
-            Command::Schedule(_) | Command::Unschedule { .. } | Command::Retain(_) => true,
+            Command::SetTimer(_)
+            | Command::CancelTimer(_)
+            | Command::RetryTimer(_)
+            | Command::Retain(_) => true,
             Command::Tick | Command::SwitchProfile(_) | Command::Prepare(_) => false,
             Command::Decide(_) | Command::Finish(_) | Command::Noop => false,
             Command::Forget(_) | Command::Conclude(_) => false,
             Command::Verify | Command::Resume { .. } | Command::Restore(_) => false,
             Command::Release { .. } | Command::Bind { .. } | Command::Recall => true,
-            Command::RunSchedule(_) => false,
+            Command::FireTimer(_) => false,
         }
     }
 
@@ -218,15 +220,16 @@ impl fmt::Display for Command {
             Command::Point { .. } => "set an alias",
             Command::RemoveName { .. } => "remove an alias",
             Command::Canary { .. } => "set or remove a canary",
-            Command::Schedule(_) => "schedule a call",
-            Command::Unschedule { .. } => "remove a schedule",
+            Command::SetTimer(_) => "set a timer",
+            Command::CancelTimer(_) => "cancel a timer",
+            Command::RetryTimer(_) => "retry a timer",
             Command::SwitchProfile(_) => "switch the function profile",
             Command::Verify => "hash the state",
             Command::Resume { .. } => "resume after an outage",
             Command::Retain(_) => "set the change log retention",
             Command::SetQuota { .. } => "set or remove a quota",
-            Command::Unpause => "resume paused schedules",
-            Command::RunSchedule(_) => "run a schedule",
+            Command::Unpause => "resume paused timers",
+            Command::FireTimer(_) => "fire a timer",
             Command::Release { .. } => "release a principal's resources",
             Command::Restore(_) => "restore part of a backup",
         })
@@ -265,8 +268,8 @@ pub struct RestoredPart {
     /// is expressed as [`Self::DUE`] plus its remaining TTL.
     pub leases: Vec<LeaseImage>,
     pub records: Vec<(Key, Record)>,
-    /// The schedules to restore. Set only in the last part.
-    pub schedules: Vec<(Name, Schedule)>,
+    /// If true in the last part, the restored timers are paused.
+    pub pauses_timers: bool,
     /// Records which tenant deployed each of an alias's components. Set only in the last part.
     pub deployers: Vec<(Name, ComponentHash, Tenant)>,
     /// True for the final part, which restarts the lease timers.

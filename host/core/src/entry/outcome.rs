@@ -11,8 +11,9 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{encode_inline, take};
 use crate::function::{CallEnd, GuestFault};
 use crate::ids::{ComponentHash, Fuel, ProfileId, Revision, SessionId, Timestamp, TxnId, Version};
-use crate::key::Key;
+use crate::key::{Key, is_internal};
 use crate::refusal::Refusal;
+use crate::state::TimerChange;
 use crate::transaction::{ConflictError, OperationResult, WriteOp};
 use crate::two_phase::{Decision, Vote};
 
@@ -51,7 +52,7 @@ pub enum Outcome {
         values: Bytes,
         /// The amount of fuel that the call used.
         fuel: Fuel,
-        /// The number of keys written.
+        /// The number of keys and timers written.
         writes: u32,
     },
     /// The function returned an error; it wrote nothing.
@@ -84,14 +85,14 @@ pub enum Outcome {
         /// The number of components removed with the alias.
         components: u32,
     },
-    /// The call was scheduled.
-    Scheduled {
+    /// The timer was set.
+    TimerSet {
         /// The entry time at which the first call is due.
         due: Timestamp,
     },
-    /// The schedule was removed or did not exist.
-    Unscheduled {
-        /// True if the schedule existed.
+    /// The result of canceling, retrying or resuming timers.
+    TimerChanged {
+        /// False if there was nothing to change.
         existed: bool,
     },
     /// The shard locked the keys in its part of a cross-shard transaction and cast this vote.
@@ -111,7 +112,10 @@ pub enum Outcome {
     /// The quota was set or removed.
     QuotaSet,
     /// The owner's resources were released.
-    Released,
+    Released {
+        /// True if timers remain, so that the command must be repeated.
+        more: bool,
+    },
     /// The idempotency key is bound. The fields are those of [`crate::entry::Claim`].
     Bound { anchor: u64, expires: Timestamp },
     /// An earlier request used the idempotency key; nothing was written.
@@ -218,10 +222,23 @@ pub struct DryRun {
     pub reads: Vec<(Key, Version)>,
     /// The number of reads omitted from `reads` because of its limit.
     pub more_reads: u64,
-    /// The writes that the call would have made, one per key, in key order.
+    /// The writes that the call would have made, one per key, in key order. Includes the records
+    /// of timers; see [`Self::key_writes`] and [`Self::timers`].
     pub writes: Vec<WriteOp>,
     /// The log output.
     pub log: Vec<String>,
+}
+
+impl DryRun {
+    /// Returns the writes to the application's keys.
+    pub fn key_writes(&self) -> impl Iterator<Item = &WriteOp> {
+        self.writes.iter().filter(|write| !is_internal(write.key().as_bytes()))
+    }
+
+    /// Returns the timers that the call would have set or canceled.
+    pub fn timers(&self) -> impl Iterator<Item = TimerChange> {
+        self.writes.iter().filter_map(TimerChange::of)
+    }
 }
 
 impl QueryReply {

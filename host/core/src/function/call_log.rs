@@ -65,7 +65,7 @@ impl CallRecord {
 /// calls.
 #[derive(Debug, Default)]
 pub struct CallLog {
-    /// Each record is paired with its request id. Scheduled calls have no request id.
+    /// Each record is paired with its request id. Timers have no request id.
     notes: VecDeque<(Option<RequestId>, CallRecord)>,
     bytes: usize,
     bytes_by_caller: BTreeMap<Caller, usize>,
@@ -146,8 +146,8 @@ pub struct CallReport {
     pub fuel: Fuel,
     /// Log lines, limited in size.
     pub log: Vec<String>,
-    /// The call and the owner of the schedule, if a schedule made the call.
-    pub scheduled: Option<Box<(Call, Caller)>>,
+    /// The call and the owner of the timer, if a timer made the call.
+    pub timer: Option<Box<(Call, Caller)>>,
 }
 
 /// How a call ended, without its result.
@@ -180,7 +180,7 @@ mod tests {
     fn call(notes: &mut CallLog, index: u64, function: &str, ended: CallEndKind, lines: &[&str]) {
         let component = ComponentHash::of(b"one");
         let log: Vec<String> = lines.iter().map(|line| line.to_string()).collect();
-        let called = CallReport { component, ended, fuel: Fuel::new(10), log, scheduled: None };
+        let called = CallReport { component, ended, fuel: Fuel::new(10), log, timer: None };
         let note = CallRecord {
             shard: ShardId::new(0),
             index: LogIndex::new(index),

@@ -73,6 +73,10 @@ pub enum GuestFault {
     SchemaChanging,
     /// A single-shard call used a global index. The client repeats it as a cross-shard call.
     GlobalIndex,
+    /// A function that is declared read-only made a write.
+    ReadOnly,
+    /// The guest set a timer or a TTL with invalid arguments.
+    Timer,
 }
 
 impl GuestFault {
@@ -100,6 +104,7 @@ impl GuestFault {
             | Self::OtherTag { .. }
             | Self::TableKey
             | Self::GlobalIndex
+            | Self::ReadOnly
             | Self::RevisionUnknown => false,
             _ => true,
         })
@@ -147,8 +152,10 @@ impl fmt::Display for GuestFault {
             }
             Self::GlobalIndex => write!(
                 f,
-                "used a global index, which needs a cross-shard call; schedules run on one shard"
+                "used a global index, which needs a cross-shard call; timers run on one shard"
             ),
+            Self::ReadOnly => write!(f, "made a write, but is declared read-only"),
+            Self::Timer => write!(f, "cannot set a timer or TTL"),
             Self::Trap => write!(f, "trapped"),
             Self::OutOfScope { keys } => {
                 write!(f, "accessed {keys}, outside its key scope: see `aspen auth scope --help`")

@@ -1,4 +1,4 @@
-//! [`Name`]: a short, user-chosen name for a component or a schedule.
+//! [`Name`]: a short, user-chosen name for a component or a principal.
 //!
 //! Guarantees by construction that every [`Name`] is valid.
 
@@ -10,7 +10,7 @@ use snafu::{Snafu, ensure};
 use crate::error_text::debug_is_text;
 use crate::limits::NAME_BYTES_MAX;
 
-/// A component, function or schedule name: 1 to 64 characters from `a-z 0-9 - _ . /`, starting with
+/// A component, role or principal name: 1 to 64 characters from `a-z 0-9 - _ . /`, starting with
 /// a letter.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]

@@ -1,4 +1,4 @@
-//! [`CatalogLog`]: an undo log of a shard's aliases, schedules, quotas and retention.
+//! [`CatalogLog`]: an undo log of a shard's aliases, quotas and retention.
 //!
 //! The change log has the history of keys. This log has the history of everything else that a
 //! backup holds, so that a restore can rewind all of it to one point in time.
@@ -16,7 +16,6 @@ use crate::key::Pattern;
 use crate::limits::{CATALOG_LOG_BYTES_MAX, CHANGE_LOG_MS_DEFAULT};
 use crate::state::change_log::Retention;
 use crate::state::quota::QuotaLimit;
-use crate::state::schedule::Schedule;
 use crate::view::Alias;
 
 /// The row that holds [`CatalogItem::Dropped`]. Changes are stored in higher-numbered rows, in
@@ -45,8 +44,6 @@ pub struct CatalogChange {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CatalogItem {
     Alias(Name, Option<Alias>),
-    /// A schedule. Each run also counts as a change to the schedule.
-    Schedule(Name, Option<Box<Schedule>>),
     Quota(Pattern, Option<QuotaLimit>),
     Retention(Retention),
     /// A placeholder for dropped changes, with the timestamp of the latest one.
@@ -112,7 +109,7 @@ mod tests {
     use super::*;
 
     fn change(time: u64) -> CatalogChange {
-        let before = CatalogItem::Schedule(Name::new("n".repeat(60)).unwrap(), None);
+        let before = CatalogItem::Alias(Name::new("n".repeat(60)).unwrap(), None);
         CatalogChange { time: Timestamp::new(time), before }
     }
 

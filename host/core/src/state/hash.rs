@@ -1,7 +1,7 @@
 //! A hash of everything that a replica has stored.
 //!
 //! Guarantees that, barring a SHA-256 collision, states with equal hashes have the same keys,
-//! records, aliases, components, sessions and outcomes, leases, tombstones, locks, schedules,
+//! records, aliases, components, sessions and outcomes, leases, tombstones, locks, timers,
 //! uploads and parts, change log extent, quotas and counters. The hash is independent of the
 //! state's implementation and of how often it was stored and loaded.
 //!
@@ -78,7 +78,6 @@ enum Part {
     Horizon = 9,
     Prepared = 10,
     Decision = 11,
-    Schedule = 12,
     Header = 13,
     Upload = 14,
     ChangeLog = 15,
@@ -160,7 +159,6 @@ impl Parts {
             leases,
             tombstones,
             locks,
-            schedules,
             uploads,
             change_log,
             quotas,
@@ -185,9 +183,6 @@ impl Parts {
         }
         for (txn, decision) in locks.all_decided() {
             self.add(Part::Decision, &[&encode(txn), &encode(decision)]);
-        }
-        for (name, schedule) in schedules.iter() {
-            self.add(Part::Schedule, &[name.as_str().as_bytes(), &encode(schedule)]);
         }
         for (upload, staged) in uploads.iter() {
             self.add(Part::Upload, &[&encode(upload), &encode(staged)]);

@@ -50,7 +50,8 @@ impl Internal {
         view.get(key)?.map(|record| Internal::of(&record.value)).transpose()
     }
 
-    /// Returns up to `max` records that are due at or before `until`, earliest first.
+    /// Returns up to `max` records that are due at or before `until`, earliest first. For
+    /// timers, use [`crate::state::TimerQueue`].
     pub fn due(
         view: &(impl View + ?Sized),
         kind: Kind,
@@ -62,7 +63,7 @@ impl Internal {
         if max == 0 || Internal::usage(view, kind, None)?.keys == 0 {
             return Ok(found);
         }
-        let index = [INTERNAL_PREFIX, &[DUE_INDEX, kind as u8]].concat();
+        let index = index_prefix(kind, Owner::ADMIN);
         let end = KeyRange::prefix([&index[..], &until.get().to_be_bytes()].concat()).end;
         let range = KeyRange { start: index.into(), end };
         view.scan(&range, false, &mut |entry, _| {
@@ -111,7 +112,7 @@ impl Internal {
         let mut write = |value: &Value, is_added: bool| {
             let Internal { owner, due, .. } = Internal::of(value)?;
             if let Some(due) = due {
-                put(state, &index_key(kind, key, due)?, is_added.then(Bytes::new), revision);
+                put(state, &index_key(kind, owner, key, due)?, is_added.then(Bytes::new), revision);
             }
             let change = if is_added { Amount::plus } else { Amount::minus };
             for owner in [Some(owner), None] {
@@ -134,9 +135,16 @@ fn put<S: State>(state: &mut S, key: &Key, value: Option<Bytes>, revision: Revis
     state.set(key, Record::written(None, value, revision, LeaseId::NONE));
 }
 
-fn index_key(kind: Kind, key: &Key, due: Timestamp) -> Result<Key, HostError> {
+/// Returns the start of the index entries of `owner`. Timers are indexed per owner, so that one
+/// owner's backlog does not hide the timers of others. Their keys leave space for the owner.
+pub(super) fn index_prefix(kind: Kind, owner: Owner) -> Vec<u8> {
+    let owner = (kind == Kind::Timer).then(|| owner.get().to_be_bytes());
+    [INTERNAL_PREFIX, &[DUE_INDEX, kind as u8], owner.as_slice().as_flattened()].concat()
+}
+
+fn index_key(kind: Kind, owner: Owner, key: &Key, due: Timestamp) -> Result<Key, HostError> {
     let (due, rest) = (due.get().to_be_bytes(), &key.as_bytes()[INTERNAL_PREFIX.len() + 1..]);
-    Key::new([INTERNAL_PREFIX, &[DUE_INDEX, kind as u8], &due, rest].concat())
+    Key::new([&index_prefix(kind, owner)[..], &due, rest].concat())
         .map_err(|error| HostError::new(READING, error))
 }
 
@@ -144,7 +152,7 @@ fn restoring_key() -> Key {
     Key::new([INTERNAL_PREFIX, &[USAGE]].concat()).expect("the key is short")
 }
 
-fn usage_key(kind: Kind, owner: Option<Owner>) -> Key {
+pub(super) fn usage_key(kind: Kind, owner: Option<Owner>) -> Key {
     let owner = owner.map(|owner| owner.get().to_be_bytes());
     let key = [INTERNAL_PREFIX, &[USAGE, kind as u8], owner.as_slice().as_flattened()].concat();
     Key::new(key).expect("the key is short")

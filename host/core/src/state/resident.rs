@@ -5,12 +5,11 @@
 
 use bytes::Bytes;
 
-use crate::ids::{Name, Revision, Timestamp};
+use crate::ids::{Revision, Timestamp};
 use crate::state::catalog_log::{CatalogChange, CatalogLog};
 use crate::state::change_log::ChangeLog;
 use crate::state::lease::{LeaseChanges, Leases};
 use crate::state::quota::{Quota, Quotas};
-use crate::state::schedule::{Schedule, Schedules};
 use crate::state::session::{SessionChange, Sessions};
 use crate::state::tombstone::{TombstoneChanges, Tombstones};
 use crate::state::upload::{UploadId, UploadParts, Uploads};
@@ -27,15 +26,13 @@ pub struct Resident {
     pub tombstones: Tombstones,
     /// Keys locked by cross-shard transactions.
     pub locks: Locks,
-    /// Scheduled calls.
-    pub schedules: Schedules,
     /// Component uploads in progress.
     pub uploads: Uploads,
     /// Metadata that tracks which change sets are retained.
     pub change_log: ChangeLog,
     /// Per-prefix storage limits.
     pub quotas: Quotas,
-    /// Recent changes to aliases, schedules, quotas and retention settings.
+    /// Recent changes to aliases, quotas and retention settings.
     pub catalog_log: CatalogLog,
 }
 
@@ -48,7 +45,6 @@ pub struct ResidentChanges {
     /// The current value of [`Tombstones::horizon`].
     pub horizon: Revision,
     pub locks: Vec<LockChange>,
-    pub schedules: Vec<(Name, Option<Schedule>)>,
     pub uploads: Vec<(UploadId, Option<UploadParts>)>,
     /// The change log's metadata, or `None` if it has not changed.
     pub change_log: Option<ChangeLog>,
@@ -65,7 +61,6 @@ impl Resident {
             tombstones: self.tombstones.take_changes(),
             horizon: self.tombstones.horizon(),
             locks: self.locks.take_changes(),
-            schedules: self.schedules.take_changes(),
             uploads: self.uploads.take_changes(),
             change_log: self.change_log.take_change(),
             quotas: self.quotas.take_changes(),
@@ -73,13 +68,8 @@ impl Resident {
         }
     }
 
-    /// Returns the entry time at which the next tick or schedule is due.
-    pub fn next_due(&self) -> Option<Timestamp> {
-        self.next_tick().into_iter().chain(self.schedules.next_due()).min()
-    }
-
     /// Returns the entry time at which the next [`crate::entry::Command::Tick`] is due.
-    pub fn next_tick(&self) -> Option<Timestamp> {
+    pub fn next_due(&self) -> Option<Timestamp> {
         let Resident { leases, uploads, change_log, quotas, .. } = self;
         let count = quotas.first_uncounted().map(|_| Timestamp::default());
         [leases.next_due(), uploads.next_due(), change_log.next_due(), count]

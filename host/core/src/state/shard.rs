@@ -40,6 +40,8 @@ pub struct Header {
     pub profile: ProfileId,
     /// The number of large components.
     pub large_components: u64,
+    /// True if no timer fires until [`crate::entry::Command::Unpause`].
+    pub timers_paused: bool,
 }
 
 /// A shard's state, as modified by `apply`. A batch's changes become visible and durable atomically

@@ -116,7 +116,7 @@ impl FunctionRun {
     pub(crate) fn called(&self) -> Option<CallReport> {
         let FunctionRun { component, fuel, ref log, .. } = *self;
         let ended = CallEndKind::of(&self.end)?;
-        Some(CallReport { component, ended, fuel, log: log.clone(), scheduled: None })
+        Some(CallReport { component, ended, fuel, log: log.clone(), timer: None })
     }
 }
 

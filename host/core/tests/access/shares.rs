@@ -4,14 +4,13 @@
 use aspen_core::access::{Tenant, share_of};
 use aspen_core::entry::{Command, Outcome, Upload, UploadPart};
 use aspen_core::function::{Call, GuestFault};
-use aspen_core::ids::CallerPrincipal;
 use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, LeaseId, Owner, RequestId, SessionId, ShardId, Timestamp,
     TxnId,
 };
 use aspen_core::limits::*;
 use aspen_core::refusal::{Refusal, Resource};
-use aspen_core::state::{FirstRun, NewSchedule, RequestStatus, Sessions, State};
+use aspen_core::state::{RequestStatus, Sessions, State};
 use aspen_core::transaction::{Expiry, Operation, OperationResult, Transact, WriteOp};
 use aspen_core::two_phase::{Branch, Finish, Prepare};
 use aspen_core::view::Components;
@@ -145,20 +144,11 @@ fn tenant_evicts_only_its_own_sessions_and_outcomes() {
 #[test]
 fn tenant_is_limited_to_a_quarter_of_the_catalog_until_released() {
     let shard = &mut Shard::new();
-    let schedule = |number: usize| {
-        let mut call = call_by_name("native");
-        call.scope.principal = Some(Box::new(CallerPrincipal { name: name("eve"), roles: vec![] }));
-        let (name, first) = (name(&format!("s{number}")), FirstRun::After(9_000));
-        Command::Schedule(NewSchedule { name, call, first, every_ms: None })
-    };
     act(shard, "eve");
-    for number in 0..share_of(SCHEDULES_MAX) {
-        assert!(matches!(shard.run(schedule(number)), Outcome::Scheduled { .. }));
+    for number in 0..share_of(ALIASES_MAX) {
         let uploaded = upload(shard, &format!("n{number}"), number.to_string());
         assert!(matches!(uploaded, Outcome::Uploaded { .. }));
     }
-    assert_eq!(shard.run(schedule(999)), over(Resource::Schedules));
-    assert!(matches!(shard.run(schedule(0)), Outcome::Scheduled { .. }), "a replacement");
     assert_eq!(upload(shard, "more", "0"), over(Resource::Names));
     assert_eq!(upload(shard, "n0", "more"), over(Resource::Components));
     let begun = [0, 1, 2].map(|byte| shard.run(part(&vec![byte; 9].into(), 0)));
@@ -171,8 +161,8 @@ fn tenant_is_limited_to_a_quarter_of_the_catalog_until_released() {
         shard.entry(None, Command::Tick);
     }
     let resident = shard.model.resident();
-    let left = (resident.schedules.iter().count(), resident.uploads.iter().count());
-    assert_eq!((left, shard.numbers("k")), ((0, 0), None));
+    let left = resident.uploads.iter().count();
+    assert_eq!((left, shard.numbers("k")), (0, None));
 }
 
 #[test]

@@ -46,6 +46,7 @@ pub(super) fn call_fault(
         Ok(CallStop::Table(error)) if error.kind() == TableErrorKind::Pending => {
             return Ok(GuestFault::SchemaChanging);
         }
+        Ok(CallStop::Timer(_)) => return Ok(GuestFault::Timer),
         Ok(CallStop::Table(_)) => return Ok(GuestFault::Table),
         Ok(CallStop::Machine(fault)) => return Err(fault),
         Err(error) => error,
@@ -68,7 +69,7 @@ pub(super) fn call_fault(
 pub(super) fn cause(error: &wasmtime::Error, state: &CallState) -> Option<String> {
     match error.downcast_ref::<CallStop>() {
         Some(CallStop::Guest(GuestFault::OutOfFuel)) => return running_functions(error),
-        Some(CallStop::Length(cause)) => return Some(cause.clone()),
+        Some(CallStop::Length(cause) | CallStop::Timer(cause)) => return Some(cause.clone()),
         Some(CallStop::Table(error)) if error.kind() == TableErrorKind::Corrupt => {
             return Some(format!("{error}; run `aspen table check`"));
         }

@@ -3,8 +3,9 @@
 //! Guarantees that a component imports only `aspen:function` and type-only interfaces, and that
 //! every exported function uses supported types.
 
-use aspen_core::function::FunctionSignature;
+use aspen_core::function::{FunctionSignature, ROUTING_SECTION};
 use aspen_core::limits::NAME_BYTES_MAX;
+use aspen_tables::component::custom_sections;
 use snafu::{OptionExt, ensure};
 use wasmparser::component_types::{
     ComponentAnyTypeId, ComponentEntityType, ComponentInstanceTypeId,
@@ -40,7 +41,8 @@ pub(super) fn check_import(
             )
         } else {
             "the available interfaces are aspen:function/store@0.1.0, \
-            aspen:function/tables@0.1.0 and aspen:function/context@0.1.0"
+            aspen:function/tables@0.1.0, aspen:function/timers@0.1.0 and \
+            aspen:function/context@0.1.0"
                 .into()
         }
     };
@@ -94,4 +96,22 @@ pub(super) fn exports(
     }
     functions.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(functions)
+}
+
+/// Adds the component's routing declarations to `functions`, which are sorted by name.
+pub(super) fn read_routing(
+    component: &[u8],
+    functions: &mut [FunctionSignature],
+) -> Result<(), ComponentError> {
+    for section in custom_sections(component, ROUTING_SECTION) {
+        for line in String::from_utf8_lossy(section).lines() {
+            let (function, directives) = line.split_once(' ').unwrap_or((line, ""));
+            at_most("bytes in a function name", function.len() as u64, NAME_BYTES_MAX)?;
+            let at = functions.binary_search_by(|it| it.name.as_str().cmp(function));
+            let at = at.map_err(|_| "it has a routing declaration but is not exported");
+            let declared = at.and_then(|at| functions[at].declare(directives));
+            declared.map_err(|why| UnsupportedSnafu { function, why }.build())?;
+        }
+    }
+    Ok(())
 }

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use aspen_core::function::{FunctionSignature, Manifest, Type};
 use aspen_core::ids::ComponentHash;
@@ -14,7 +14,7 @@ use aspen_core::view::HostError;
 use wasmtime::Engine;
 use wasmtime::component::{Component, ComponentExportIndex, InstancePre, Linker};
 
-use super::code_file;
+use super::code_cache::{CodeCache, Entry};
 use super::engine::{Level, engine};
 use crate::check::{Findings, examine};
 use crate::host::call_data::CallData;
@@ -23,6 +23,10 @@ use crate::host::imports::linker;
 use crate::instrument;
 use crate::profile::class::Class;
 use crate::reuse::Reusable;
+
+/// How long to wait for another process that is compiling the same component, by class. This is
+/// longer than real-world components take.
+const LOCK_WAIT: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(90)];
 
 /// A component that is ready for calls.
 pub(crate) struct ReadyComponent {
@@ -35,7 +39,7 @@ pub(crate) struct ReadyComponent {
     pub reusable: Option<Arc<Reusable>>,
     /// The exported functions, by name.
     pub functions: BTreeMap<String, Function>,
-    pub manifest: Manifest,
+    pub manifest: Arc<Manifest>,
     /// The declared tables, if there are any.
     pub tables: Option<Arc<[DeclaredTable]>>,
 }
@@ -62,15 +66,21 @@ pub(crate) struct Compiler {
     engine: Engine,
     /// The host functions.
     linker: Linker<CallData>,
-    /// The directory in which compiled code is cached across restarts.
-    pub dir: Option<PathBuf>,
+    pub cache: Option<CodeCache>,
+}
+
+/// The result of a search in the code cache.
+pub(crate) enum Lookup {
+    Hit(Vec<u8>),
+    /// Other processes wait for the code until the entry is dropped.
+    Miss(Option<Entry>),
 }
 
 impl Compilers {
-    /// Starts the engines. Compiled code is kept in `dir`.
-    pub(crate) fn new(level: Level, dir: Option<PathBuf>) -> wasmtime::Result<Compilers> {
-        let small = Compiler::new(Class::Small, level, dir.clone())?;
-        Ok(Compilers { small, large: Compiler::new(Class::Large, level, dir)? })
+    /// Starts the engines. Compiled code is kept in `cache`.
+    pub(crate) fn new(level: Level, cache: Option<CodeCache>) -> wasmtime::Result<Compilers> {
+        let small = Compiler::new(Class::Small, level, cache.clone())?;
+        Ok(Compilers { small, large: Compiler::new(Class::Large, level, cache)? })
     }
 
     /// Returns the compiler for a class.
@@ -80,21 +90,14 @@ impl Compilers {
             Class::Large => &self.large,
         }
     }
-
-    /// Returns true if a component's code is on disk. Corrupt code is recompiled.
-    pub(crate) fn has_code(&self, hash: &ComponentHash) -> bool {
-        let has =
-            |of: &Compiler| Some(code_file::path(&of.engine, of.dir.as_deref()?, hash).exists());
-        [&self.small, &self.large].iter().any(|of| has(of) == Some(true))
-    }
 }
 
 impl Compiler {
     /// Starts the engine for a class and links the host functions.
-    fn new(class: Class, level: Level, dir: Option<PathBuf>) -> wasmtime::Result<Compiler> {
+    fn new(class: Class, level: Level, cache: Option<CodeCache>) -> wasmtime::Result<Compiler> {
         let engine = engine(class, level)?;
         let linker = linker(&engine)?;
-        Ok(Compiler { class, engine, linker, dir })
+        Ok(Compiler { class, engine, linker, cache })
     }
 
     /// Returns a runnable component, or `None` if it cannot run. All replicas reach the same
@@ -110,14 +113,7 @@ impl Compiler {
             Ok(findings) => findings,
             Err(error) => return Ok(unfit(hash, &error)),
         };
-        let loaded = self.dir.as_deref().and_then(|dir| code_file::load(&self.engine, dir, hash));
-        let component = match loaded {
-            Some(component) => component,
-            None => match self.compile(hash, bytes)? {
-                Some(component) => component,
-                None => return Ok(None),
-            },
-        };
+        let Some(component) = self.compile(hash, bytes)? else { return Ok(None) };
         let instance = match self.linker.instantiate_pre(&component) {
             Ok(instance) => instance,
             Err(error) => return Ok(unfit(hash, &error)),
@@ -138,9 +134,17 @@ impl Compiler {
             instance_fuel,
             reusable,
             functions,
-            manifest,
+            manifest: Arc::new(manifest),
             tables,
         }))
+    }
+
+    /// Searches the code cache, and waits if another process is compiling the component.
+    pub(crate) fn lookup(&self, instrumented: &[u8], is_given_up: &dyn Fn() -> bool) -> Lookup {
+        let mut entry = self.cache.as_ref().and_then(|it| it.entry(&self.engine, instrumented));
+        let wait = LOCK_WAIT[self.class as usize];
+        let code = entry.as_mut().and_then(|entry| entry.load_or_lock(wait, is_given_up));
+        code.map_or(Lookup::Miss(entry), Lookup::Hit)
     }
 
     fn compile(&self, hash: &ComponentHash, bytes: &[u8]) -> Result<Option<Component>, HostError> {
@@ -148,12 +152,23 @@ impl Compiler {
             Ok(instrumented) => instrumented,
             Err(error) => return Ok(unfit(hash, &error)),
         };
+        let entry = match self.lookup(&instrumented, &|| false) {
+            // SAFETY: the cache returns only intact code that this user compiled for this engine.
+            Lookup::Hit(code) => match unsafe { Component::deserialize(&self.engine, code) } {
+                Ok(component) => return Ok(Some(component)),
+                Err(error) => {
+                    tracing::warn!(component = %hash, %error, "cannot load cached code");
+                    None
+                }
+            },
+            Lookup::Miss(entry) => entry,
+        };
         let code = match self.engine.precompile_component(&instrumented) {
             Ok(code) => code,
             Err(error) => return Ok(unfit(hash, &error)),
         };
-        if let Some(dir) = &self.dir {
-            code_file::store(&self.engine, dir, hash, &code);
+        if let Some(entry) = entry {
+            entry.store(&code);
         }
         // SAFETY: this process has just compiled the code.
         let component = unsafe { Component::deserialize(&self.engine, &code) };

@@ -16,6 +16,8 @@ pub(crate) enum CallStop {
     Guest(GuestFault),
     /// The guest caused [`GuestFault::KeyOrValueLength`]. The text names the key and the limit.
     Length(String),
+    /// The guest caused [`GuestFault::Timer`]. The text gives the reason.
+    Timer(String),
     /// A table operation failed.
     Table(TableError),
     /// A failure local to this machine.
@@ -44,7 +46,7 @@ impl fmt::Display for CallStop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             CallStop::Guest(fault) => fault.fmt(f),
-            CallStop::Length(cause) => cause.fmt(f),
+            CallStop::Length(cause) | CallStop::Timer(cause) => cause.fmt(f),
             CallStop::Table(error) => error.fmt(f),
             CallStop::Machine(fault) => fault.fmt(f),
         }

@@ -10,7 +10,7 @@ use aspen_core::function::GuestFault;
 use aspen_core::ids::{LeaseId, Revision};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::limits::{TXN_BYTES_MAX, TXN_OPS_MAX};
-use aspen_core::transaction::WriteOp;
+use aspen_core::transaction::{Expiry, WriteOp};
 use aspen_core::view::{HostError, Record, View};
 
 use super::call_stop::CallStop;
@@ -22,6 +22,8 @@ pub(super) type Write<'a> = (&'a Key, &'a Option<Value>);
 pub(crate) struct Overlay {
     /// `None` marks the deletion of a stored key.
     writes: BTreeMap<Key, Option<Value>>,
+    /// The TTLs of written keys, in milliseconds.
+    ttls: BTreeMap<Key, u64>,
     bytes: usize,
     revision: Revision,
 }
@@ -29,7 +31,7 @@ pub(crate) struct Overlay {
 impl Overlay {
     /// Creates an empty overlay whose writes get `revision`.
     pub(super) fn new(revision: Revision) -> Self {
-        Self { writes: BTreeMap::new(), bytes: 0, revision }
+        Self { writes: BTreeMap::new(), ttls: BTreeMap::new(), bytes: 0, revision }
     }
 
     /// Returns the record of a key as the call sees it.
@@ -63,7 +65,16 @@ impl Overlay {
         Ok(existed)
     }
 
-    fn write(&mut self, key: Key, value: Option<Value>) -> Result<(), CallStop> {
+    /// Creates or replaces a key with a TTL.
+    pub(super) fn put_with_ttl(&mut self, key: Key, value: Value, ms: u64) -> Result<(), CallStop> {
+        self.put(key.clone(), value)?;
+        self.ttls.insert(key, ms);
+        Ok(())
+    }
+
+    /// Sets or deletes a key without reading it.
+    pub(super) fn write(&mut self, key: Key, value: Option<Value>) -> Result<(), CallStop> {
+        self.ttls.remove(&key);
         self.bytes += size(&key, &value);
         if let Some(replaced) = self.writes.get(&key) {
             self.bytes -= size(&key, replaced);
@@ -87,8 +98,12 @@ impl Overlay {
 
     /// Removes the writes and returns them in key order.
     pub(crate) fn take_writes(&mut self) -> Vec<WriteOp> {
-        let write = |(key, value)| match value {
-            Some(value) => WriteOp::set(key, value),
+        let ttls = std::mem::take(&mut self.ttls);
+        let write = |(key, value): (Key, _)| match value {
+            Some(value) => {
+                let expiry = ttls.get(&key).copied().map_or(Expiry::Never, Expiry::After);
+                WriteOp::Set { key, value, expiry }
+            }
             None => WriteOp::Delete { key },
         };
         self.bytes = 0;

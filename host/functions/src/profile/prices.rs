@@ -22,6 +22,9 @@ pub const VALUE_FUEL: u64 = 400;
 /// each byte to a value takes 0.03 us.
 pub const SLOW_BYTE_FUEL: u64 = 28;
 
+/// Fuel charged to set or cancel a timer, which also updates an index and two counters.
+pub const TIMER_FUEL: u64 = 20_000;
+
 /// Fuel charged to start a scan.
 pub const SCAN_FUEL: u64 = 3_000;
 

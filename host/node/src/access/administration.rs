@@ -1,4 +1,4 @@
-//! Checks and auditing for changes to permissions, aliases, schedules, membership and limits.
+//! Checks and auditing for changes to permissions, aliases, timers, membership and limits.
 //!
 //! Guarantees that such a request runs only if all nodes support it, any signature required by the
 //! alias is present, and the request has been recorded in the audit log. Out of scope: permission

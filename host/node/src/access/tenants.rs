@@ -6,7 +6,8 @@ use std::sync::Arc;
 use aspen_core::access::{Grant, Ledger, Permission, Tenant};
 use aspen_core::entry::{Claim, Command};
 use aspen_core::ids::{Caller, Owner, RequestId, ShardId};
-use aspen_core::state::{Quota, Resident};
+use aspen_core::key::Kind;
+use aspen_core::state::{Internal, Quota, Resident, TimerQueue};
 use aspen_core::view::View;
 use aspen_net::Origin;
 use aspen_protocol::{ErrorReply, Holdings};
@@ -39,8 +40,9 @@ pub async fn holdings(
         add(&resident.uploads.held(), |it| &mut it.uploads);
         add(resident.locks.prepares(), |it| &mut it.prepares);
         add(&views, |it| &mut it.views);
-        for (_, schedule) in resident.schedules.iter() {
-            all.entry(schedule.owner()).or_default().schedules += 1;
+        for owner in TimerQueue::owners(view)? {
+            let used = Internal::usage(view, Kind::Timer, Some(owner))?;
+            all.entry(owner).or_default().timers = used.keys;
         }
         for (_, alias) in view.components().aliases()? {
             all.entry(alias.now().owner()).or_default().names += 1;

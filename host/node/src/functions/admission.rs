@@ -29,7 +29,7 @@ use crate::limits::HEAVY_WAIT;
 /// Calls are applied sequentially, so a client that keeps calling an infinite loop could monopolize
 /// a shard. The leader therefore delays calls to heavy functions before proposing them. Queries and
 /// cross-shard calls pass through the same node gate, and through the gate for background threads.
-/// A scheduled run also waits before the leader proposes its tick. Every replica reports the
+/// A timer also waits before the leader proposes its entry. Every replica reports the
 /// duration of the calls it applies (`StateReader::watch_calls`), so a new leader knows which
 /// functions are heavy.
 ///

@@ -9,7 +9,7 @@
 //! 3.6.1). Then the cross-shard transactions that hold locks are committed or rolled back.
 //!
 //! Guarantees that the directories are only read, and that no node starts: nothing is proposed, no
-//! schedule runs, and no time passes. The change log is not needed. Out of scope: the new cluster,
+//! timer runs, and no time passes. The change log is not needed. Out of scope: the new cluster,
 //! which is restored from a backup of this state.
 
 mod source;

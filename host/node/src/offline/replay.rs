@@ -39,8 +39,8 @@ pub struct ReplayReport {
     /// For a call, its component, reads, writes, log lines and fuel used. `None` if the call did
     /// not run because it was rejected or a duplicate.
     pub call: Option<(ComponentHash, DryRun, Fuel)>,
-    /// For a scheduled call, the call and the caller who scheduled it.
-    pub scheduled: Option<(Call, Caller)>,
+    /// If a timer fired, its call and its author.
+    pub timer: Option<(Call, Caller)>,
 }
 
 /// An entry cannot be replayed.
@@ -133,7 +133,7 @@ fn run(
     // The log is only purged up to a snapshot, so a gap means that the snapshot is corrupt.
     let there = if after(log.purged()) <= first { first..end } else { end..end };
     ensure!(there.contains(&index), NotThereSnafu { shard, index, there });
-    let functions = WasmFunctions::new(Options::default()).context(ReplayEngineSnafu)?;
+    let functions = WasmFunctions::new(Options::cached()).context(ReplayEngineSnafu)?;
     let functions = Recorder { functions, call: Mutex::default() };
     let mut next = first;
     loop {
@@ -164,8 +164,8 @@ fn replayed(
 ) -> Result<ReplayReport, ReplayError> {
     let outcome = decode(&applied.outcome).map_err(io::Error::other);
     let outcome = outcome.context(ReplayIoSnafu { what: "read the outcome" })?;
-    let scheduled = applied.called.and_then(|called| called.scheduled).map(|made| *made);
-    Ok(ReplayReport { entry, outcome, call, scheduled })
+    let timer = applied.called.and_then(|called| called.timer).map(|made| *made);
+    Ok(ReplayReport { entry, outcome, call, timer })
 }
 
 /// Runs functions, and keeps the reads, writes and log lines of the last call.

@@ -24,7 +24,7 @@ use aspen_core::ids::{
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::Placement;
 use aspen_core::refusal::Refusal;
-use aspen_core::state::{FirstRun, LeaseImage, NewSchedule, StateHash, Verification};
+use aspen_core::state::{FirstRun, LeaseImage, NewTimer, StateHash, TimerId, Verification};
 use aspen_core::transaction::{
     Actual, Compare, ConflictError, Expectation, Expiry, Operation, OperationResult, Read,
     Relation, Transact, WriteOp,
@@ -137,13 +137,12 @@ fn commands() -> [Command; 25] {
         Command::Point { name: name(), component, source: None },
         Command::RemoveName { name: name() },
         Command::Canary { name: name(), canary: Some((component, 5)), source: None },
-        Command::Schedule(NewSchedule {
-            name: name(),
+        Command::SetTimer(NewTimer {
             call: call.clone(),
             first: FirstRun::At(Timestamp::new(300)),
             every_ms: Some(300),
         }),
-        Command::Unschedule { name: name() },
+        Command::CancelTimer(TimerId { component: ComponentRef::Name(name()), name: key("t") }),
         Command::SwitchProfile(ProfileId::new(300)),
         Command::Verify,
         Command::UploadPart(UploadPart {
@@ -186,13 +185,13 @@ fn restored() -> RestoredPart {
         mod_revision: Revision::new(6),
         lease,
     };
-    let (records, schedules) = (vec![(key("k"), record)], vec![]);
+    let records = vec![(key("k"), record)];
     RestoredPart {
         revision,
         last_lease: LeaseId::new(9),
         leases,
         records,
-        schedules,
+        pauses_timers: false,
         deployers: vec![],
         is_last: true,
     }
@@ -238,8 +237,8 @@ fn entries_are_pinned() {
         "06016e070707070707070707070707070707070707070707070707070707070707070700",
         "08016e",
         "07016e0107070707070707070707070707070707070707070707070707070707070707070500",
-        "09016e0163000462616e6b01660201000000000000ac0201ac02",
-        "0a016e",
+        "090163000462616e6b01660201000000000000ac0201ac02",
+        "0a00016e0174",
         "11ac02",
         "12",
         "040707070707070707070707070707070707070707070707070707070707070707ac02050177",
@@ -316,14 +315,14 @@ fn outcomes_are_pinned() {
     check(Outcome::Decided(commit()), "010e0000010304ac02");
     check(Outcome::Decided(Decision::Abort), "010e01");
     check(Outcome::Finished, "010f");
-    check(Outcome::Scheduled { due: time }, "010b04");
-    check(Outcome::Unscheduled { existed: true }, "010c01");
+    check(Outcome::TimerSet { due: time }, "010b04");
+    check(Outcome::TimerChanged { existed: true }, "010c01");
     check(Outcome::ProfileSwitched { profile: ProfileId::new(300) }, "0111ac02");
     let refused = encode(&Outcome::Refused(Refusal::Locked { by: txn() }));
     assert!(Outcome::is_refusal(&refused) && !Outcome::is_refusal(&encode(&Outcome::Ticked)));
     check(Outcome::Refused(Refusal::Locked { by: txn() }), "01001aac020209");
     check(Outcome::Refused(Refusal::RangeAcrossShards), "010020");
-    check(Outcome::Refused(Refusal::ScheduleWithReads), "010019");
+    check(Outcome::Refused(Refusal::TimerWithReads), "010019");
     check(Outcome::Refused(Refusal::TooManyUploads), "010014");
     check(Outcome::Refused(Refusal::UploadIncomplete), "010015");
     check(Outcome::Refused(Refusal::ComponentChanged), "01001c");

@@ -224,7 +224,7 @@ fn shard_clock(diagnosis: &Diagnosis<'_>) -> Vec<String> {
     };
     by_node(diagnosis, minutes, |shards, node, minutes| {
         format!(
-            "shard time on {shards} is {minutes} min ahead of the clock on {node}, so schedules \
+            "shard time on {shards} is {minutes} min ahead of the clock on {node}, so timers \
              run early: synchronize the clocks; if they are correct, back up and restore to reset \
              shard time"
         )

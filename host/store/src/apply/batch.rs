@@ -127,8 +127,8 @@ fn record_call(
     mut called: Option<CallReport>,
 ) {
     let at = |caller| CallOrigin { index, time, caller, request: entry.request };
-    match (called.as_mut().and_then(|called| called.scheduled.take()), &entry.command) {
-        (Some(scheduled), _) => calls.applied(took, at(scheduled.1), &scheduled.0, called),
+    match (called.as_mut().and_then(|called| called.timer.take()), &entry.command) {
+        (Some(timer), _) => calls.applied(took, at(timer.1), &timer.0, called),
         (None, Command::Call(call)) => calls.applied(took, at(entry.caller), call, called),
         (None, Command::Decide(Decide { answer: CommitReply::Function(ran), .. })) => {
             let took = Duration::from_micros(ran.micros);

@@ -41,7 +41,7 @@ pub fn apply_entry(
             let malformed = |error| HostError::new("decoding the entry", error);
             let mut prefetched = 0_usize;
             while let Some(entry) = entries.read().map_err(malformed)? {
-                let is_call = matches!(entry.command, Command::Call(_) | Command::RunSchedule(_));
+                let is_call = matches!(entry.command, Command::Call(_) | Command::FireTimer(_));
                 let begun = is_call.then(Instant::now);
                 let applied = aspen_core::apply::apply(state, functions, shard, router, entry)?;
                 state.count_outcome(applied.outcome.len());

@@ -51,7 +51,7 @@ pub struct Status {
     pub applied: Option<LogId>,
     /// The last entry in the current snapshot.
     pub snapshot: Option<LogId>,
-    /// Entry time of the next lease expiry or scheduled run.
+    /// Entry time of the next lease expiry or other work for a tick.
     pub next_due: Option<Timestamp>,
     /// The range of changes that the change log retains.
     pub change_log: ChangeLogStatus,

@@ -115,7 +115,7 @@ impl StateReader {
         self.applied() + self.shared.batched.load(Ordering::Relaxed)
     }
 
-    /// Returns the entry time of the next lease expiry or scheduled run.
+    /// Returns the entry time of the next lease expiry or other work for a tick.
     pub fn next_due(&self) -> Option<Timestamp> {
         lock(&self.shared.live).status.next_due
     }

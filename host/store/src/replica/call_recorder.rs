@@ -19,7 +19,7 @@ pub struct CallOrigin {
     pub index: LogIndex,
     pub time: Timestamp,
     pub caller: Caller,
-    /// The ID of the client's request, or `None` for a scheduled call.
+    /// The ID of the client's request, or `None` for a timer.
     pub request: Option<RequestId>,
 }
 

@@ -1,4 +1,4 @@
-//! Persists the memory-resident state: sessions, leases, tombstones, locks, schedules, quotas and
+//! Persists the memory-resident state: sessions, leases, tombstones, locks, quotas and
 //! in-progress uploads.
 //!
 //! Guarantees that loading returns exactly what was stored. A key's lease is stored only in its
@@ -7,9 +7,9 @@
 use std::sync::Arc;
 
 use aspen_core::codec::{decode, encode};
-use aspen_core::ids::{LeaseId, Name, Owner, Revision, Timestamp};
+use aspen_core::ids::{LeaseId, Owner, Revision, Timestamp};
 use aspen_core::key::Key;
-use aspen_core::state::{LeaseImage, Leases, Resident, ResidentChanges, Schedules, Tombstones};
+use aspen_core::state::{LeaseImage, Leases, Resident, ResidentChanges, Tombstones};
 use aspen_core::two_phase::LockChange;
 use aspen_core::view::View;
 use bytes::Bytes;
@@ -39,7 +39,6 @@ impl ResidentStore {
             sessions,
             tombstones: load_tombstones(db)?,
             leases: load_leases(db)?,
-            schedules: load_schedules(db)?,
             change_log: meta::get(db, CHANGE_LOG)?,
             ..Resident::default()
         };
@@ -58,8 +57,7 @@ impl ResidentStore {
         db: &Connection,
         changes: &ResidentChanges,
     ) -> Result<(), StateFileError> {
-        let ResidentChanges { sessions, leases, tombstones, horizon, locks, schedules, .. } =
-            changes;
+        let ResidentChanges { sessions, leases, tombstones, horizon, locks, .. } = changes;
         self.sessions.store(db, sessions)?;
         for (lease, image) in leases {
             store_lease(db, *lease, *image)?;
@@ -79,9 +77,6 @@ impl ResidentStore {
             let txn = encode(txn);
             write_row(db, "prepared", "txn", &*txn, prepared.as_deref().map(encode))?;
             write_row(db, "decision", "txn", &*txn, decision.as_ref().map(encode))?;
-        }
-        for (name, schedule) in schedules {
-            write_row(db, "schedule", "name", name.as_str(), schedule.as_ref().map(encode))?;
         }
         for (upload, staged) in &changes.uploads {
             write_row(db, "upload", "id", &*encode(upload), staged.as_ref().map(encode))?;
@@ -164,18 +159,6 @@ fn load_of<I: DeserializeOwned, T: DeserializeOwned>(
         restore(decode(&id).map_err(invalid)?, decode(&content).map_err(invalid)?);
     }
     Ok(())
-}
-
-fn load_schedules(db: &Connection) -> Result<Schedules, StateFileError> {
-    let mut schedules = Schedules::default();
-    let mut statement = db.prepare("SELECT name, row, sum FROM schedule ORDER BY name")?;
-    let mut rows = statement.query([])?;
-    while let Some(row) = rows.next()? {
-        let (name, content): (String, Vec<u8>) = (row.get(0)?, row.get(1)?);
-        compare(row, 2, &sum(&[name.as_bytes(), &content], &[]))?;
-        schedules.restore(Name::new(name).map_err(corrupt)?, decode(&content).map_err(corrupt)?);
-    }
-    Ok(schedules)
 }
 
 fn load_tombstones(db: &Connection) -> Result<Tombstones, StateFileError> {

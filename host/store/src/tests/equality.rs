@@ -13,8 +13,8 @@ use aspen_core::ids::{
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::ShardRouter;
 use aspen_core::state::{
-    FirstRun, Header, Model, NewSchedule, QuotaLimit, Resident, Retention, State, Verification,
-    hash_state,
+    FirstRun, Header, Model, NewTimer, QuotaLimit, Resident, Retention, State, TimerId, TimerQueue,
+    Verification, hash_state,
 };
 use aspen_core::transaction::{
     Compare, Expectation, Expiry, Operation, Read, Relation, Transact, WriteOp,
@@ -171,10 +171,11 @@ fn command() -> impl Strategy<Value = Command> {
     };
     // Entry time advances by 10 ms per entry.
     let times = (0..200u64, proptest::option::of(1_000..1_200u64));
-    let schedule = (pinned(), name(), times).prop_map(|(call, name, (after, every_ms))| {
-        Command::Schedule(NewSchedule { name, call, first: FirstRun::After(after), every_ms })
+    let timer = (pinned(), times).prop_map(|(call, (after, every_ms))| {
+        Command::SetTimer(NewTimer { call, first: FirstRun::After(after), every_ms })
     });
-    let unschedule = name().prop_map(|name| Command::Unschedule { name });
+    let id = |call: Call| TimerId { component: call.component, name: call.key };
+    let cancel = pinned().prop_map(id).prop_map(Command::CancelTimer);
     let pinned = pinned().prop_map(Command::Call);
     // Three uploads with two parts each. The second part may arrive first or never arrive.
     let whole = |number: u8| Bytes::from(vec![number, number + 1]);
@@ -194,8 +195,8 @@ fn command() -> impl Strategy<Value = Command> {
         1 => Just(Command::OpenSession),
         2 => Just(Command::Tick),
         1 => (0..100u64).prop_map(|gap_ms| Command::Resume { gap_ms }),
-        2 => schedule,
-        1 => unschedule,
+        2 => timer,
+        1 => cancel,
         12 => transact,
         2 => upload,
         1 => call,
@@ -307,11 +308,9 @@ fn check_changes(reader: &StateReader, model: &Model) {
     }
 }
 
-/// Returns the command that runs the first schedule that is due, as a leader would propose it.
-fn run_of_due_schedule(model: &Model) -> Option<Command> {
-    let (name, schedule) = model.resident().schedules.due(model.header().clock).next()?;
-    let scope = Some(schedule.call.scope.clone());
-    Some(Command::RunSchedule(aspen_core::state::ScheduledRun::new(name, schedule, scope)))
+/// Returns the command that runs the first timer that is due, as a leader would propose it.
+fn run_of_due_timer(model: &Model) -> Option<Command> {
+    TimerQueue::first_run(model, model.header().clock).unwrap().map(Command::FireTimer)
 }
 
 /// Compares sessions, leases and tombstones, except for changes that are still to be stored.
@@ -349,7 +348,7 @@ proptest! {
                 let verify = [(None, Command::Verify)];
                 for (request, command) in [first, &verify, rest].concat() {
                     let is_verify = command == Command::Verify;
-                    let due = run_of_due_schedule(&model).filter(|_| command == Command::Tick);
+                    let due = run_of_due_timer(&model).filter(|_| command == Command::Tick);
                     let command = due.unwrap_or(command);
                     let entry = proposal(log.len() as u64 + 1, request, command);
                     let EntryPayload::Normal(proposal) = &entry.payload else {

@@ -18,6 +18,7 @@ const SDK: &[(&str, &str)] = &[
     ("store.py", include_str!("../../../../guest-sdk/python/aspen_guest/store.py")),
     ("tables.py", include_str!("../../../../guest-sdk/python/aspen_guest/tables.py")),
     ("testing.py", include_str!("../../../../guest-sdk/python/aspen_guest/testing.py")),
+    ("timers.py", include_str!("../../../../guest-sdk/python/aspen_guest/timers.py")),
 ];
 
 const REQUIREMENTS: &str = "# Pure-Python dependencies. `aspen build` installs and bundles them.\n";

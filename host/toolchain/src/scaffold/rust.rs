@@ -21,8 +21,11 @@ macro_rules! files {
 const SDK: &[(&str, &str)] = files![
     "wit/aspen.wit",
     "guest-sdk/macros/src/column.rs",
+    "guest-sdk/macros/src/component.rs",
     "guest-sdk/macros/src/lib.rs",
+    "guest-sdk/macros/src/shape.rs",
     "guest-sdk/macros/src/table.rs",
+    "guest-sdk/macros/src/types.rs",
     "guest-sdk/src/alloc.rs",
     "guest-sdk/src/context.rs",
     "guest-sdk/src/imports.rs",
@@ -51,6 +54,7 @@ const SDK: &[(&str, &str)] = files![
     "guest-sdk/src/testing/tables.rs",
     "guest-sdk/src/testing/wire.rs",
     "guest-sdk/src/testing/world.rs",
+    "guest-sdk/src/timer.rs",
     "guest-sdk/src/value.rs",
     "guest-sdk/tables/src/cbor.rs",
     "guest-sdk/tables/src/cbor/de.rs",
@@ -134,52 +138,40 @@ serde = { version = "1", features = ["derive"] }
 exclude = ["aspen"]
 "#;
 
-const WIT: &str = r#"/// A starter function that maintains named counters.
-package example:NAME;
-
-world NAME {
-    /// Adds `amount` to the named counter and returns the new value.
-    export add: func(name: string, amount: u64) -> result<u64, string>;
-}
-"#;
-
 const CODE: &str = r#"//! Named counters. Run the tests with `aspen test`.
 
-use aspen_guest::store;
+#[aspen_guest::component]
+pub mod functions {
+    use aspen_guest::store;
 
-aspen_guest::function!({ world: "NAME", path: "wit" }, derive_serde);
-
-struct Component;
-
-impl Guest for Component {
-    fn add(name: String, amount: u64) -> Result<u64, String> {
+    /// Adds `amount` to the named counter and returns the new value.
+    #[export(tag = name)]
+    pub fn add(name: String, amount: u64) -> Result<u64, String> {
         let sum = store::get_u64(&name).unwrap_or(0).checked_add(amount).ok_or("overflow")?;
         store::put_u64(&name, sum);
         Ok(sum)
     }
 }
 
-aspen_guest::export!(Component);
-
 #[cfg(test)]
 mod tests {
     use aspen_guest::testing::Harness;
 
-    use super::*;
+    use super::functions::*;
 
     #[test]
     fn counter_increments() {
         let mut shard = Harness::new();
-        assert_eq!(shard.invoke(Component::add, ("hits".into(), 2)), Ok(2));
-        assert_eq!(shard.invoke(Component::add, ("hits".into(), 3)), Ok(5));
+        assert_eq!(shard.invoke(add, ("hits".into(), 2)), Ok(2));
+        assert_eq!(shard.invoke(add, ("hits".into(), 3)), Ok(5));
     }
 
     #[test]
     fn overflow_changes_nothing() {
         let mut shard = Harness::new();
-        assert_eq!(shard.invoke(Component::add, ("hits".into(), 2)), Ok(2));
-        assert!(shard.invoke(Component::add, ("hits".into(), u64::MAX)).is_err());
-        assert_eq!(shard.invoke(Component::add, ("hits".into(), 0)), Ok(2));
+        assert_eq!(shard.invoke(add, ("hits".into(), 2)), Ok(2));
+        assert!(shard.invoke(add, ("hits".into(), u64::MAX)).is_err());
+        assert_eq!(shard.invoke(add, ("hits".into(), 0)), Ok(2));
     }
 }
 "#;
@@ -189,7 +181,6 @@ pub(super) fn template(name: &str) -> Template {
     let own = [
         ("Cargo.toml".into(), MANIFEST.into()),
         ("src/lib.rs".into(), CODE.into()),
-        (format!("wit/{name}.wit"), WIT.into()),
         (".gitignore".into(), "target\n*.wasm\n".into()),
         ("Cargo.lock".into(), lock(name, SDK_MANIFEST)),
     ];

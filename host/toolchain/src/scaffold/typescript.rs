@@ -21,6 +21,7 @@ const SDK: &[(&str, &str)] = &[
     ("tables.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/tables.ts")),
     ("test.mjs", include_str!("../../../../guest-sdk/typescript/aspen-guest/test.mjs")),
     ("testing.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/testing.ts")),
+    ("timers.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/timers.ts")),
     ("tsconfig.json", include_str!("../../../../guest-sdk/typescript/aspen-guest/tsconfig.json")),
     ("values.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/values.ts")),
     ("wit.ts", include_str!("../../../../guest-sdk/typescript/aspen-guest/wit.ts")),

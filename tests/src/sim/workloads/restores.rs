@@ -13,8 +13,7 @@ use aspen_backup::{
     self as backup, BackupError, Files, FollowOptions, Keys, RecordsHash, Restorable,
 };
 use aspen_client::{
-    Client, FirstRun, Item, KeyRange, Lease, LeaseId, ReadAt, ScanOptions, ScheduledCall,
-    Timestamp, ttl,
+    Client, FirstRun, Item, KeyRange, Lease, LeaseId, ReadAt, ScanOptions, Timestamp, ttl,
 };
 use aspen_core::state::QuotaLimit;
 use bytes::Bytes;
@@ -35,7 +34,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let files = Files::new(&site.cluster.states(1).with_file_name("backup"), Keys::default());
     let mut clients: Vec<_> = (0..3).map(|_| site.client(write)).collect();
     // Change the catalog only if this is the only workload, because other workloads count the
-    // cluster's aliases, schedules and quotas.
+    // cluster's aliases, timers and quotas.
     if site.plan.workloads == [Workload::Restores] {
         let bank = site.components["bank"].clone();
         clients.push(site.client(move |worker| change_catalog(worker, bank)));
@@ -83,7 +82,6 @@ async fn write(worker: Worker) {
 async fn change_catalog(worker: Worker, bank: Bytes) {
     let (client, prefix) = (&worker.client, "{step}unused/*".parse().expect("valid pattern"));
     let component = retry_until_ok(|| client.functions().upload("kept", bank.clone())).await;
-    let call = ScheduledCall::new("kept", "touch", STEP, &[]).expect("the call is small");
     let later = FirstRun::After(DAY.as_millis() as u64);
     let mut step = 0;
     while step % 5 != 0 || worker.continues().await {
@@ -94,10 +92,10 @@ async fn change_catalog(worker: Worker, bank: Bytes) {
             1 => retry_until_ok(|| client.admin().set_quota(&prefix, Some(limit))).await,
             2 => retry_until_ok(|| client.functions().set_alias("brief", component)).await,
             3 => drop(
-                retry_until_ok(|| client.functions().schedule("brief", call.clone(), later, None))
+                retry_until_ok(|| client.timers().set("kept", STEP, "touch", &[], later, None))
                     .await,
             ),
-            4 => drop(retry_until_ok(|| client.functions().unschedule("brief", STEP)).await),
+            4 => drop(retry_until_ok(|| client.timers().cancel("kept", STEP)).await),
             _ => drop(retry_until_ok(|| client.functions().remove_alias("brief")).await),
         }
     }
@@ -113,8 +111,11 @@ async fn compare_catalog(client: &Client) {
         .await
         .iter()
         .any(|it| it.name.as_str() == "brief");
-    let found =
-        (quota, has_name, !retry_until_ok(|| client.functions().schedules()).await.is_empty());
+    let found = (
+        quota,
+        has_name,
+        !retry_until_ok(|| client.timers().list(Default::default(), usize::MAX)).await.is_empty(),
+    );
     let after = |step: u64| {
         let quota = step.checked_sub(1).map(|before| step - before % 5);
         (quota, (2..=4).contains(&(step % 5)), step % 5 == 3)

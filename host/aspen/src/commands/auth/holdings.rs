@@ -16,7 +16,7 @@ const COLUMNS: [&str; 9] = [
     "sessions",
     "session_bytes",
     "leases",
-    "schedules",
+    "timers",
     "names",
     "uploads",
     "prepares",
@@ -48,19 +48,11 @@ pub async fn holdings(client: &Client, as_json: bool) -> Result<(), Failure> {
         row.iter_mut().zip(counts).for_each(|(most, count)| *most = count.max(*most));
     };
     for (owner, held) in client.admin().holdings().await?.into_iter().flatten() {
-        let Holdings {
-            sessions,
-            session_bytes,
-            leases,
-            schedules,
-            names,
-            uploads,
-            prepares,
-            views,
-        } = held;
+        let Holdings { sessions, session_bytes, leases, timers, names, uploads, prepares, views } =
+            held;
         record(
             owner,
-            [sessions, session_bytes, leases, schedules, names, uploads, prepares, views, 0],
+            [sessions, session_bytes, leases, timers, names, uploads, prepares, views, 0],
         );
     }
     let usage = answers(client.admin().usage().await)?
@@ -106,17 +98,17 @@ pub async fn release(
     client.admin().release(owner, leases).await?;
     let sum = |field: fn(&Holdings) -> u64| held.iter().map(field).sum::<u64>();
     let (sessions, views) = (sum(|it| it.sessions), sum(|it| it.views));
-    let (schedules, uploads) = (sum(|it| it.schedules), sum(|it| it.uploads));
+    let (timers, uploads) = (sum(|it| it.timers), sum(|it| it.uploads));
     let (ended, kept) = if leases { (sum(|it| it.leases), 0) } else { (0, sum(|it| it.leases)) };
     if as_json {
         let released = json!({
-            "sessions": sessions, "views": views, "schedules": schedules, "uploads": uploads,
+            "sessions": sessions, "views": views, "timers": timers, "uploads": uploads,
             "leases": ended, "leases_kept": kept,
         });
         return print_json(&released);
     }
     print_line(&format!(
-        "released {sessions} sessions, {views} views, {schedules} schedules, {uploads} uploads and \
+        "released {sessions} sessions, {views} views, {timers} timers, {uploads} uploads and \
          {ended} leases"
     ))?;
     if kept > 0 {

@@ -22,7 +22,7 @@ import aspen_guest
 import pinned
 import rows
 import wit_world
-from aspen_guest import Err, Key, context, store
+from aspen_guest import Err, Key, context, store, timers
 
 # Every environment has pip, but requirements.txt does not name it.
 SEES_PIP = importlib.util.find_spec("pip") is not None
@@ -63,6 +63,10 @@ class Probes:
 
     def same_s64(self, n: int) -> int:
         return n
+
+    def echo_later(self, order: Any) -> None:
+        context.log(repr(order))
+        timers.set("t", context.time_ms() + 10, self.echo_later, order)
 
     def echo(self, order: wit_world.Order, refuse: bool) -> wit_world.Order:
         if refuse:

@@ -112,3 +112,21 @@ class HarnessTest(unittest.TestCase):
         for format in ("as", "json", "u64"):
             with self.assertRaisesRegex(Fault, "value of 'k' is not"):
                 shard.call("evaluate", f"store.get_{format}('k')")
+
+    def test_timer_receives_native_arguments(self) -> None:
+        shard, order = Harness(), replace(ORDER, maybe=None)
+        shard.call("echo_later", order)
+        shard.advance(19)
+        self.assertEqual((shard.timer_due("t"), shard.scan()), (20, []))
+        self.assertTrue(repr(order).startswith(shard.log[0]))
+        shard.call("evaluate", "timers.cancel('t')")
+        self.assertIsNone(shard.timer_due("t"))
+        with self.assertRaisesRegex(Fault, "argument n of same-u32 must be a u32"):
+            shard.call("evaluate", "timers.set('t', 0, 'same_u32', -1)")
+
+    def test_repeating_timer_and_ttl_follow_the_time(self) -> None:
+        shard, code = Harness(), "store.put_with_ttl('t', 'x', 5)"
+        shard.call("evaluate", f"timers.set('t', 10, 'evaluate', {code!r}, every_ms=1000)")
+        for ms, value in [(9, None), (5, b"x"), (1, None), (995, b"x")]:
+            shard.advance(ms)
+            self.assertEqual(shard.get("t"), value)

@@ -5,6 +5,7 @@ use std::fmt::Debug;
 
 use aspen_guest::keys::{Key, Parts};
 use aspen_guest::testing::{Fault, Harness};
+use aspen_guest::timer;
 use serde_json::Value as Json;
 
 use super::*;
@@ -30,6 +31,10 @@ fn every_wit_type_round_trips() {
     let other = Row { type_: None, unit_price: 0.01 * 1.19, outcome: Ok(()), ..row.clone() };
     for row in [row, other] {
         assert_eq!(Harness::new().invoke(Probes::echo, (row.clone(),)), row);
+        let mut shard = Harness::new();
+        shard.run(|| timer::set("row", 5, timer::call("echo", (&row,))));
+        shard.advance(5);
+        assert_eq!(shard.run(|| store::get_as("row")), Some(row));
     }
 }
 
@@ -244,4 +249,26 @@ fn key_vectors_are_read_and_written() {
         }
         assert_eq!((key.as_bytes(), read.end()), (&stored[..], Ok(())), "{case}");
     }
+}
+
+#[test]
+fn ttl_expires_unless_the_key_is_written_again() {
+    let mut shard = Harness::new().cross_shard();
+    shard.run(|| {
+        ["a", "b", "c"].iter().for_each(|key| store::put_with_ttl(key, "", 5));
+        store::put("b", "");
+    });
+    let mut shard = shard.with("c", "");
+    for (ms, keys) in [(4, "abc"), (1, "bc")] {
+        shard.advance(ms);
+        assert!(shard.scan("").into_iter().flat_map(|item| item.key).eq(keys.bytes()));
+    }
+}
+
+#[test]
+#[should_panic = "timer balance failed: returned the error"]
+fn failed_timer_fails_the_test() {
+    let mut shard = Harness::new();
+    shard.run(|| timer::set("balance", 0, timer::call("withdraw", (3,))));
+    shard.advance(0);
 }

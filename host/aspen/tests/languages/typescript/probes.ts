@@ -1,6 +1,6 @@
 // The functions that the tests call. Most tests send a snippet to `evaluate`, so that one component
 // serves them all.
-import { Key, context, parts, store } from './aspen-guest/index.ts';
+import { Key, context, parts, store, timers } from './aspen-guest/index.ts';
 import * as tables from './tables.ts';
 
 export { checkVector } from './vectors.ts';
@@ -49,7 +49,7 @@ const debits = [
 ];
 
 function run(code: string): unknown {
-  const scope = { Key, context, parts, store, captured, atBuild, debits, tables };
+  const scope = { Key, context, parts, store, timers, captured, atBuild, debits, tables };
   return new Function(...Object.keys(scope), 'code', 'return eval(code)')(
     ...Object.values(scope),
     code,

@@ -369,3 +369,30 @@ test('harness runs concurrent calls in order and hands out copies', async () => 
   shard.putAs(Key.tagged('t').part(1), { cents: 5n });
   assert.equal(await shard.call('evaluate', `store.getAs(Key.tagged('t').part(1)).cents`), '5');
 });
+
+test('timers and TTLs follow the time of the harness', async () => {
+  const [shard, code] = [harness(), "store.putWithTtl('t', 'x', 5)"];
+  await shard.call('evaluate', `timers.set('t', 10, 'evaluate', ["${code}"], { everyMs: 1000 })`);
+  const seen = [];
+  for (const ms of [9, 5, 1, 995]) {
+    await shard.advance(ms);
+    seen.push(shard.scan().length);
+  }
+  assert.deepEqual([seen, shard.timerDue('t')], [[0, 1, 0, 1], 2010]);
+  await shard.call('evaluate', "timers.cancel('t')");
+  assert.equal(shard.timerDue('t'), undefined);
+});
+
+test('a timer accepts the values that its function would receive', async () => {
+  for (const call of [
+    "'sameRow', [{ unitPrice: 1, counts: Uint32Array.of(7), blob: Uint8Array.of(1) }]",
+    "'sameAmount', [{ val: -5n, tag: 'large' }]",
+    "'sameRest', [['light-red', { mayRead: true }, undefined, 'é', true]]",
+  ]) {
+    const shard = harness();
+    await shard.call('evaluate', `timers.set('t', 0, ${call})`);
+    await shard.advance(0);
+    assert.equal(shard.timerDue('t'), undefined);
+  }
+  await faults([["timers.set('t', 0, 'sameU32', [1.5])", /argument n of same-u32 must be a u32/]]);
+});

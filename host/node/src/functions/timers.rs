@@ -1,0 +1,275 @@
+//! Proposes the entries that fire due timers, and lists timers.
+//!
+//! Guarantees that a shard has at most one batch of timers in flight, so a backlog shares the log
+//! with other requests, and that owners take turns. Each run is authorized under the current access
+//! list and charged to its author's budget. Apply ignores a run whose timer has changed, so
+//! competing leaders at worst propose no-ops.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+
+use aspen_core::access::AccessList;
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Entry, EntryBatch};
+use aspen_core::ids::{Caller, Name, Owner, Revision, ShardId, Timestamp};
+use aspen_core::state::{
+    Header, QueuedTimer, Timer, TimerId, TimerPage, TimerQueue, TimerRun, TimerState,
+};
+use aspen_core::view::{HostError, View};
+use aspen_net::PeerId;
+use aspen_protocol::authorize::authorize_timer;
+use aspen_protocol::{ErrorReply, cost, request};
+use tokio::time::Instant;
+
+use crate::access::{self, KnownClient, Meter, budgets};
+use crate::cross_shard::wait_for;
+use crate::functions::admission::Executor;
+use crate::functions::runner::FunctionRunner;
+use crate::limits::{
+    EXPIRY_CHECK_INTERVAL, EXPIRY_CHECK_SHARE, LOCKED_WAIT, TIMER_BATCH_BYTES, TIMER_BATCH_MAX,
+    TIMER_LOOKAHEAD_MS, TIMER_REWIND_INTERVAL,
+};
+use crate::replica::{Replica, failed};
+use crate::replication::{LocalNode, ShardJobs, synced_leader};
+
+/// What a leader remembers about a shard's timers. It only avoids reads.
+#[derive(Default)]
+struct Progress {
+    /// Each owner's position in its queue.
+    queues: BTreeMap<Owner, TimerQueue>,
+    /// When to discard the positions, to find timers that were locked or set in the past.
+    rewind: Option<Instant>,
+    /// No timer is due before this time, unless timers have changed since this revision.
+    idle: Option<(Revision, Timestamp)>,
+}
+
+/// The budgets that pay for a run. While it exists, changes to the author's access wait.
+#[derive(Default)]
+struct Payers {
+    author: Option<Arc<KnownClient>>,
+    prefixes: Vec<Arc<Meter>>,
+}
+
+/// Fires the timers of the shards that this node leads, until the node is dropped.
+pub async fn fire_timers(weak: Weak<FunctionRunner>) {
+    let (mut jobs, mut known) = (ShardJobs::default(), BTreeMap::<ShardId, Progress>::new());
+    let mut next = Instant::now() + EXPIRY_CHECK_INTERVAL;
+    loop {
+        tokio::select! {
+            biased;
+            Some((shard, progress)) = jobs.next() => {
+                known.insert(shard, progress);
+                continue;
+            }
+            () = tokio::time::sleep_until(next) => {}
+        }
+        let Some(runner) = weak.upgrade() else { return };
+        let node = &runner.node;
+        let shards = u32::from(node.router().shards());
+        next = Instant::now() + EXPIRY_CHECK_INTERVAL.max(EXPIRY_CHECK_SHARE * shards);
+        for replica in node.replicas().filter(|replica| node.serves(replica.id)) {
+            let shard = replica.id;
+            if shard != ShardId::SYSTEM
+                && !jobs.is_busy(shard)
+                && !known.entry(shard).or_default().is_idle(&replica)
+            {
+                let (weak, mut progress) = (weak.clone(), known.remove(&shard).unwrap_or_default());
+                jobs.start(shard, async move {
+                    // After a failure, this leader or the next one tries again.
+                    drain(&weak, &replica, &mut progress).await;
+                    progress
+                });
+            }
+        }
+    }
+}
+
+impl Progress {
+    /// Returns true if no timer can be due. Costs at most one lookup.
+    fn is_idle(&mut self, replica: &Replica) -> bool {
+        let header = replica.reader.status().header;
+        if header.timers_paused {
+            // A restore adds timers without assigning new revisions.
+            self.idle = None;
+            return true;
+        }
+        let Some((seen, _)) = self.idle.as_mut().filter(|(_, due)| replica.now() < *due) else {
+            return false;
+        };
+        let changed = || replica.reader.read_cached(|view, _| TimerQueue::last_change(view));
+        let is_idle = *seen == header.revision || changed().is_ok_and(|it| it <= Some(*seen));
+        if is_idle {
+            *seen = header.revision;
+        }
+        is_idle
+    }
+
+    /// Returns the owners that have a timer due at `now`.
+    fn due_owners(
+        &mut self,
+        view: &dyn View,
+        header: &Header,
+        now: Timestamp,
+    ) -> Result<Vec<Owner>, HostError> {
+        if TimerQueue::last_change(view)?.is_none() {
+            *self = Self { idle: Some((header.revision, now.after(u64::MAX))), ..Self::default() };
+            return Ok(vec![]);
+        }
+        let is_rewound = self.rewind.is_none_or(|rewind| rewind <= Instant::now());
+        if is_rewound {
+            self.queues.clear();
+            self.rewind = Some(Instant::now() + TIMER_REWIND_INTERVAL);
+        }
+        let (mut owners, mut next) = (vec![], now.after(TIMER_LOOKAHEAD_MS));
+        for owner in TimerQueue::owners(view)? {
+            let queue = self.queues.entry(owner).or_insert_with(|| TimerQueue::new(owner));
+            if let Some(first) = queue.peek(view, Some(next.max(now)), 1)?.pop() {
+                owners.extend((first.due <= now).then_some(owner));
+                next = next.min(first.due);
+            }
+        }
+        self.idle = is_rewound.then_some((header.revision, next));
+        Ok(owners)
+    }
+}
+
+impl Payers {
+    fn meters(&self) -> impl Iterator<Item = &Meter> {
+        let own = self.author.iter().map(|author| &author.account.meter);
+        own.chain(self.prefixes.iter().map(Arc::as_ref))
+    }
+}
+
+/// Fires one batch per owner in turn, as long as any timer fires.
+async fn drain(
+    runner: &Weak<FunctionRunner>,
+    replica: &Replica,
+    progress: &mut Progress,
+) -> Option<()> {
+    // Batches start small, so that admission control learns what a function costs.
+    let mut sizes: BTreeMap<Owner, usize> = BTreeMap::new();
+    loop {
+        let runner =
+            runner.upgrade().filter(|it| it.node.leads(replica.id) && replica.has_quorum())?;
+        let (now, mut fired) = (replica.now(), 0);
+        let owners = replica.reader.read(|view, header| progress.due_owners(view, &header, now));
+        for owner in owners.ok()? {
+            let (queue, size) = (progress.queues.get_mut(&owner)?, sizes.entry(owner).or_insert(1));
+            let due = replica.reader.read(|view, _| {
+                let due = queue.peek(view, Some(now), *size)?.into_iter();
+                due.map(|queued| Ok((queued.load(view)?, queued))).collect()
+            });
+            let count = fire(&runner, replica, queue, due.ok()?).await?;
+            *size = (2 * count).clamp(1, TIMER_BATCH_MAX);
+            fired += count;
+        }
+        if fired == 0 {
+            return Some(());
+        }
+    }
+}
+
+/// Proposes as many of `due` as budgets and admission control allow, and returns their number.
+async fn fire(
+    runner: &FunctionRunner,
+    replica: &Replica,
+    queue: &mut TimerQueue,
+    due: Vec<((Timer, TimerRun), QueuedTimer)>,
+) -> Option<usize> {
+    access::ensure_current(&runner.access).await.ok()?;
+    let (mut entries, mut paying, mut pass) = (EntryBatch::default(), vec![], None);
+    let (executor, stamp) = (Executor::apply(replica.id), replica.now());
+    for ((mut timer, mut run), queued) in due {
+        let (mut payers, mut owner) = (Payers::default(), Owner::ADMIN);
+        run.scope = None;
+        if let Some(author) = author_of(runner, &timer) {
+            let call = &mut timer.call;
+            let principal = author.as_ref().and_then(|author| author.principal.get());
+            call.scope = access::scope_of(&runner.access, principal, call);
+            owner = author.as_ref().map_or(Owner::ADMIN, |author| author.owner);
+            payers = Payers { author, prefixes: budgets::of_call(&runner.access, call) };
+            if !payers.meters().all(Meter::has_units) {
+                break;
+            }
+            // A heavy call is proposed on its own.
+            if paying.is_empty() {
+                let admitted = runner.admission.admit(timer.caller, owner, executor, call).await;
+                let Ok(admitted) = admitted else { break };
+                pass = admitted;
+            } else if !runner.admission.admit_light(executor, call) {
+                break;
+            }
+            payers.meters().for_each(|meter| meter.charge(1));
+            run.scope = Some(timer.call.scope);
+        }
+        let (tenant, command) =
+            ((!owner.is_admin()).then(|| owner.into()), Command::FireTimer(run));
+        let (seed, caller) = (rand::random(), Caller::LOCAL);
+        entries.push(&Entry { stamp, seed, caller, tenant, request: None, command, claim: None });
+        paying.push(payers);
+        queue.skip(&queued);
+        if pass.is_some() || entries.bytes() > TIMER_BATCH_BYTES {
+            break;
+        }
+    }
+    if paying.is_empty() {
+        return Some(0);
+    }
+    let outcomes = replica.propose_batched(&entries).await.ok()?;
+    for (payers, outcome) in paying.iter().zip(&outcomes) {
+        let units = decode(outcome).map_or(0, |outcome| cost::of_outcome(&outcome));
+        payers.meters().for_each(|meter| meter.charge(units));
+    }
+    Some(paying.len())
+}
+
+/// Returns a timer's author, if still authorized. Returns `Some(None)` if the author is not a
+/// principal, because it used a member's ticket or the cluster has no access list.
+fn author_of(runner: &FunctionRunner, timer: &Timer) -> Option<Option<Arc<KnownClient>>> {
+    if is_injected(Bug::OrphanTimer) {
+        return Some(None);
+    }
+    let principal = timer.call.scope.principal.as_ref().map(|it| it.name.clone());
+    let Some(principal) = principal.or_else(|| initial_name(runner, timer.caller)) else {
+        let of_node =
+            runner.node.membership().operated_by(PeerId::from_bytes(*timer.caller.as_bytes()));
+        return of_node.is_none_or(|(_, is_member)| is_member).then_some(None);
+    };
+    let client = runner.access.grants.find_named(&principal)?;
+    access::check_not_expired(&runner.node, &client).ok()?;
+    authorize_timer(&client.grant, timer).ok()?;
+    Some(Some(client))
+}
+
+/// For a client that existed before the access list was created, returns the name that it was
+/// assigned in the list.
+fn initial_name(runner: &FunctionRunner, key: Caller) -> Option<Name> {
+    if runner.access.grants.epoch() == 0 {
+        return None;
+    }
+    let keys = runner.node.opener().identity.clients.iter().map(|key| Caller::new(*key.as_bytes()));
+    AccessList::bootstrap(keys.collect::<BTreeSet<_>>()).find(key).cloned()
+}
+
+/// Returns a page of a shard's timers.
+pub async fn timers(node: &LocalNode, request: request::Timers) -> Result<TimerPage, ErrorReply> {
+    let replica = synced_leader(node, request.shard).await?;
+    // A cross-shard call is acknowledged before its participants have applied it.
+    let range = TimerId::range(request.filter.component.as_ref());
+    let locks = replica.reader.inspect(move |_, it, _| Ok(it.locks.writers_in(&range)));
+    let until = Instant::now() + LOCKED_WAIT;
+    for by in locks.await.map_err(failed)? {
+        wait_for(node, &replica, by, until).await?;
+    }
+    let page = replica.reader.read(|view, header| {
+        let mut page = TimerPage::read(view, &request.filter, request.after.as_ref())?;
+        for timer in &mut page.timers {
+            if header.timers_paused && timer.state == TimerState::Pending {
+                timer.state = TimerState::Paused;
+            }
+        }
+        Ok(page)
+    });
+    page.map_err(failed)
+}
