@@ -9,7 +9,7 @@ use aspen_core::placement::ShardRouter;
 use aspen_core::state::{Model, State};
 use aspen_core::val::{Val, encode_vals};
 use aspen_core::view::{Record, View};
-use aspen_functions::{Options, STACK_BYTES, WasmFunctions};
+use aspen_functions::{CodeCache, Options, STACK_BYTES, WasmFunctions};
 use bytes::Bytes;
 
 use crate::failure::Failure;
@@ -48,7 +48,7 @@ pub fn cost(bank: Bytes, calls: u64) -> Result<(), Failure> {
 
 /// Starts an engine. Engines share a code cache, so each component is compiled only once.
 pub fn engine(fresh_instances: bool) -> Result<WasmFunctions, Failure> {
-    let cache = Some("target/bench-modules".into());
+    let cache = Some(CodeCache::at("target/bench-modules"));
     Ok(WasmFunctions::new(Options { cache, fresh_instances, ..Options::default() })?)
 }
 
@@ -191,6 +191,7 @@ fn try_call(
         component,
         function,
         args,
+        key: b"k",
         shard: Some(ShardId::new(0)),
         router: ShardRouter::new(1)?,
         revision: Some(Revision::new(2)),

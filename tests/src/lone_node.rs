@@ -69,7 +69,7 @@ impl Store {
         let mut identity = directory.identity().unwrap();
         identity.clients.push(friend());
         let log = Log::open(directory.log_path().unwrap(), identity.store()).unwrap();
-        let functions = Arc::new(WasmFunctions::new(Options::default()).unwrap());
+        let functions = Arc::new(WasmFunctions::new(Options::cached()).unwrap());
         let timing = Timing {
             heartbeat: Duration::from_millis(100),
             election: Duration::from_millis(300),

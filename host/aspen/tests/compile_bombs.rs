@@ -156,6 +156,8 @@ impl Node {
     fn start(dir: &Path) -> Node {
         let mut command = Command::new(ASPEN);
         command.args(["dev", dir.to_str().unwrap()]).stdout(Stdio::piped());
+        // With a shared cache, tests that upload the same bomb would wait for each other.
+        command.env("ASPEN_CACHE_DIR", dir.join("cache"));
         let mut node = Node(command.spawn().unwrap());
         let mut line = String::new();
         BufReader::new(node.0.stdout.take().unwrap()).read_line(&mut line).unwrap();

@@ -10,6 +10,7 @@
 mod guest;
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 
 use aspen_core::function::{CallEnd, CallResult, Functions};
 use aspen_core::ids::ComponentHash;
@@ -18,7 +19,7 @@ use aspen_core::limits::LARGE_COMPONENT_BYTES_MAX;
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::WriteOp;
 use aspen_core::val::Val;
-use aspen_functions::{ComponentError, LOG_LINES_MAX, Options, check};
+use aspen_functions::{CodeCache, ComponentError, LOG_LINES_MAX, Options, check};
 use bytes::Bytes;
 use guest::{Shard, plain, returned, typed, wasm, with_store};
 use proptest::prelude::*;
@@ -264,11 +265,12 @@ fn functions_precompilation_and_calls_share_a_component() {
 #[test]
 fn functions_compiled_code_persists_and_corruption_is_detected() {
     let dir = tempfile::tempdir().unwrap();
-    let options = || Options { cache: Some(dir.path().to_path_buf()), ..Options::default() };
+    let dir = dir.path().join("code");
+    let options = || Options { cache: Some(CodeCache::at(&dir)), ..Options::default() };
     let bytes = typed(r#"(func (export "run") (result i64) (i64.const 7))"#, "(result u64)", "");
     let good = Shard::with(options()).run(&bytes);
     assert_eq!(good.end, returned(&[Val::U64(7)]));
-    let files = || fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().path());
+    let files = || fs::read_dir(&dir).unwrap().map(|file| file.unwrap().path());
     let [path] = &files().collect::<Vec<_>>()[..] else { panic!("one component, one file") };
     let code = fs::read(path).unwrap();
 
@@ -280,6 +282,12 @@ fn functions_compiled_code_persists_and_corruption_is_detected() {
         assert_eq!(Shard::with(options()).run(&bytes), good);
         assert_eq!(fs::read(path).unwrap(), code, "good code replaces corrupt code");
     }
+    let inode = || path.metadata().unwrap().ino();
+    let before = inode();
+    assert_eq!(Shard::with(options()).run(&bytes), good);
+    assert_eq!(inode(), before, "intact code is not compiled again");
+    let unusable = Options { cache: Some(CodeCache::at(path)), ..Options::default() };
+    assert_eq!(Shard::with(unusable).run(&bytes), good);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use std::time::UNIX_EPOCH;
 use aspen_core::ids::NodeId;
 use aspen_core::limits::REPLICATION_FACTORS;
 use aspen_core::placement::ShardRouter;
-use aspen_functions::CompileCheck;
+use aspen_functions::{CodeCache, CompileCheck};
 use aspen_net::{
     BoxFuture, IrohConfig, IrohTransport, NetError, PeerAddr, Secret, Ticket, Transport,
 };
@@ -77,7 +77,7 @@ pub struct BoundServer {
     address: PeerAddr,
     /// The listen address, if it differs from the advertised address.
     listen: Option<SocketAddr>,
-    check: Option<CompileCheck>,
+    functions: aspen_functions::Options,
     is_restoring: bool,
 }
 
@@ -111,7 +111,9 @@ impl BoundServer {
         let address = PeerAddr { id, addr: chosen.address(bound) };
         let listen = bound.socket().filter(|_| chosen.advertise.is_some());
         let check = COMPILE_CHECK.get().cloned();
-        Ok(BoundServer { directory, transport, address, listen, check, is_restoring: false })
+        let cache = Some(CodeCache::for_node(directory.path()));
+        let functions = aspen_functions::Options { cache, check, ..Default::default() };
+        Ok(BoundServer { directory, transport, address, listen, functions, is_restoring: false })
     }
 
     /// Creates the identity of `node` at this server's address.
@@ -129,9 +131,9 @@ impl BoundServer {
         self.address
     }
 
-    /// Makes this node test-compile uploads in a separate process.
-    pub fn compiling_in(self, check: CompileCheck) -> BoundServer {
-        BoundServer { check: Some(check), ..self }
+    /// Sets how this node compiles components and where it caches their code.
+    pub fn compiling_with(self, functions: aspen_functions::Options) -> BoundServer {
+        BoundServer { functions, ..self }
     }
 
     /// Marks the bootstrap node as a restore target. It cannot be restarted until the restore
@@ -161,7 +163,7 @@ impl BoundServer {
     }
 
     async fn start_node(self, timing: Timing) -> Result<Server, ServerError> {
-        let BoundServer { directory, transport, address, listen, check, is_restoring } = self;
+        let BoundServer { directory, transport, address, listen, functions, is_restoring } = self;
         let log =
             if is_restoring { directory.open_log_to_restore()? } else { directory.open_log()? };
         let known = directory.identity()?;
@@ -169,8 +171,6 @@ impl BoundServer {
         // The `rescuer` key is valid only for this run, not after a restart.
         let rescued = Identity { rescuer: None, ..identity.clone() };
         let path = directory.path().to_path_buf();
-        let cache = Some(path.join("modules"));
-        let functions = aspen_functions::Options { cache, check, ..Default::default() };
         let functions = Arc::new(WasmFunctions::new(functions).context(EngineSnafu)?);
         let clock = Clock::system();
         let is_moved = identity != known;

@@ -57,7 +57,7 @@ impl Boot {
         let transport = SimTransport::bind(address, network, trace).await;
         let transport = transport.expect("the address is free");
         let options = aspen_functions::Options {
-            cache: Some(self.states.join("modules")),
+            cache: Some(aspen_functions::CodeCache::at(self.states.join("modules"))),
             // Replicas must compute the same digests with and without instance reuse.
             fresh_instances: self.number % 3 == 2,
             ..aspen_functions::Options::default()

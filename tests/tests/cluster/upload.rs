@@ -3,9 +3,9 @@
 
 use std::cell::RefCell;
 
-use aspen_client::{Client, Error, Options, UploadProgress};
+use aspen_client::{Client, ComponentHash, Error, Options, UploadProgress};
 use aspen_core::limits::{COMPONENT_BYTES_MAX, LARGE_COMPONENT_BYTES_MAX};
-use aspen_functions::CompileCheck;
+use aspen_functions::{CodeCache, CompileCheck, WasmFunctions};
 use aspen_node::Timing;
 use aspen_protocol::ErrorReply;
 use aspen_server::server::BoundServer;
@@ -112,7 +112,11 @@ async fn cluster_upload_is_compiled_on_every_replica_before_it_is_proposed() {
     cluster.stop_node(other).await;
     let bound =
         BoundServer::open(&cluster.directory(other), ([127, 0, 0, 1], 0).into()).await.unwrap();
-    let failing = bound.compiling_in(CompileCheck::new("/bin/false", ""));
+    // The node has its own code cache, as it would on another machine.
+    let cache = Some(CodeCache::at(cluster.dir.path().join("code")));
+    let machine = aspen_functions::Options { cache, ..Default::default() };
+    let check = Some(CompileCheck::new("/bin/false", ""));
+    let failing = bound.compiling_with(aspen_functions::Options { check, ..machine.clone() });
     cluster.servers[other] = Some(failing.serve(cluster.timing).await.unwrap());
     cluster.equal_digests().await;
 
@@ -125,8 +129,11 @@ async fn cluster_upload_is_compiled_on_every_replica_before_it_is_proposed() {
         assert!(reason.starts_with(&expected), "{reason}");
         assert!(client.functions().history(name).await.is_err(), "nothing was proposed");
     }
-    // A previously compiled component need not be recompiled.
-    client.functions().upload("after", component("bank")).await.unwrap();
+    // The node needs no compiler for a component that was compiled on its machine.
+    let neighbor = WasmFunctions::new(machine).unwrap();
+    let code = Bytes::from(component("inventory"));
+    neighbor.compile(&ComponentHash::of(&code), &code, &|| false).unwrap();
+    client.functions().upload("after", code).await.unwrap();
     // A node that is down does not block the upload.
     cluster.stop_node(other).await;
     client.functions().upload("small", component("purchases")).await.unwrap();

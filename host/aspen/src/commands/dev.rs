@@ -6,6 +6,7 @@ use aspen_node::Timing;
 use clap::Args;
 
 use crate::commands::full_disk::{restart_with_retry, space_reclaimed};
+use crate::commands::reload::{Project, Reload};
 use crate::commands::serving::{compile_in_subprocess, keep_files_private, ready, stop_signal};
 use crate::failure::Failure;
 use aspen_server::dev::DevCluster;
@@ -25,11 +26,14 @@ pub struct Dev {
     /// Replicas per shard in a new cluster (1, 3 or 5), limited by the node count [default: 3]
     #[arg(long)]
     pub replicas: Option<u8>,
+    #[command(flatten)]
+    pub reload: Reload,
 }
 
 /// Runs the cluster until a signal stops it.
 pub async fn run(options: &Dev) -> Result<(), Failure> {
-    keep_files_private();
+    let umask = keep_files_private();
+    let project = Project::new(&options.reload, &options.dir, umask)?;
     compile_in_subprocess();
     let mut cluster = start(options).await?;
     let first = cluster.servers().first();
@@ -41,13 +45,19 @@ pub async fn run(options: &Dev) -> Result<(), Failure> {
         cluster.servers().len()
     ));
     loop {
-        let is_over = tokio_real::select! {
-            () = &mut stopped => true,
-            () = space_reclaimed(cluster.servers()) => false,
+        let reload = async {
+            let Some(project) = &project else { return std::future::pending().await };
+            Box::pin(project.watch(cluster.ticket())).await
+        };
+        let ended = tokio_real::select! {
+            biased;
+            () = &mut stopped => Some(Ok(())),
+            () = space_reclaimed(cluster.servers()) => None,
+            failed = reload => Some(failed),
         };
         cluster.stop().await;
-        if is_over {
-            return Ok(());
+        if let Some(ended) = ended {
+            return ended;
         }
         cluster = tokio_real::select! {
             started = restart_with_retry(|| start(options)) => started?,
@@ -58,7 +68,7 @@ pub async fn run(options: &Dev) -> Result<(), Failure> {
 }
 
 async fn start(options: &Dev) -> Result<DevCluster, Failure> {
-    let Dev { dir, nodes, shards, replicas } = options;
+    let Dev { dir, nodes, shards, replicas, .. } = options;
     let cluster = DevCluster::start(dir, *nodes, *shards, *replicas, Timing::default());
     let cluster = cluster.await?;
     // Enable tag checks, because a call whose keys happen to share a shard here could fail on a

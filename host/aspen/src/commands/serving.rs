@@ -4,16 +4,20 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use aspen_functions::CompileCheck;
+use rustix::fs::Mode;
 
 use crate::failure::Failure;
 use aspen_server::server;
 
-/// Compiles uploads in a child process of this binary. On Linux, this works even if the binary has
-/// been replaced.
-pub fn compile_in_subprocess() {
+/// Returns the path of this binary. On Linux, it works even if the binary has been replaced.
+pub fn own_binary() -> std::io::Result<PathBuf> {
     let linux = PathBuf::from("/proc/self/exe");
-    let program = if linux.exists() { Ok(linux) } else { std::env::current_exe() };
-    match program {
+    if linux.exists() { Ok(linux) } else { std::env::current_exe() }
+}
+
+/// Compiles uploads in a child process of this binary.
+pub fn compile_in_subprocess() {
+    match own_binary() {
         Ok(program) => server::compile_in_subprocess(CompileCheck::new(program, "compile-check")),
         Err(error) => {
             tracing::warn!(%error, "cannot locate the binary; compiling uploads in-process")
@@ -22,9 +26,9 @@ pub fn compile_in_subprocess() {
 }
 
 /// Restricts files created by this process to their owner, because the log and state files contain
-/// all the data.
-pub fn keep_files_private() {
-    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+/// all the data. Returns the previous umask.
+pub fn keep_files_private() -> Mode {
+    rustix::process::umask(Mode::RWXG | Mode::RWXO)
 }
 
 /// Announces that the node is serving requests. A parent process may wait for this line.

@@ -30,6 +30,7 @@ mod placement;
 mod python;
 mod recovery;
 mod reference;
+mod reload;
 mod restore;
 mod policies;
 mod server;

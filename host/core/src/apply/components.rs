@@ -239,9 +239,9 @@ fn is_stored_large<S: State>(state: &S, component: &ComponentHash) -> Result<boo
     Ok(state.component(component)?.is_some_and(|bytes| bytes.len() > COMPONENT_BYTES_MAX))
 }
 
-/// Drops the oldest large component that a tenant deployed under `name` from the alias's history,
+/// Drops the oldest large component that `owner` deployed under `name` from the alias's history,
 /// unless it is the current one. Returns false if there is none to drop. If old components were
-/// never dropped, a few deployments would exhaust the tenant's share.
+/// never dropped, a few deployments would exhaust a tenant's share or the shard's capacity.
 pub fn forget_oldest_large<S: State>(
     state: &mut S,
     owner: Owner,

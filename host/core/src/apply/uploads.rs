@@ -80,8 +80,10 @@ pub fn finish<S: State>(
     if ComponentHash::of(&whole) != component {
         return incomplete;
     }
-    if state.header().large_components as usize >= LARGE_COMPONENTS_MAX {
-        return Ok(Outcome::Refused(Refusal::TooManyComponents));
+    while state.header().large_components as usize >= LARGE_COMPONENTS_MAX {
+        if !components::forget_oldest_large(state, deploy.context.owner, name)? {
+            return Ok(Outcome::Refused(Refusal::TooManyComponents));
+        }
     }
     let outcome = components::store(state, functions, deploy, name, &whole)?;
     let is_over = matches!(

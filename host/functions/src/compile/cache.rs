@@ -17,7 +17,7 @@ use super::compiler::{Compilers, ReadyComponent};
 use crate::profile::class::Class;
 
 /// Maximum number of cached components. At 1 MiB each, 256 components are more than a typical
-/// working set. An evicted component is reloaded from disk in 0.1 ms.
+/// working set. An evicted component is reloaded from the code cache.
 pub const COMPONENTS_READY_MAX: usize = 256;
 
 /// The cache weight of a large component (a small one weighs 1). A large component's compiled code

@@ -10,12 +10,11 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::thread;
 
-use aspen_core::ids::ComponentHash;
 use aspen_core::limits::LARGE_COMPONENT_BYTES_MAX;
 use rustix::process::{Resource, Rlimit, nice, setrlimit};
 use wasmtime::{Engine, OutOfMemory};
 
-use crate::compile::code_file;
+use crate::compile::code_cache::CodeCache;
 use crate::compile::engine::Level;
 use crate::instrument;
 use crate::profile::class::Class;
@@ -109,8 +108,9 @@ fn try_compile(level: Level, component: &[u8], keep: Option<&Path>) -> Result<()
     let engine = Engine::new(&config).map_err(|error| NoCode::Uncompilable(error.to_string()))?;
     match engine.precompile_component(&instrumented) {
         Ok(code) => {
-            if let Some(keep) = keep {
-                code_file::store(&engine, keep, &ComponentHash::of(component), &code);
+            let entry = keep.and_then(|keep| CodeCache::at(keep).entry(&engine, &instrumented));
+            if let Some(entry) = entry {
+                entry.store(&code);
             }
             Ok(())
         }

@@ -7,7 +7,7 @@
 //! DIR/log/            Raft log of all shards: segments and journal
 //! DIR/system/         state and snapshots of the system group, which holds the placement map
 //! DIR/shard-N/        state and snapshots of one shard
-//! DIR/modules/        compiled functions; safe to delete
+//! DIR/modules/        compiled functions, if there is no shared code cache; safe to delete
 //! DIR/no-access-list  marker file: the node need not fetch an access list at startup
 //! ```
 //!

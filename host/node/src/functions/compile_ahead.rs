@@ -163,14 +163,14 @@ async fn staged(
 /// the node stops.
 ///
 /// Guarantees that compilation is canceled when nothing is waiting for it. The compiler process
-/// caches the code in the data directory, so each node compiles a component only once.
+/// writes to the code cache, so each machine compiles a component only once.
 pub async fn check(node: &LocalNode, bytes: Bytes) -> Result<(), ErrorReply> {
     let functions = node.functions().clone();
     let waiting = Arc::new(());
     let is_awaited = Arc::downgrade(&waiting);
     let check = move || {
         let bad = |reason: String| ErrorReply::BadComponent { reason };
-        let manifest = aspen_functions::check(&bytes).map_err(|error| bad(error.to_string()))?;
+        let manifest = functions.describe(&bytes).map_err(|error| bad(error.to_string()))?;
         let is_canceled = || is_awaited.strong_count() == 0;
         let compiled = functions.compile(&manifest.component, &bytes, &is_canceled);
         compiled.map_err(|error| match error {

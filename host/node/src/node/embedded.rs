@@ -56,7 +56,7 @@ async fn start(directory: Directory) -> Result<Embedded, NodeError> {
     let (address, node_id) = (identity.address, identity.node);
     let log = directory.open_log()?;
     let functions = aspen_functions::Options {
-        cache: Some(directory.path().join("modules")),
+        cache: Some(aspen_functions::CodeCache::for_node(directory.path())),
         ..Default::default()
     };
     let functions = Arc::new(WasmFunctions::new(functions).context(EngineSnafu)?);
