@@ -46,17 +46,20 @@ fn client_gen_output_matches_the_checked_in_files() {
 /// The package tests and an example run these modules against a cluster and type-check them.
 #[test]
 fn client_gen_generates_clients_for_other_languages() {
-    let check = |language, example: &str, file: &str| {
+    let check = |language, source: &Path, file: &str| {
         let options = Options { language, ..Options::default() };
-        let written = from_path(&wit(example), &options).unwrap();
+        let written = from_path(source, &options).unwrap();
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file);
         let checked_in = std::fs::read_to_string(path).unwrap_or_default();
         assert!(written == checked_in, "{file} should be:\n{written}");
     };
-    check(Language::Typescript, "echo", "host/bindings/nodejs/tests/echo.ts");
-    check(Language::Python, "echo", "host/bindings/python/tests/echo.py");
-    check(Language::Typescript, "inventory", "examples/shop/inventory.ts");
-    check(Language::Python, "inventory", "examples/shop/inventory.py");
+    check(Language::Typescript, &wit("echo"), "host/bindings/nodejs/tests/echo.ts");
+    check(Language::Python, &wit("echo"), "host/bindings/python/tests/echo.py");
+    let dir = tempfile::tempdir().unwrap();
+    let shop = dir.path().join("shop.wasm");
+    std::fs::write(&shop, aspen_tests::guests::component("shop")).unwrap();
+    check(Language::Typescript, &shop, "examples/shop/shop.ts");
+    check(Language::Python, &shop, "examples/shop/shop.py");
 }
 
 #[test]
@@ -116,6 +119,7 @@ fn manifest() -> Manifest {
     ]);
     let order = FunctionSignature {
         name: "place-order".into(),
+        routing: Default::default(),
         params: vec![
             field("items", Type::List(Box::new(item.clone()))),
             field("payment", payment.clone()),
@@ -128,12 +132,18 @@ fn manifest() -> Manifest {
     };
     let first = FunctionSignature {
         name: "first".into(),
+        routing: Default::default(),
         params: vec![],
         result: Some(Type::Option(Box::new(Type::Tuple(vec![item, payment])))),
     };
     // Names that already have a meaning in Rust.
     let own = Type::Variant(vec![("self".into(), None), ("string".into(), Some(Type::String))]);
-    let taken = FunctionSignature { name: "result".into(), params: vec![], result: Some(own) };
+    let taken = FunctionSignature {
+        name: "result".into(),
+        params: vec![],
+        result: Some(own),
+        routing: Default::default(),
+    };
     let component = ComponentHash::of(b"a component");
     Manifest { component, bytes: 11, functions: vec![order, first, taken], tables: vec![] }
 }

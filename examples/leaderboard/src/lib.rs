@@ -9,7 +9,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use aspen_guest::Table;
 
-aspen_guest::function!({ world: "leaderboard", path: "wit" });
+use self::leaderboard::Standing;
 
 const NAME_BYTES_MAX: usize = 64;
 /// Maximum number of players listed.
@@ -32,10 +32,21 @@ struct Score {
     c: u32,
 }
 
-struct Leaderboard;
+/// A game leaderboard with top-N and rank queries.
+#[aspen_guest::component]
+pub mod leaderboard {
+    use super::{NAME_BYTES_MAX, Score, TOP_MAX, Table, standing};
 
-impl Guest for Leaderboard {
-    fn submit(board: String, player: String, score: u32) -> Result<Standing, String> {
+    /// A player with score and rank. Players with equal scores have equal ranks: 1, 2, 2, 4.
+    pub struct Standing {
+        pub player: String,
+        pub score: u32,
+        pub rank: u64,
+    }
+
+    /// Records a score and returns the player's standing. Only the best score is kept.
+    #[export(tag = board)]
+    pub fn submit(board: String, player: String, score: u32) -> Result<Standing, String> {
         if !(1..=NAME_BYTES_MAX).contains(&player.len()) {
             return Err(format!("name must be 1 to {NAME_BYTES_MAX} bytes"));
         }
@@ -48,11 +59,15 @@ impl Guest for Leaderboard {
         Ok(standing(best))
     }
 
-    fn remove(board: String, player: String) -> Result<bool, String> {
+    /// Removes a player. Returns true if the player existed.
+    #[export(tag = board)]
+    pub fn remove(board: String, player: String) -> Result<bool, String> {
         Ok(Score::delete(board, player))
     }
 
-    fn top(board: String, limit: u32) -> Result<Vec<Standing>, String> {
+    /// Returns up to 100 top players. Ties are ordered by name.
+    #[export(tag = board, read_only)]
+    pub fn top(board: String, limit: u32) -> Result<Vec<Standing>, String> {
         let mut top: Vec<Standing> = vec![];
         for Score { player, score, .. } in Score::by_score(board).page(limit.min(TOP_MAX)).0 {
             let tied = top.last().filter(|last| last.score == score);
@@ -62,12 +77,12 @@ impl Guest for Leaderboard {
         Ok(top)
     }
 
-    fn rank(board: String, player: String) -> Result<Option<Standing>, String> {
+    /// Returns the standing of a player.
+    #[export(tag = board, read_only)]
+    pub fn rank(board: String, player: String) -> Result<Option<Standing>, String> {
         Ok(Score::get(board, player).map(standing))
     }
 }
-
-aspen_guest::export!(Leaderboard);
 
 /// At each length, counts the scores with the same prefix and a greater next byte.
 fn standing(Score { board, player, score, a, b, c }: Score) -> Standing {
@@ -86,13 +101,13 @@ mod tests {
     use super::*;
 
     fn submit(shard: &mut Harness, player: &str, score: u32) -> (u32, u64) {
-        let standing = shard.call(|| Leaderboard::submit("b".into(), player.into(), score));
+        let standing = shard.call(|| leaderboard::submit("b".into(), player.into(), score));
         let Standing { score, rank, .. } = standing.unwrap();
         (score, rank)
     }
 
     fn top(limit: u32) -> Vec<(String, u32, u64)> {
-        let top = Leaderboard::top("b".into(), limit).unwrap();
+        let top = leaderboard::top("b".into(), limit).unwrap();
         top.into_iter().map(|standing| (standing.player, standing.score, standing.rank)).collect()
     }
 
@@ -119,10 +134,10 @@ mod tests {
         let mut shard = Harness::new();
         submit(&mut shard, "ada", 1);
         submit(&mut shard, "ada", 258);
-        let remove = || Leaderboard::remove("b".into(), "ada".into());
+        let remove = || leaderboard::remove("b".into(), "ada".into());
         assert_eq!((shard.call(remove), shard.call(remove)), (Ok(true), Ok(false)));
         assert_eq!(shard.scan(""), []);
-        let rank = shard.call(|| Leaderboard::rank("b".into(), "ada".into())).unwrap();
+        let rank = shard.call(|| leaderboard::rank("b".into(), "ada".into())).unwrap();
         assert!(rank.is_none());
     }
 
@@ -130,7 +145,7 @@ mod tests {
     fn bad_input_is_refused() {
         let mut shard = Harness::new();
         for (board, player) in [("", "a"), ("}", "a"), ("b", ""), ("b", &*"a".repeat(65))] {
-            let submit = || Leaderboard::submit(board.into(), player.into(), 1);
+            let submit = || leaderboard::submit(board.into(), player.into(), 1);
             shard.call(submit).map(drop).unwrap_err();
         }
         assert_eq!(shard.revision(), 0);
@@ -141,7 +156,7 @@ mod tests {
         faults::check(0..100, |sim| {
             sim.invariant(|| {
                 for (player, score, rank) in top(100) {
-                    let standing = Leaderboard::rank("b".into(), player).unwrap().unwrap();
+                    let standing = leaderboard::rank("b".into(), player).unwrap().unwrap();
                     assert_eq!((standing.score, standing.rank), (score, rank));
                 }
             });
@@ -154,9 +169,9 @@ mod tests {
                         let is_removed = client.pick(5) == 0;
                         let call = move || {
                             if is_removed {
-                                Leaderboard::remove("b".into(), player.into()).map(drop)
+                                leaderboard::remove("b".into(), player.into()).map(drop)
                             } else {
-                                Leaderboard::submit("b".into(), player.into(), score).map(drop)
+                                leaderboard::submit("b".into(), player.into(), score).map(drop)
                             }
                         };
                         let _ = client.call(call).await;

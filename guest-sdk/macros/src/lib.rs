@@ -1,6 +1,6 @@
-//! The derive macros of `aspen_guest::table`, where they are documented.
+//! The macros of `aspen_guest`, where they are documented.
 //!
-//! Each macro generates a piece of a schema's JSON as a constant, so that the compiler can place
+//! Each derive generates a piece of a schema's JSON as a constant, so that the compiler can place
 //! the schema in a custom section. Out of scope: validating the schema, which `aspen build` does.
 
 use proc_macro::TokenStream;
@@ -8,6 +8,15 @@ use syn::{DeriveInput, parse_macro_input};
 
 mod column;
 mod table;
+mod shape;
+mod types;
+mod component;
+
+#[proc_macro_attribute]
+pub fn component(options: TokenStream, module: TokenStream) -> TokenStream {
+    parse_macro_input!(options as syn::parse::Nothing);
+    component::component(parse_macro_input!(module)).into()
+}
 
 #[proc_macro_derive(Table, attributes(table, index, unique, count, sum, column))]
 pub fn derive_table(input: TokenStream) -> TokenStream {

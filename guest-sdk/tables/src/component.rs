@@ -20,10 +20,7 @@ const CORE_MODULE: u8 = 1;
 /// # Errors
 /// `Invalid` if a schema is invalid, or if two tables have the same name.
 pub fn schemas(component: &[u8]) -> Result<Vec<Schema>, TableError> {
-    let modules = sections(component, CORE_MODULE).chain([component]);
-    let custom = modules.flat_map(|module| sections(module, CUSTOM));
-    let ours = custom.filter_map(|mut it| (vector(&mut it)? == SECTION.as_bytes()).then_some(it));
-    let lines = ours.flat_map(|section| section.split(|byte| *byte == b'\n'));
+    let lines = custom_sections(component, SECTION).flat_map(|it| it.split(|byte| *byte == b'\n'));
     let lines = lines.filter(|line| !line.is_empty()).take(TABLES_MAX + 1);
     let mut schemas = lines.map(Schema::parse).collect::<Result<Vec<_>, _>>()?;
     check_names("tables", schemas.iter().map(|schema| &schema.name), TABLES_MAX)?;
@@ -33,14 +30,26 @@ pub fn schemas(component: &[u8]) -> Result<Vec<Schema>, TableError> {
 
 /// Appends a section with schemas, one per line, to a component.
 pub fn append_schemas(component: &mut Vec<u8>, lines: &str) {
-    let mut size = 1 + SECTION.len() + lines.len();
+    append_section(component, SECTION, lines);
+}
+
+/// Returns the contents of the custom sections with this name, including those of core modules.
+pub fn custom_sections<'a>(component: &'a [u8], name: &'a str) -> impl Iterator<Item = &'a [u8]> {
+    let modules = sections(component, CORE_MODULE).chain([component]);
+    let custom = modules.flat_map(|module| sections(module, CUSTOM));
+    custom.filter_map(move |mut it| (vector(&mut it)? == name.as_bytes()).then_some(it))
+}
+
+/// Appends a custom section to a component. The name must be shorter than 128 bytes.
+pub fn append_section(component: &mut Vec<u8>, name: &str, lines: &str) {
+    let mut size = 1 + name.len() + lines.len();
     component.push(CUSTOM);
     while size >= 0x80 {
         component.push(size as u8 | 0x80);
         size >>= 7;
     }
-    component.extend([size as u8, SECTION.len() as u8]);
-    component.extend(SECTION.bytes().chain(lines.bytes()));
+    component.extend([size as u8, name.len() as u8]);
+    component.extend(name.bytes().chain(lines.bytes()));
 }
 
 /// Returns the contents of the sections with this id, up to the first malformed section.

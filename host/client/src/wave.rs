@@ -280,7 +280,12 @@ mod tests {
     #[test]
     fn number_of_arguments_is_checked() {
         let params = vec![field("amount", Type::U8)];
-        let function = FunctionSignature { name: "f".into(), params, result: None };
+        let function = FunctionSignature {
+            name: "f".into(),
+            params,
+            result: None,
+            routing: Default::default(),
+        };
         let message = parse_args(&function, &[""; 0]).unwrap_err().to_string();
         assert_eq!(message, "wrong number of arguments (0 given) for f: func(amount: u8)");
     }

@@ -4,6 +4,7 @@
 //! changes as nodes join and leave.
 
 mod router;
+mod routing;
 mod table_keys;
 mod map;
 mod change;
@@ -11,4 +12,5 @@ mod change;
 pub use change::{PlacementChange, PlacementError};
 pub use map::{PLACEMENT_KEY, PlacedNode, Placement, Replicas, is_host_name, key_of};
 pub use router::{ShardCountError, ShardRouter, range_tag, tag, tag_hash};
+pub use routing::{Routing, TagSource};
 pub use table_keys::{TABLE_PREFIX, descriptor_key, is_descriptor_key, is_table_key};

@@ -23,7 +23,7 @@ pub use self::error::ComponentError;
 use self::error::{CoreModuleSnafu, NoFunctionSnafu, NotWasmSnafu, UnsupportedSnafu, at_most};
 use self::module::check_module;
 pub(crate) use self::toolchain::Toolchain;
-use self::world::{check_import, exports};
+use self::world::{check_import, exports, read_routing};
 use crate::profile::class::Class;
 use crate::profile::engine::features;
 
@@ -80,9 +80,10 @@ pub(crate) fn examine(bytes: &[u8]) -> Result<Findings, ComponentError> {
         return UnsupportedSnafu { function, why: "it is a re-exported import" }.fail();
     }
     let functions = exports(types.as_ref(), &counts.exports)?;
-    let (migrations, functions): (Vec<_>, Vec<_>) =
+    let (migrations, mut functions): (Vec<_>, Vec<_>) =
         functions.into_iter().partition(|function| function.name.starts_with(MIGRATION_EXPORT));
     ensure!(!functions.is_empty(), NoFunctionSnafu);
+    read_routing(bytes, &mut functions)?;
     let tables = aspen_tables::component::schemas(bytes)?;
     for function in tables.iter().filter_map(|table| Some(&table.previous.as_ref()?.export)) {
         let is_exported = migrations.iter().any(|migration| migration.name == *function);

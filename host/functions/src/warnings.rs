@@ -130,7 +130,12 @@ mod tests {
     #[test]
     fn integers_passed_through_memory_cause_no_warning() {
         let check = |ty: Type, param: usize, result: usize| {
-            let of = |params, result| FunctionSignature { name: "f".into(), params, result };
+            let of = |params, result| FunctionSignature {
+                name: "f".into(),
+                params,
+                result,
+                routing: Default::default(),
+            };
             let with = Field { name: "a".into(), ty: ty.clone() };
             assert_eq!(wrong_in_javascript(&of(vec![with], None)).len(), param, "{ty}");
             assert_eq!(wrong_in_javascript(&of(vec![], Some(ty.clone()))).len(), result, "{ty}");

@@ -19,6 +19,7 @@ use self::module::encode;
 use self::target::TargetDirectory;
 use self::toolchain::Toolchain;
 pub use self::toolchain::{GUEST_HEAP_BYTES, GUEST_STACK_BYTES};
+use crate::declarations::declare;
 
 mod crates;
 mod error;
@@ -36,6 +37,8 @@ pub struct BuildOptions {
     /// The functions that the WIT world exports. The SDKs for Python and TypeScript need them; Rust
     /// does not.
     pub functions: Vec<FunctionSignature>,
+    /// The WIT that has the routing directives; defaults to the project's `wit` directory.
+    pub wit: Option<PathBuf>,
 }
 
 /// A component, ready to upload.
@@ -48,6 +51,7 @@ pub struct BuiltComponent {
 
 /// Builds the function in `dir`. Output from cargo or the SDK's script goes to standard error.
 pub fn build(dir: &Path, options: &BuildOptions) -> Result<BuiltComponent, BuildError> {
+    let wit = options.wit.clone().unwrap_or_else(|| dir.join("wit"));
     if let Some(path) = script::run(dir, &options.functions)? {
         let mut component = fs::read(&path).context(FileSnafu { path: &path })?;
         // The script lists the declared tables beside the component.
@@ -55,9 +59,8 @@ pub fn build(dir: &Path, options: &BuildOptions) -> Result<BuiltComponent, Build
         if tables.exists() {
             let lines = fs::read_to_string(&tables).context(FileSnafu { path: tables })?;
             aspen_tables::component::append_schemas(&mut component, &lines);
-            fs::write(&path, &component).context(FileSnafu { path: &path })?;
         }
-        return Ok(BuiltComponent { component, path });
+        return finish(component, &wit, path);
     }
     let manifest = fs::read_to_string(dir.join("Cargo.toml")).unwrap_or_default();
     // If the directory contains no Cargo package, cargo would use a crate from a parent directory.
@@ -81,7 +84,12 @@ pub fn build(dir: &Path, options: &BuildOptions) -> Result<BuiltComponent, Build
         return JavaScriptSnafu { chain }.fail();
     }
     let component = component.context(ComponentSnafu { path: &core })?;
-    let path = core.with_extension("component.wasm");
+    finish(component, &wit, core.with_extension("component.wasm"))
+}
+
+/// Adds the routing declarations to a component and writes it to `path`.
+fn finish(mut component: Vec<u8>, wit: &Path, path: PathBuf) -> Result<BuiltComponent, BuildError> {
+    declare(&mut component, wit).map_err(|message| BuildError::Declarations { message })?;
     fs::write(&path, &component).context(FileSnafu { path: &path })?;
     Ok(BuiltComponent { component, path })
 }

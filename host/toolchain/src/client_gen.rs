@@ -30,7 +30,9 @@ use aspen_core::function::FunctionSignature;
 use aspen_functions::check;
 use snafu::{ResultExt, ensure};
 
-use crate::client_gen::error::{ClientGenError, ComponentSnafu, ReadSnafu, WorldOfComponentSnafu};
+use crate::client_gen::error::{
+    ClientGenError, ComponentSnafu, NoWitSnafu, ReadSnafu, WorldOfComponentSnafu,
+};
 use crate::client_gen::model::Module;
 pub use crate::language::Language;
 
@@ -58,6 +60,7 @@ pub struct Options {
 pub fn from_path(path: &Path, options: &Options) -> Result<String, ClientGenError> {
     let inside = path.join("wit");
     let path = if inside.is_dir() { &inside } else { path };
+    ensure!(!path.join("Cargo.toml").exists(), NoWitSnafu { path });
     let is_wit = path.is_dir() || path.extension().is_some_and(|extension| extension == "wit");
     if is_wit {
         // Check that the file exists first, because wit-parser's error for a missing file spans
@@ -71,7 +74,8 @@ pub fn from_path(path: &Path, options: &Options) -> Result<String, ClientGenErro
     ensure!(options.world.is_none(), WorldOfComponentSnafu { path });
     let stem = path.file_stem().unwrap_or_default().to_string_lossy().replace('_', "-");
     let name = options.name.clone().unwrap_or(stem);
-    Ok(write_in(options.language, &wit::from_component(&bytes, &manifest, name)?))
+    let module = wit::from_component(&bytes, &manifest, name)?;
+    Ok(write_in(options.language, &wit::documented(&bytes, &module).unwrap_or(module)))
 }
 
 /// Returns the exported functions of the only world in a WIT directory.

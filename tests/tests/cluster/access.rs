@@ -15,13 +15,13 @@ fn name(text: &str) -> Name {
     Name::new(text).unwrap()
 }
 
-fn role(permissions: &[&str]) -> AccessChange {
+pub fn role(permissions: &[&str]) -> AccessChange {
     let permissions = permissions.iter().map(|text| text.parse().unwrap()).collect();
     AccessChange::SetRole { role: name("app"), permissions }
 }
 
 /// A client whose key has the role `app`.
-async fn app(cluster: &Cluster, admin: &Client) -> (Client, Ticket) {
+pub async fn app(cluster: &Cluster, admin: &Client) -> (Client, Ticket) {
     let secret = Secret::generate();
     let (principal, key) = (name("app"), Some(Caller::new(*secret.public().as_bytes())));
     let roles = vec![name("app")];

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::fmt::Debug;
 
-use aspen_client::typed::{Changes, Component, FromPayload, KeyedCall, Table, TypedCallError};
+use aspen_client::typed::{Call, Changes, Component, FromPayload, Table, TypedCallError};
 use aspen_client::{
     Client, Error, ErrorKind, Expectation, GuestFault, Key, Read, ReadAt, Refusal, Timestamp,
     WatchFrom,
@@ -84,7 +84,7 @@ async fn cluster_typed_client_calls_the_bank() {
 }
 
 /// Returns the error kind and message.
-async fn change<T, E>(call: KeyedCall<T, E>) -> (ErrorKind, String)
+async fn change<T, E>(call: Call<T, E>) -> (ErrorKind, String)
 where
     T: FromPayload + Debug + 'static,
     E: FromPayload + Debug + 'static,

@@ -77,6 +77,7 @@ fn compare_calls(reusing: &WasmFunctions, fresh: &WasmFunctions, bytes: &Bytes) 
             component: manifest.component,
             function: &function.name,
             args: &encode_vals(&Vec::from_iter(function.params.iter().map(argument))).unwrap(),
+            key: b"k",
             shard: Some(ShardId::new(0)),
             router: ShardRouter::new(1).unwrap(),
             revision: None,

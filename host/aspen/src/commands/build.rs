@@ -10,6 +10,7 @@ use crate::print::{print_line, warn};
 use aspen_toolchain::build::{BuildError, BuildOptions, build, componentize};
 use aspen_toolchain::client_gen::error::ClientGenError;
 use aspen_toolchain::client_gen::{Options, from_path, signatures};
+use aspen_toolchain::declarations::{declare, derived_wit};
 use aspen_toolchain::language::Language;
 use aspen_toolchain::scaffold;
 
@@ -24,7 +25,7 @@ pub struct New {
 }
 
 /// `aspen build`
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct Build {
     /// The project directory, or a core module with an embedded WIT world.
     #[arg(default_value = ".")]
@@ -37,6 +38,13 @@ pub struct Build {
     /// [default: target/guests in the workspace]
     #[arg(long, env = "ASPEN_TARGET_DIR", hide_env_values = true, value_name = "DIR")]
     pub target_dir: Option<PathBuf>,
+    /// The WIT file or directory whose doc comments declare the functions' routing
+    /// [default: wit in the project directory]
+    #[arg(long, value_name = "PATH")]
+    pub wit: Option<PathBuf>,
+    /// Also write the WIT that was derived from the Rust functions to this file.
+    #[arg(long, value_name = "FILE")]
+    pub emit_wit: Option<PathBuf>,
 }
 
 /// Creates a function project.
@@ -56,13 +64,14 @@ pub fn run(options: &Build) -> Result<(), Failure> {
 
 /// Builds and writes a component as [`run`] does, and returns it.
 pub(super) fn component(options: &Build) -> Result<Vec<u8>, Failure> {
-    let Build { dir, output, target_dir } = options;
+    let Build { dir, output, target_dir, wit: declared, emit_wit } = options;
 
-    if !dir.exists() {
-        return Err(Failure::other(format!("{} does not exist", dir.display())));
+    if let Some(path) = [dir].into_iter().chain(declared).find(|path| !path.exists()) {
+        return Err(Failure::other(format!("{} does not exist", path.display())));
     }
     let (component, usual) = if dir.is_file() {
-        let component = componentize(dir).map_err(Failure::other)?;
+        let mut component = componentize(dir).map_err(Failure::other)?;
+        declare(&mut component, &declared.clone().unwrap_or_default()).map_err(Failure::other)?;
         (component, dir.with_extension("component.wasm"))
     } else {
         let wit = dir.join("wit");
@@ -71,7 +80,8 @@ pub(super) fn component(options: &Build) -> Result<Vec<u8>, Failure> {
         } else {
             vec![]
         };
-        let options = BuildOptions { target_dir: target_dir.clone(), functions };
+        let options =
+            BuildOptions { target_dir: target_dir.clone(), functions, wit: declared.clone() };
         let built = build(dir, &options).map_err(|e| Failure::other(with_reason(dir, &e)))?;
         (built.component, dir.join(file_name(&built.path)))
     };
@@ -79,11 +89,19 @@ pub(super) fn component(options: &Build) -> Result<Vec<u8>, Failure> {
         Failure::other(format!("{} cannot be uploaded: {error}", dir.display()))
     })?;
     let output = output.as_ref().unwrap_or(&usual);
-    std::fs::write(output, &component)
-        .map_err(|error| Failure::other(format!("cannot write {}: {error}", output.display())))?;
+    write(output, &component)?;
+    if let Some(path) = emit_wit {
+        let missing = || Failure::usage("--emit-wit requires #[aspen_guest::component]");
+        write(path, derived_wit(&component).ok_or_else(missing)?.as_bytes())?;
+    }
     print_line(&format!("{} ({} bytes)", output.display(), component.len()))?;
     warn(&component, &manifest);
     Ok(component)
+}
+
+fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
+    std::fs::write(path, bytes)
+        .map_err(|error| Failure::other(format!("cannot write {}: {error}", path.display())))
 }
 
 /// Formats a build error, naming any unsupported type in the crate's WIT. The compiler's errors

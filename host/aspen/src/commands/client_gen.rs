@@ -13,8 +13,8 @@ use aspen_toolchain::client_gen::{Language, Options, from_manifest, from_path};
 /// `aspen function client-gen`
 #[derive(Debug, Args)]
 pub struct ClientGen {
-    /// A component (bank.wasm), WIT file, WIT directory or crate directory. Only WIT preserves
-    /// comments; only a component includes its tables.
+    /// A component (bank.wasm), WIT file, WIT directory or crate directory. Only a component
+    /// includes its tables. Comments come from WIT, including WIT that is derived from Rust.
     #[arg(required_unless_present = "uploaded")]
     pub source: Option<PathBuf>,
     /// Use an uploaded component, given as an alias or as sha256: followed by a hash. Type names

@@ -15,7 +15,7 @@ use crate::failure::Failure;
 /// The flag shared by commands that repoint an alias.
 #[derive(Debug, Args)]
 pub struct Compatibility {
-    /// Proceed even if the new component removes functions or changes their types.
+    /// Proceed even if the new component removes functions or changes their types or tags.
     #[arg(long)]
     pub allow_breaking: bool,
 }

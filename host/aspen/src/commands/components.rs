@@ -327,7 +327,11 @@ pub async fn describe(client: &Client, options: &Describe) -> Result<(), Failure
                     .map(|field| json!({ "name": field.name, "type": field.ty.to_string() }))
                     .collect();
                 let result = function.result.as_ref().map(ToString::to_string);
-                json!({ "name": function.name, "params": params, "result": result })
+                json!({
+                    "name": function.name, "params": params, "result": result,
+                    "tag": function.tag_name(), "read_only": function.routing.read_only,
+                    "cross_shard": function.routing.cross_shard,
+                })
             })
             .collect();
         let component = manifest.component.to_string();

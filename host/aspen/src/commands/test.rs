@@ -51,8 +51,8 @@ pub async fn run(options: &Test) -> Result<(), Failure> {
     let mut runner = runner(dir)?;
     let component = build::component(&Build {
         dir: dir.clone(),
-        output: None,
         target_dir: target_dir.clone(),
+        ..Build::default()
     })?;
     let engine = TestEngine::new(&component.into());
     let engine = Arc::new(engine.map_err(|error| failed("compile the component", &error))?);

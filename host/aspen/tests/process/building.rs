@@ -6,6 +6,7 @@ use std::process::Command;
 use aspen_tests::guests::copy_macros;
 
 use crate::server::{ASPEN, Server, guests, is_here, path, reported, run};
+use crate::testing::aspen_test;
 
 /// Runs `aspen` in a directory and returns its exit code, stdout and stderr.
 fn aspen_in(dir: &Path, args: &[&str]) -> (i32, String, String) {
@@ -250,6 +251,7 @@ fn process_build_reports_the_function_with_an_unsupported_type() {
     let check = |wit: &str, rust: &str, words: &str| {
         let source = directory.path().join("newer");
         let wit = format!("package example:newer;\nworld newer {{ export pick: {wit}; }}\n");
+        std::fs::create_dir_all(source.join("wit")).unwrap();
         std::fs::write(source.join("wit/newer.wit"), wit).unwrap();
         let code = format!(
             "aspen_guest::function!({{ world: \"newer\", path: \"wit\" }});\nstruct Newer;\n\
@@ -273,4 +275,43 @@ fn process_build_reports_the_function_with_an_unsupported_type() {
         later,
         "it is asynchronous, which is not supported: remove `async`",
     );
+}
+
+#[test]
+fn process_derived_wit_describes_the_rust_functions() {
+    let directory = tempfile::tempdir().unwrap();
+    assert_eq!(aspen_in(directory.path(), &["new", "derived"]).0, 0);
+    let source = directory.path().join("derived");
+    std::fs::write(source.join("src/lib.rs"), include_str!("../languages/rust/derived.rs"))
+        .unwrap();
+    let (code, _, errors) = aspen_in(&source, &["build", "--emit-wit", "derived.wit"]);
+    assert!(code == 0 && !errors.contains("--> src/lib.rs"), "{errors}");
+    let wit = std::fs::read_to_string(source.join("derived.wit")).unwrap();
+    assert_eq!(wit, include_str!("../languages/rust/derived.wit"));
+    let (_, client, _) =
+        aspen_in(&source, &["function", "client-gen", "derived.wasm", "--lang=python"]);
+    let method = "def order(self, order: Order) -> Order:\n        \"\"\"Returns the order.\"\"\"";
+    assert!(client.contains(method), "{client}");
+    let (code, output, errors) =
+        reported(aspen_test(&source).args(["--", "--lib"]).output().unwrap());
+    assert!(code == 0 && output.contains("2 passed"), "{output}{errors}");
+
+    let mistakes = [
+        ("#[export(tag = b)] fn f(a: u8) {}", "there is no such parameter"),
+        ("#[export(tag = a.b)] fn f(a: u8) {}", "there is no such field"),
+        ("#[export(tag = a)] fn f(a: f32) {}", "a tag must be a string or an integer"),
+        ("#[export(readonly)] fn f() {}", "expected tag = PARAMETER, read_only or cross_shard"),
+        ("#[export] fn f(a: usize) {}", "use a fixed-width number"),
+        ("struct A(Vec<A>); #[export] fn f(a: A) {}", "cannot be recursive"),
+        ("#[export] async fn f() {}", "cannot be async or generic"),
+        ("fn f() {}", "mark at least one function"),
+    ];
+    let module = |(at, (items, _))| format!("#[aspen_guest::component] mod m{at} {{ {items} }}\n");
+    std::fs::write(source.join("src/lib.rs"), String::from_iter((1..).zip(mistakes).map(module)))
+        .unwrap();
+    let (_, _, errors) = aspen_in(&source, &["build"]);
+    for (line, (_, message)) in (1..).zip(mistakes) {
+        let place = errors.lines().skip_while(|it| !it.contains(message)).nth(1);
+        assert!(place.is_some_and(|it| it.contains(&format!("lib.rs:{line}:"))), "{errors}");
+    }
 }

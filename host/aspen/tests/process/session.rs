@@ -168,11 +168,10 @@ fn process_new_function_tests_builds_and_runs() {
     let component = source.join("counter.wasm");
     assert_eq!(run(&dir, &["upload", path(&component), "--name", "counter"]).0, 0);
     let (_, described) = run(&dir, &["function", "describe", "counter"]);
-    assert!(described.ends_with("add: func(name: string, amount: u64) -> result<u64, string>"));
+    let add = "add: func(name: string, amount: u64) -> result<u64, string>  // @tag name";
+    assert!(described.ends_with(add), "{described}");
     let method = "pub fn add(&self, name: &str, amount: u64) -> typed::Call<u64, String> {";
-    for made_from in
-        [&[path(&source.join("wit"))][..], &[path(&component)], &["--uploaded", "counter"]]
-    {
+    for made_from in [&[path(&component)][..], &["--uploaded", "counter"]] {
         let (code, module) = run(&dir, &[&["function", "client-gen"], made_from].concat());
         assert!(code == 0 && module.contains(method), "{module}");
         let out = directory.path().join("client.rs");

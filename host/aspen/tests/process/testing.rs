@@ -37,6 +37,7 @@ fn process_test_runs_rust_tests_against_the_component() {
     let project = directory.path().join("probes");
     let manifest = fs::read_to_string(project.join("Cargo.toml")).unwrap();
     fs::create_dir_all(project.join("dependency/src")).unwrap();
+    fs::create_dir_all(project.join("wit")).unwrap();
     for (file, text) in [
         ("Cargo.toml", &*manifest.replace("[workspace]", CRATES)),
         ("dependency/Cargo.toml", "[package]\nname = \"dependency\"\nedition = \"2024\"\n"),

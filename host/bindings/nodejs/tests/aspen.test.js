@@ -498,8 +498,10 @@ test('a watch delivers concurrent writes', async () => {
 });
 
 test('an aborted operation fails immediately and leaves the client usable', async () => {
-  const watch = await client.watch('nothing/', { signal: AbortSignal.timeout(50) });
-  await assert.rejects(watch.next(), { name: 'TimeoutError' });
+  const controller = new AbortController();
+  const next = (await client.watch('nothing/', { signal: controller.signal })).next();
+  setImmediate(() => controller.abort(new DOMException('', 'TimeoutError')));
+  await assert.rejects(next, { name: 'TimeoutError' });
   await assert.rejects(client.get('a', { signal: AbortSignal.abort() }), { name: 'AbortError' });
   await client.put('after', '1');
 });

@@ -47,7 +47,7 @@ test('idempotency keys survive reopening', async () => {
     const opening = client.withIdempotencyKey('open');
     await opening.call('bank', 'open', ['ada', 100n], { key: 'account/ada' });
     const options = { key: 'account/ada', idempotencyKey: 'open' };
-    await client.component('bank').with(options).open('ada', 100n);
+    await /** @type {any} */ (client.component('bank').with(options)).open('ada', 100n);
     await assert.rejects(opening.put('a', '1'), IdempotencyMismatch);
     const booking = client.withIdempotencyKey('book', { retentionMs: 3_600_000 });
     assert.deepEqual(await booking.transactOnce('ada', book), { seat: 7 });

@@ -119,6 +119,7 @@ impl Functions<'_> {
         let Some(tables) = self.tables else { return activate.await };
         let migrating = tables.prepare(alias, schemas, is_canary).boxed().await?;
         let activated = activate.await?;
+        self.client.routes().forget(alias);
         let migrated = tables.register(alias, &migrating).boxed().await;
         migrated.map_err(|error| error.context("the component is active").partial_if(true))?;
         Ok(activated)
@@ -158,12 +159,14 @@ impl Functions<'_> {
         }
     }
 
-    /// Returns the functions of a component, with their types.
+    /// Returns the functions of a component, with their types, and refreshes their cached routing.
     ///
     /// # Errors
     /// `NotFound` if the alias or component does not exist.
     pub async fn describe(self, component: &str) -> Result<Manifest, Error> {
         let request = request::Describe { component: to_component(component)? };
-        self.client.send(ShardId::new(0), request).await
+        let manifest = self.client.send(ShardId::new(0), request).await?;
+        self.client.routes().replace(component, &manifest);
+        Ok(manifest)
     }
 }

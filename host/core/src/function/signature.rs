@@ -9,6 +9,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::ComponentHash;
+use crate::placement::Routing;
 
 /// The functions of a component.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +33,7 @@ impl Manifest {
     ) -> Vec<(&'a FunctionSignature, Option<&'a FunctionSignature>)> {
         let now = |old: &FunctionSignature| self.functions.iter().find(|new| new.name == old.name);
         let all = before.functions.iter().map(|old| (old, now(old)));
-        all.filter(|(old, now)| now.is_none_or(|new| !new.has_types_of(old))).collect()
+        all.filter(|(old, now)| now.is_none_or(|new| !new.replaces(old))).collect()
     }
 }
 
@@ -45,13 +46,17 @@ pub struct FunctionSignature {
     pub params: Vec<Field>,
     /// The type of the result, if there is one.
     pub result: Option<Type>,
+    /// How the function must be called.
+    pub routing: Routing,
 }
 
 impl FunctionSignature {
-    /// True if both functions take and return the same types.
-    fn has_types_of(&self, other: &FunctionSignature) -> bool {
+    /// True if this function accepts the calls of `other` and returns the same type.
+    fn replaces(&self, other: &FunctionSignature) -> bool {
         let types = self.params.iter().map(|param| &param.ty);
-        types.eq(other.params.iter().map(|param| &param.ty)) && self.result == other.result
+        types.eq(other.params.iter().map(|param| &param.ty))
+            && self.result == other.result
+            && self.routing.keeps_keys_of(&other.routing)
     }
 }
 
@@ -190,7 +195,7 @@ mod tests {
     fn removed_or_retyped_functions_are_breaking_changes() {
         let function = |name: &str, param: &str, ty, result| {
             let params = vec![Field { name: param.into(), ty }];
-            FunctionSignature { name: name.into(), params, result }
+            FunctionSignature { name: name.into(), params, result, routing: Routing::default() }
         };
         let manifest = |functions| {
             let component = ComponentHash::of(b"");
@@ -220,6 +225,7 @@ mod tests {
         let field = |name: &str, ty| Field { name: name.into(), ty };
         let signature = FunctionSignature {
             name: "transfer".into(),
+            routing: Routing::default(),
             params: vec![
                 field("from", Type::String),
                 field("tags", Type::List(Box::new(Type::U8))),

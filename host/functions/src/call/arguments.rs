@@ -6,6 +6,8 @@
 //! that take and return raw bytes (`func(list<u8>) -> result<list<u8>, string>`) are exempt from
 //! that charge.
 
+use aspen_core::function::CallInput;
+use aspen_core::refusal::Refusal;
 use aspen_core::val::{Val, decode_vals};
 use bytes::Bytes;
 use wasmtime::component::Val as GuestVal;
@@ -22,9 +24,17 @@ pub(crate) enum Arguments {
     Typed(Vec<GuestVal>, u64),
 }
 
-/// Decodes the arguments for a function; returns `None` on a type mismatch.
-pub(crate) fn arguments(function: &Function, args: &Bytes) -> Option<Arguments> {
-    let vals = decode_vals(args).ok()?;
+/// Decodes a call's arguments, and checks them against the function's types and declared routing.
+pub(crate) fn arguments(function: &Function, input: &CallInput<'_>) -> Result<Arguments, Refusal> {
+    let vals = decode_vals(input.args).map_err(|_| Refusal::BadArguments)?;
+    let routing = &function.signature.routing;
+    let is_routed = routing.allows(input.key, &vals, input.shard.is_none());
+    let args = lower_all(function, vals).ok_or(Refusal::BadArguments)?;
+    if is_routed { Ok(args) } else { Err(Refusal::Misrouted { routing: routing.clone().into() }) }
+}
+
+/// Returns `None` on a type mismatch.
+fn lower_all(function: &Function, vals: Vec<Val>) -> Option<Arguments> {
     let params = &function.signature.params;
     if let ([Val::Bytes(bytes)], true) = (&vals[..], function.is_raw) {
         return Some(Arguments::Raw(bytes.clone()));

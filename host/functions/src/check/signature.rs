@@ -27,7 +27,7 @@ pub(super) fn signature(
     let params = function.params.iter().map(|(name, ty)| reader.field(name, ty, 0));
     let params = params.collect::<Result<_, _>>()?;
     let result = function.result.as_ref().map(|ty| reader.value(ty, 0)).transpose()?;
-    Ok(FunctionSignature { name: name.to_string(), params, result })
+    Ok(FunctionSignature { name: name.to_string(), params, result, routing: Default::default() })
 }
 
 struct Reader<'a> {

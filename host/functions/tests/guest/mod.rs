@@ -115,6 +115,7 @@ impl Shard {
             component,
             function,
             args: &args,
+            key: b"k",
             shard: Some(self.shard),
             router: self.router,
             revision: Some(Revision::new(7)),

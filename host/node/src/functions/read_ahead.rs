@@ -99,6 +99,7 @@ pub async fn run(
                 component,
                 function: &own.function,
                 args: &own.args,
+                key: own.key.as_bytes(),
                 shard: None,
                 router,
                 revision: is_injected(Bug::GuessedRevision).then(|| header.revision.next()),

@@ -55,6 +55,9 @@ pub enum BuildError {
         /// The crates from a direct dependency to `wasm-bindgen`.
         chain: String,
     },
+    /// The WIT that contains the routing directives could not be read.
+    #[snafu(display("cannot read the routing declarations: {message}"))]
+    Declarations { message: String },
     /// A file could not be read or written.
     #[snafu(display("cannot access {}: {source}", path.display()))]
     File { path: PathBuf, source: io::Error },

@@ -28,6 +28,11 @@ pub enum ClientGenError {
     /// A world was specified, but the input is a component, which always has exactly one world.
     #[snafu(display("--world applies only to WIT sources, but {} is a component", path.display()))]
     WorldOfComponent { path: PathBuf },
+    /// A crate has no hand-written WIT.
+    #[snafu(display(
+        "{} has no wit directory; run `aspen build` and specify the component", path.display()
+    ))]
+    NoWit { path: PathBuf },
     /// The world exports an interface.
     #[snafu(display(
         "the world exports interface {interface}; export functions directly from the world"

@@ -31,6 +31,7 @@ impl Interface {
             let result = function.result.clone().map(Shape::Leaf);
             module.add_function(&function.name, None, params.collect(), result);
         }
+        module.set_routing(&manifest.functions);
         Ok(Interface(module))
     }
 
@@ -61,9 +62,13 @@ impl Interface {
         format!("{keyword} {name} {{ {} }}", self.list(noun, parts))
     }
 
-    fn signature(&self, Function { wit: name, params, result, .. }: &Function) -> String {
+    fn signature(&self, function: &Function) -> String {
+        let Function { wit: name, params, result, .. } = function;
         let result = result.as_ref().map(|shape| format!(" -> {}", self.name(Some(shape))));
-        format!("{name}: func({}){}", self.list("parameter", params), result.unwrap_or_default())
+        let (params, result) = (self.list("parameter", params), result.unwrap_or_default());
+        let directives = self.0.signature(function).directives();
+        let comment = if directives.is_empty() { "" } else { "  // " };
+        format!("{name}: func({params}){result}{comment}{directives}")
     }
 
     fn list(&self, noun: &str, parts: &[Part]) -> String {
@@ -103,6 +108,10 @@ impl Diff<'_> {
             self.lines.insert(format!("{place} was removed"));
             return;
         };
+        if !new.routing.keeps_keys_of(&old.routing) {
+            let was = self.old.0.signature(old).directives();
+            self.lines.insert(format!("{place} is no longer routed by {was}"));
+        }
         if old.params.len() == new.params.len() {
             for (old, new) in old.params.iter().zip(&new.params) {
                 let place = format!("{place}: parameter {}", new.wit);

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use aspen_core::function::{Field, FunctionSignature, Manifest, Type};
 use aspen_core::ids::ComponentHash;
+use aspen_core::placement::Routing;
 use aspen_tables::schema::Schema;
 
 use crate::client_gen::error::{BadNameSnafu, ClientGenError, SameNameSnafu};
@@ -87,6 +88,7 @@ pub(super) struct Function {
     pub(super) docs: Option<String>,
     pub(super) params: Vec<Part>,
     pub(super) result: Option<Shape>,
+    pub(super) routing: Routing,
 }
 
 impl Definition {
@@ -190,8 +192,17 @@ impl Module {
         params: Vec<Part>,
         result: Option<Shape>,
     ) {
-        let rust = snake(wit, names::METHODS);
-        self.functions.push(Function { wit: wit.into(), rust, docs, params, result });
+        let (rust, routing) = (snake(wit, names::METHODS), Routing::default());
+        self.functions.push(Function { wit: wit.into(), rust, docs, params, result, routing });
+    }
+
+    /// Copies the routing of the functions that have been added from their signatures.
+    pub(super) fn set_routing(&mut self, signatures: &[FunctionSignature]) {
+        for function in &mut self.functions {
+            if let Some(signature) = signatures.iter().find(|it| it.name == function.wit) {
+                function.routing = signature.routing.clone();
+            }
+        }
     }
 
     /// Resolves type aliases to the underlying type.
@@ -249,6 +260,7 @@ impl Module {
     pub(super) fn signature(&self, function: &Function) -> FunctionSignature {
         FunctionSignature {
             name: function.wit.clone(),
+            routing: function.routing.clone(),
             params: self.fields(&function.params),
             result: function.result.as_ref().map(|shape| self.ty(shape)),
         }

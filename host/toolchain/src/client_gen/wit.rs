@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use aspen_core::function::{Manifest, Type};
+use aspen_core::function::{Manifest, Type, is_directive};
 use aspen_core::limits::VAL_DEPTH_MAX;
 use aspen_functions::unsupported::{self, TYPE_PARTS_MAX};
 use aspen_tables::schema::MIGRATION_EXPORT;
@@ -20,6 +20,7 @@ use crate::client_gen::error::{
     ClientGenError, InterfaceExportSnafu, NoFunctionSnafu, UnsupportedSnafu, WitSnafu,
 };
 use crate::client_gen::model::{Definition, Module, Part, Shape, Size, tuple_problem};
+use crate::declarations::derived_wit;
 
 /// Reads a WIT file, or a WIT directory together with its `deps` subdirectory.
 pub(super) fn from_wit(
@@ -63,7 +64,23 @@ pub(super) fn from_component(
     };
     let mut module = Module::new(&name, format!("the component\n`sha256:{}`", manifest.component))?;
     module.set_component(manifest)?;
-    read(&resolve, &resolve.worlds[world], module)
+    let mut module = read(&resolve, &resolve.worlds[world], module)?;
+    module.set_routing(&manifest.functions);
+    Ok(module)
+}
+
+/// Reads the WIT that the Rust SDK derived for a component, which preserves the doc comments.
+/// Returns `None` unless it exists and describes exactly the functions of `plain`.
+pub(super) fn documented(bytes: &[u8], plain: &Module) -> Option<Module> {
+    let mut resolve = Resolve::default();
+    let package = resolve.push_str("derived.wit", derived_wit(bytes)?).ok()?;
+    let world = &resolve.worlds[resolve.select_world(&[package], None).ok()?];
+    let mut module = Module::new(&plain.component, plain.origin.clone()).ok()?;
+    (module.docs, module.hash) = (docs(&world.docs), plain.hash);
+    module.tables.clone_from(&plain.tables);
+    let module = read(&resolve, world, module).ok()?;
+    let signatures = |of: &Module| Vec::from_iter(of.functions.iter().map(|it| of.signature(it)));
+    (signatures(&module) == signatures(plain)).then_some(module)
 }
 
 fn docs(docs: &Docs) -> Option<String> {
@@ -121,7 +138,15 @@ impl Reader<'_> {
         if sizes.iter().any(|size| size.depth >= VAL_DEPTH_MAX) {
             return self.unsupported(unsupported::DEPTH);
         }
-        self.module.add_function(&function.name, docs(&function.docs), params, result);
+        let comment = docs(&function.docs).unwrap_or_default();
+        let (directives, prose): (Vec<_>, Vec<_>) =
+            comment.lines().partition(|it| is_directive(it));
+        let prose = (!prose.is_empty()).then(|| prose.join("\n"));
+        let at = self.module.functions.len();
+        self.module.add_function(&function.name, prose, params, result);
+        let mut signature = self.module.signature(&self.module.functions[at]);
+        signature.declare(&directives.join(" ")).or_else(|why| self.unsupported(why))?;
+        self.module.functions[at].routing = signature.routing;
         Ok(())
     }
 

@@ -9,6 +9,7 @@ world NAME {
     import aspen:function/context@0.1.0;
 
     /// Adds `amount` to the named counter and returns the new value.
+    /// @tag name
     export add: func(name: string, amount: u64) -> result<u64, string>;
 }
 ";

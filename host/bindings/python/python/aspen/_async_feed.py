@@ -83,9 +83,9 @@ class AsyncSubscription(Generic[C]):
         if self._inner is None and not self._is_closed:
             opened = await client.functions._invoke(client._inner.subscribe, *self._arguments)
             self._inner = self._inner or opened
-        received = self._received
+        received, inner = self._received, None if self._is_closed else self._inner
         try:
-            found = None if self._is_closed else await self._inner.recv(received, client._loop)
+            found = None if inner is None else await inner.recv(received, client._loop)
         except AspenError:
             self._received = received + 1
             raise
