@@ -25,6 +25,11 @@ use futures::future::try_join_all;
 
 use crate::tenants::{Tenant, tenant};
 
+const UNRELATED: &str = r#"(component
+    (core module $m (func (export "run")))
+    (core instance $i (instantiate $m))
+    (func (export "run") (canon lift (core func $i "run"))))"#;
+
 fn once(client: &Client, key: &str) -> Client {
     client.with_idempotency_key(key).unwrap()
 }
@@ -63,7 +68,7 @@ async fn repeated_call_returns_the_first_outcome_after_failover_and_upgrade() {
     }
 
     // The new version has neither function.
-    client.functions().upload("bank", guests::component("echo")).await.unwrap();
+    client.functions().upload("bank", wat::parse_str(UNRELATED).unwrap()).await.unwrap();
     cluster.stop_node(cluster.leader().await).await;
     assert_eq!(transfer(&other, "pay", 9).await.unwrap(), replies[0]);
     assert_eq!(open(&once(&other, "open"), "ada").await.unwrap(), opened);
@@ -82,8 +87,10 @@ async fn only_a_committed_transaction_uses_its_key() {
     client.put("stock", "1").await.unwrap();
     let create = |key| keyed.transaction().expect_absent(key).put(key, "1").commit();
     assert_eq!(kind(create("stock").await), Conflict);
-    assert_ne!(client.router().shard(b"stock"), client.router().shard(b"a"));
-    assert_eq!(create("a").await.unwrap(), create("a").await.unwrap());
+    let shard = |key: &str| client.router().shard(key.as_bytes());
+    let elsewhere =
+        ["a", "b", "c", "d"].into_iter().find(|key| shard(key) != shard("stock")).unwrap();
+    assert_eq!(create(elsewhere).await.unwrap(), create(elsewhere).await.unwrap());
     assert_eq!(kind(keyed.transact(|_| async { Ok(()) }).await), InvalidArgument);
     assert_eq!(kind(keyed.delete_range(KeyRange::all(), drop).await), InvalidArgument);
 
