@@ -19,7 +19,7 @@ await shop.restock('rug', 12000, 5);
 
 const executablePath = process.env.CHROMIUM ?? String(execSync('command -v chromium')).trim();
 const browser = await chromium.launch({ executablePath });
-const context = await browser.newContext({ viewport: { width: 760, height: 560 } });
+const context = await browser.newContext({ viewport: { width: 760, height: 600 } });
 context.setDefaultTimeout(60_000);
 const servers = [];
 try {

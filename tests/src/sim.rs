@@ -31,6 +31,7 @@ mod fault_kind;
 mod faults;
 mod directories;
 mod hostile;
+mod skew;
 mod operator;
 mod quorum_loss;
 mod invariants;

@@ -251,84 +251,15 @@ impl Bug {
     ];
 
     /// Returns the name that the simulation's options use.
-    pub fn name(self) -> &'static str {
-        match self {
-            Bug::AckBeforeSync => "ack-before-sync",
-            Bug::ApplyBeforeCommit => "apply-before-commit",
-            Bug::SkipReadValidation => "skip-read-validation",
-            Bug::ForgetSessions => "forget-sessions",
-            Bug::ReuseInstance => "reuse-instance",
-            Bug::LocalClockExpiry => "local-clock-expiry",
-            Bug::PurgeEarly => "purge-early",
-            Bug::UnsyncedRoll => "unsynced-roll",
-            Bug::StaleRead => "stale-read",
-            Bug::IgnoreLocks => "ignore-locks",
-            Bug::DeleteReplicaEarly => "delete-replica-early",
-            Bug::OpenGate => "open-gate",
-            Bug::RunAgain => "run-again",
-            Bug::StaleTimer => "stale-timer",
-            Bug::DropFailedTimer => "drop-failed-timer",
-            Bug::LocalTimers => "local-timers",
-            Bug::OldComponent => "old-component",
-            Bug::ForgetPromise => "forget-promise",
-            Bug::ShortScan => "short-scan",
-            Bug::NamelessLease => "nameless-lease",
-            Bug::UnboundedStamp => "unbounded-stamp",
-            Bug::HoldVoters => "hold-voters",
-            Bug::ClaimFreshness => "claim-freshness",
-            Bug::CutByCount => "cut-by-count",
-            Bug::LoseChanges => "lose-changes",
-            Bug::UncheckedCursor => "unchecked-cursor",
-            Bug::OwnTimes => "own-times",
-            Bug::OldPermissions => "old-permissions",
-            Bug::UnreservedQuota => "unreserved-quota",
-            Bug::ManifestFirst => "manifest-first",
-            Bug::ForgetStart => "forget-start",
-            Bug::IgnoreHole => "ignore-hole",
-            Bug::EndLeases => "end-leases",
-            Bug::IgnoreVotes => "ignore-votes",
-            Bug::SlowFinish => "slow-finish",
-            Bug::TimelessConflict => "timeless-conflict",
-            Bug::EqualTime => "equal-time",
-            Bug::UnconfirmedWatermark => "unconfirmed-watermark",
-            Bug::EarlyWatermark => "early-watermark",
-            Bug::ReorderedWatermark => "reordered-watermark",
-            Bug::RepeatRevision => "repeat-revision",
-            Bug::PruneEarly => "prune-early",
-            Bug::SnapshotGap => "snapshot-gap",
-            Bug::UnsyncedChanges => "unsynced-changes",
-            Bug::UnindexedSpill => "unindexed-spill",
-            Bug::NonAtomicCursor => "non-atomic-cursor",
-            Bug::MixedBatch => "mixed-batch",
-            Bug::SharedPermission => "shared-permission",
-            Bug::StaleCache => "stale-cache",
-            Bug::GuessedRevision => "guessed-revision",
-            Bug::EarlyCallTime => "early-call-time",
-            Bug::AbortOnRecovery => "abort-on-recovery",
-            Bug::UnsafeAddVoter => "unsafe-add-voter",
-            Bug::IgnoreRollback => "ignore-rollback",
-            Bug::LateCatalog => "late-catalog",
-            Bug::TrustChecksums => "trust-checksums",
-            Bug::ClientMovesClock => "client-moves-clock",
-            Bug::OwnerlessLease => "ownerless-lease",
-            Bug::OrphanTimer => "orphan-timer",
-            Bug::UnsharedViews => "unshared-views",
-            Bug::RawErrors => "raw-errors",
-            Bug::ForgetLostReply => "forget-lost-reply",
-            Bug::EarlyBackfill => "early-backfill",
-            Bug::BlindBackfill => "blind-backfill",
-            Bug::DeclaredIndexes => "declared-indexes",
-            Bug::EarlySnapshot => "early-snapshot",
-            Bug::SnapshotIgnoresLocks => "snapshot-ignores-locks",
-            Bug::UnvalidatedSnapshot => "unvalidated-snapshot",
-            Bug::LateRegistration => "late-registration",
-            Bug::HomeShardOnly => "home-shard-only",
-            Bug::CachedFirstResult => "cached-first-result",
-            Bug::RebindKey => "rebind-key",
-            Bug::UncheckedDecision => "unchecked-decision",
-            Bug::IgnoreArguments => "ignore-arguments",
-            Bug::EarlyKeyExpiry => "early-key-expiry",
+    pub fn name(self) -> String {
+        let mut name = String::new();
+        for letter in format!("{self:?}").chars() {
+            if letter.is_ascii_uppercase() && !name.is_empty() {
+                name.push('-');
+            }
+            name.push(letter.to_ascii_lowercase());
         }
+        name
     }
 }
 

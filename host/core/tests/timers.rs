@@ -253,3 +253,17 @@ fn restored_timer_waits_for_the_last_part_and_for_unpause() {
     shard.run(Command::Unpause);
     assert!(matches!(shard.fire(shard.next_run()), Outcome::Returned { .. }));
 }
+
+#[test]
+fn release_deletes_no_more_than_the_change_log_keeps() {
+    let mut shard = Shard::new();
+    for number in 0..500 {
+        let mut timer = new(call(&number.to_string(), "append"));
+        timer.call.args = vec![0; 4_000].into();
+        shard.entry(None, Command::SetTimer(timer));
+    }
+    for more in [true, false] {
+        let release = Command::Release { owner: Owner::of(&name("eve")), leases: false };
+        assert_eq!(shard.run(release), Outcome::Released { more });
+    }
+}

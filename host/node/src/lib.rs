@@ -21,6 +21,7 @@
 //! - `live`: live queries
 //! - `monitoring`: status, metrics and request logs
 //! - `writes`: validating and proposing client commands
+//! - `idempotency`: the ownership and expiry of idempotency keys
 //! - `node`: startup, shutdown, request dispatch and the embedded store
 //! - `offline`: checks, replay and quorum-loss recovery for stopped nodes
 //!

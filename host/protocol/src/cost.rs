@@ -4,6 +4,7 @@
 //! A node charges [`before`] when a request arrives, and [`after`] for costs that are known only
 //! once the response is ready. Out of scope: the token bucket (`aspen-node`).
 
+use crate::error::ErrorReply;
 use crate::request::{Request, Response};
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Outcome};
@@ -60,6 +61,10 @@ pub fn after(response: &Response, bytes: usize) -> u64 {
         },
         Response::Query(reply) => of_outcome(&reply.outcome),
         Response::Live(update) => update.units,
+        // The function ran, but these errors do not report its fuel.
+        Response::Error(ErrorReply::QueryWrites { .. } | ErrorReply::TooManyLiveQueries) => {
+            HEAVY_UNITS
+        }
         Response::ReplayedCall(both) => {
             of_outcome(&both.was.outcome) + of_outcome(&both.now.outcome)
         }

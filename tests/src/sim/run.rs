@@ -25,6 +25,7 @@ use super::removal::remove_while_partitioned;
 use super::scenario::Scenario;
 use super::shapes::partition_in_every_shape;
 use super::site::{PATIENCE, Site};
+use super::skew::query_skewed_shards;
 use super::trace::Trace;
 use super::upgrade::upgrade;
 
@@ -75,6 +76,7 @@ pub async fn run(
         Some(Scenario::Rollback) => roll_back(&cluster, &client, &trace).await,
         Some(Scenario::Recovery) => lose_quorum(&cluster, &trace).await,
         Some(Scenario::Hostile) => attack_tenants(&site, &client).await,
+        Some(Scenario::Skew) => query_skewed_shards(&site, &client).await,
         None => Attack::new(&cluster, &plan, &trace).run(&client).await,
     }
     NetSim::current().update_config(|config| {

@@ -23,11 +23,13 @@ pub enum Scenario {
     Recovery,
     /// A principal with narrow permissions sends arbitrary requests, and is then removed.
     Hostile,
+    /// One shard's time jumps ahead just before each cross-shard query.
+    Skew,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 10] = [
+    pub const ALL: [Scenario; 11] = [
         Scenario::Diverge,
         Scenario::Upgrade,
         Scenario::Shapes,
@@ -38,5 +40,6 @@ impl Scenario {
         Scenario::Rollback,
         Scenario::Recovery,
         Scenario::Hostile,
+        Scenario::Skew,
     ];
 }

@@ -1,6 +1,6 @@
 //! Tests declared routing: validation, enforcement, and clients with stale declarations.
 
-use aspen_client::{Client, ErrorKind, GuestFault, Invocation, ReadAt, Refusal, Val};
+use aspen_client::{Client, ErrorKind, GuestFault, Invocation, ReadAt, Refusal, Retention, Val};
 use aspen_core::function::ROUTING_SECTION;
 use aspen_functions::check;
 use aspen_node::Timing;
@@ -140,4 +140,37 @@ async fn cluster_client_follows_upgrades_canaries_and_rollbacks() {
     admin.functions().canary("bank", Some((second, 100))).await.unwrap();
     assert_eq!(typed.transfer("ada", "{t}1", 10).await.unwrap().from_balance, 80);
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_read_only_cross_shard_function_works_without_the_change_log() {
+    let cluster = Cluster::with_replicas(1, 2, 1, Timing::default()).await;
+    let client = cluster.client().await;
+    client.functions().upload("shop", component("shop")).await.unwrap();
+    let once = client.with_idempotency_key("list").unwrap();
+    let empty = once.invoke("shop", "products", &[]).await.unwrap().value;
+    client.admin().set_retention(Retention::NONE).await.unwrap();
+    client.invoke("shop", "restock", &["tea".into(), 1u32.into(), 1u32.into()]).await.unwrap();
+    let products = client.invoke("shop", "products", &[]).await.unwrap().value;
+    assert!(matches!(products, Some(Val::List(products)) if products.len() == 1));
+    assert_eq!(once.invoke("shop", "products", &[]).await.unwrap().value, empty);
+    cluster.stop().await;
+}
+
+#[test]
+fn signature_with_too_many_name_bytes_is_rejected() {
+    let with_uses = |uses| {
+        let (case, types) = ("a".repeat(10_000), vec!["$e"; uses].join(" "));
+        let params = "i32 ".repeat(uses);
+        let text = format!(
+            r#"(component
+                (core module $m (func (export "f") (param {params})))
+                (core instance $i (instantiate $m))
+                (type $t (enum "{case}")) (export $e "e" (type $t))
+                (func (export "f") (param "x" (tuple {types})) (canon lift (core func $i "f"))))"#
+        );
+        check(&wat::parse_str(text).unwrap()).map_err(|error| error.to_string())
+    };
+    with_uses(6).unwrap();
+    assert!(with_uses(7).unwrap_err().contains("names in its types exceed"));
 }

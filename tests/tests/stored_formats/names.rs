@@ -9,7 +9,7 @@ use aspen_core::access::{
 };
 use aspen_core::change::{Cause, Change, ChangeSet, Image};
 use aspen_core::entry::{
-    Command, DryRun, Entry, Outcome, QueryReply, RestoredPart, Upload, UploadPart,
+    Claim, Command, DryRun, Entry, Outcome, QueryReply, RestoredPart, Upload, UploadPart,
 };
 use aspen_core::function::{
     Call, CallEnd, CallEndKind, CallRecord, CallScope, Field, FunctionSignature,
@@ -17,12 +17,13 @@ use aspen_core::function::{
 };
 use aspen_core::ids::{CallerPrincipal, ComponentRef, RequestId, TxnId};
 use aspen_core::key::KeyRange;
-use aspen_core::placement::{PlacedNode, Placement, PlacementChange, Replicas};
+use aspen_core::placement::{PlacedNode, Placement, PlacementChange, Replicas, Routing, TagSource};
 use aspen_core::refusal::{QuotaUnit, Refusal, Resource};
 use aspen_core::state::{
     Amount, Authority, CatalogChange, CatalogItem, ChangeLog, ChangeLogStatus, FirstRun, Header,
-    KeyLimit, LastRun, LeaseImage, NewTimer, Quota, QuotaLimit, Retention, SessionImage, StateHash,
-    Timer, TimerFilter, TimerId, TimerPage, TimerRun, TimerState, UploadParts, Verification,
+    Internal, KeyLimit, LastRun, LeaseImage, NewTimer, Quota, QuotaLimit, Retention, SessionImage,
+    StateHash, Timer, TimerFilter, TimerId, TimerPage, TimerRun, TimerState, UploadParts,
+    Verification,
 };
 use aspen_core::transaction::{
     Actual, Compare, ConflictError, Expectation, Expiry, Operation, OperationResult, Read,
@@ -64,7 +65,7 @@ fn lines() -> String {
         AccessChange ClientUsage NodeMetrics Amount Quota QuotaLimit QuotaUnit Signature
         AuditEvent AuditKind CallerPrincipal NodeActivity BudgetUsage
         CatalogChange CatalogItem Policy Tenant PreviousKey Resource TimerRun PrincipalPolicy
-        Authority KeyLimit TimerFilter TimerId TimerPage TimerState
+        Authority KeyLimit TimerFilter TimerId TimerPage TimerState Claim Internal Routing TagSource
     }
 }
 

@@ -151,23 +151,36 @@ pub async fn follow(
     options: &Query,
     timeout: Option<Duration>,
 ) -> Result<(), Failure> {
-    use ErrorKind::{FunctionError, FunctionFault, Unavailable};
+    use ErrorKind::{FunctionError, FunctionFault, ResourceExhausted, Unavailable};
     let Query { name, function, args, key, cross_shard, json, .. } = options;
     let call =
         invocation(parse(client, RunMode::Query, name, function, args).await?, function, key);
     let mut results = Invocation { cross_shard: *cross_shard, ..call }.subscribe(client);
     let mut end = pin!(tokio_real::time::timeout(timeout.unwrap_or(Duration::MAX), stop_signal()));
+    let mut has_result = false;
     loop {
         let result = tokio_real::select! {
             biased;
-            _ = &mut end => return Ok(()),
+            ended = &mut end => {
+                let is_empty = ended.is_err() && !has_result;
+                let failure = Failure::other("the query returned no result within --timeout");
+                return if is_empty { Err(failure) } else { Ok(()) };
+            }
             result = results.recv() => result,
         };
         match result {
-            Err(error) if matches!(error.kind(), FunctionError | FunctionFault | Unavailable) => {
+            // A later deployment may restore the function.
+            Err(error) if has_result && error.refusal().is_some() => eprintln!("error: {error}"),
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    FunctionError | FunctionFault | ResourceExhausted | Unavailable
+                ) =>
+            {
                 eprintln!("error: {error}");
             }
             result => {
+                has_result = true;
                 let line = query_text(&result?, *json).unwrap_or_default() + "\n";
                 if !try_print(line.as_bytes())? {
                     return Ok(());

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use aspen_client::{Client, FirstRun, Key, Timer, TimerFilter, TimerState, Timestamp};
 use aspen_core::access::RunMode;
+use aspen_core::placement::tag;
 use clap::{Args, Subcommand};
 use futures::TryStreamExt;
 use serde_json::{Value as Json, json};
@@ -136,6 +137,17 @@ async fn set(client: &Client, options: &Set) -> Result<(), Failure> {
         }
     };
     let (component, args) = parse(client, RunMode::Call, component, function, args).await?;
+    // A function without a declaration has no route, and accepts any name.
+    if let Ok(route) = client.route(&component, function, &args).await {
+        if route.cross_shard {
+            let message = format!("{function} is cross-shard, but a timer runs on one shard");
+            return Err(Failure::usage(message));
+        }
+        if tag(route.key.as_bytes()) != tag(name.as_bytes()) {
+            let message = format!("the name must have the call's tag, as in {}/timer", route.key);
+            return Err(Failure::usage(message));
+        }
+    }
     let due = client.timers().set(&component, name, function, &args, first, *every).await?;
     let again = every.map(|every| format!(", then every {}", print_ms(millis(every))));
     let (at, again) = (print_time(due), again.unwrap_or_default());

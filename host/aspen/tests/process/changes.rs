@@ -193,6 +193,11 @@ fn process_query_follows_results_until_interrupted() {
         node.ok(&["call", "scores", "submit", "chess", player, score]);
         assert!(!leads || next().contains(player));
     }
+    node.ok(&["function", "remove", "scores"]);
+    let mut errors = BufReader::new(follow.stderr.take().unwrap()).lines();
+    assert!(errors.next().unwrap().unwrap().starts_with("error: "));
+    node.ok(&["upload", file.to_str().unwrap(), "--name", "scores"]);
+    assert!(next().contains("eve"));
     let interrupt = Command::new("kill").args(["-INT", &follow.id().to_string()]).status();
     assert!(interrupt.unwrap().success());
     assert_eq!(reported(follow.wait_with_output().unwrap()).0, 0);

@@ -7,7 +7,7 @@ use aspen_tests::guests;
 use aspen_tests::typed::table_fixture;
 
 use crate::python::{assemble, run_shop};
-use crate::server::{is_here, path, reported};
+use crate::server::{Server, is_here, path, reported, run};
 use crate::txn::Node;
 
 const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../bindings/nodejs");
@@ -55,11 +55,7 @@ fn process_javascript_package_passes_its_tests() {
     assert_eq!(code, 0, "{output}{errors}");
     if is_here(Path::new(TOOLS).join("express").exists(), "express, see `make language-toolchains`")
     {
-        for file in ["shop.js", "inventory.ts"] {
-            let from = Path::new(PACKAGE).join("../../../examples/shop").join(file);
-            std::fs::copy(from, program.path().join(file)).unwrap();
-        }
-        std::fs::write(program.path().join("package.json"), "{ \"type\": \"module\" }").unwrap();
+        copy_shop(program.path());
         check_types(
             program.path(),
             &[
@@ -74,10 +70,46 @@ fn process_javascript_package_passes_its_tests() {
                 "esnext",
                 "--types",
                 "node",
-                "shop.js",
+                "server.js",
             ],
         );
-        run_shop("node", &node.dir, &[("SHOP", program.path().join("shop.js"))]);
+        run_shop("node", &node.dir, &[("SHOP", program.path().join("server.js"))]);
+    }
+}
+
+#[test]
+fn process_shop_stays_live_in_two_tabs_while_a_leader_is_killed() {
+    let has_browser = Command::new("chromium").arg("--version").output().is_ok()
+        && Path::new(TOOLS).join("playwright-core").exists();
+    if !has_node() || !is_here(has_browser, "Chromium, see `make language-toolchains`") {
+        return;
+    }
+    let (program, data) = (tempfile::tempdir_in(TOOLS).unwrap(), tempfile::tempdir().unwrap());
+    assemble(program.path());
+    copy_shop(program.path());
+    let [first, second, third, shop] = ["n1", "n2", "n3", "shop"].map(|it| data.path().join(it));
+    std::fs::write(&shop, guests::component("shop")).unwrap();
+    let join = |dir| Server::start(&["node", "--data", path(dir), "--join", path(&first)]);
+    let init = ["node", "--data", path(&first), "--init", "--shards", "3"];
+    let servers = [Server::start(&init), join(&second), join(&third)];
+    for args in [&["cluster", "rebalance"][..], &["upload", path(&shop), "--name", "shop"]] {
+        let (code, _, errors) = run(&first, args);
+        assert_eq!(code, 0, "{args:?}: {errors}");
+    }
+    let mut command = Command::new("node");
+    command.arg("browser-test.js").args(servers.iter().map(|server| server.id().to_string()));
+    command.env("ASPEN", crate::server::ASPEN).env("ASPEN_CONNECT", &first).current_dir(&program);
+    let (code, output, errors) = reported(command.output().unwrap());
+    assert_eq!(code, 0, "{output}{errors}");
+}
+
+/// Copies the `shop` example to a directory from which Node.js finds its packages.
+fn copy_shop(directory: &Path) {
+    std::fs::create_dir(directory.join("public")).unwrap();
+    let files = ["server.js", "shop.ts", "browser-test.js", "package.json"];
+    for file in files.into_iter().chain(["public/index.html", "public/page.js"]) {
+        let from = Path::new(PACKAGE).join("../../../examples/shop").join(file);
+        std::fs::copy(from, directory.join(file)).unwrap();
     }
 }
 

@@ -79,7 +79,7 @@ fn process_python_package_type_checks() {
     if !is_here(mypy.exists(), "mypy, see `make language-toolchains`") {
         return;
     }
-    let shop = "../../../examples/shop/shop.py";
+    let shop = "../../../examples/shop/server.py";
     let mut command = Command::new(mypy);
     command.args([
         "--strict",

@@ -59,6 +59,11 @@ impl Server {
         while !self.errors.recv_timeout(PATIENCE).expect(text).contains(text) {}
     }
 
+    /// Returns the process id.
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Sends SIGKILL, so the process cannot clean up.
     pub fn kill(mut self) {
         self.child.kill().unwrap();

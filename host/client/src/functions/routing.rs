@@ -141,8 +141,8 @@ impl Invocation {
         }))
     }
 
-    /// Calls the function if all `reads` are still valid. Without `reads` or a key, a read-only
-    /// function runs as a linearizable query.
+    /// Calls the function if all `reads` are still valid. Without `reads`, a routing key or an
+    /// idempotency key, a read-only function runs as a linearizable query.
     ///
     /// # Errors
     /// The same as [`Client::route`] and [`Client::call_if`]. `InvalidArgument` if a cross-shard
@@ -217,13 +217,15 @@ impl Invocation {
         reads: Vec<Read>,
     ) -> Result<CallReply, Error> {
         let Self { component, function, args, .. } = self;
-        if route.read_only && reads.is_empty() {
+        if route.read_only && reads.is_empty() && !client.has_idempotency_key() {
             let writes = |it: &Error| matches!(it.reply(), Some(ErrorReply::QueryWrites { .. }));
             match Box::pin(self.query_on(client, route.clone(), ReadAt::Latest)).await {
                 // The function is no longer read-only, or the principal may only call it.
                 Err(error) if writes(&error) || is_denied(&error) => {
                     client.routes().update(component, function, |it| it.read_only = false);
                 }
+                // A snapshot needs the change log; a call does not.
+                Err(error) if error.kind() == ErrorKind::Compacted => {}
                 result => return result.map(CallReply::from),
             }
         }

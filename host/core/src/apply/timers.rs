@@ -17,7 +17,7 @@ use crate::entry::Outcome;
 use crate::function::{Call, CallEndKind, CallScope, Functions};
 use crate::ids::Owner;
 use crate::key::Key;
-use crate::limits::TXN_OPS_MAX;
+use crate::limits::{TXN_OPS_MAX, VALUES_BEFORE_BYTES_MAX};
 use crate::refusal::Refusal;
 use crate::state::{
     Header, LastRun, NewTimer, State, Timer, TimerId, TimerQueue, TimerRun, TimerState,
@@ -80,11 +80,19 @@ pub fn release<S: State>(
     context: &Context,
     owner: Owner,
 ) -> Result<Effect, HostError> {
-    let mut found = TimerQueue::new(owner).peek(state, None, TXN_OPS_MAX)?;
-    let count = found.len();
-    found.retain(|timer| state.resident().locks.holder(&timer.key).is_none());
-    let more = count == TXN_OPS_MAX || found.len() < count;
-    let writes = found.into_iter().map(|timer| WriteOp::Delete { key: timer.key });
+    let found = TimerQueue::new(owner).peek(state, None, TXN_OPS_MAX)?;
+    let (count, mut writes, mut bytes) = (found.len(), vec![], 0);
+    for key in found.into_iter().map(|timer| timer.key) {
+        // A backup in progress needs the deleted values from the change log.
+        bytes += state.get(&key)?.map_or(0, |record| record.value.as_bytes().len());
+        if bytes > VALUES_BEFORE_BYTES_MAX {
+            break;
+        }
+        if state.resident().locks.holder(&key).is_none() {
+            writes.push(WriteOp::Delete { key });
+        }
+    }
+    let more = count == TXN_OPS_MAX || writes.len() < count;
     commit(state, context, writes, Outcome::Released { more }.into())
 }
 

@@ -67,7 +67,7 @@ pub struct KeyLimit {
     pub write: Vec<Pattern>,
 }
 
-/// Whether a timer will fire.
+/// The state that determines whether a timer will fire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TimerState {
     /// The timer fires when it is due.

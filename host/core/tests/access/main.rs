@@ -190,16 +190,6 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         consistency,
         view: Some(ViewId::new(3)),
     };
-    let changes = ChangesRequest {
-        shard,
-        from: ChangesFrom::Now,
-        range: range.clone(),
-        keys_only: true,
-        before: false,
-        bytes: 1,
-        wait_ms: 0,
-        consistency,
-    };
     let revision = Revision::new(1);
     let removal = AccessChange::RemoveRole { role: name("r") };
     vec![
@@ -239,7 +229,7 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         (Request::Timers { shard, filter: timers_of("shop"), after: None }, vec!["deploy:shop"]),
         (Request::Verify { shard }, vec!["admin"]),
         (Request::Verified { shard, index: LogIndex::new(0) }, vec!["admin"]),
-        (Request::Changes(changes), vec!["read:p/*"]),
+        (Request::Changes(changes(&range)), vec!["read:p/*"]),
         (Request::ChangeLog { shard }, vec!["observe"]),
         (Request::OpenHistorical { shard, range: range.clone(), at }, vec!["read:p/*"]),
         (Request::Watermark { shard, range, time: Timestamp::new(1) }, vec!["read:p/*"]),
@@ -247,6 +237,19 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         (idempotent(Command::Call(call("shop", vec![]))), vec!["call:shop:sell"]),
         (Request::ChangeAccess(removal), vec!["admin"]),
     ]
+}
+
+fn changes(range: &KeyRange) -> ChangesRequest {
+    ChangesRequest {
+        shard: SHARD,
+        from: ChangesFrom::Now,
+        range: range.clone(),
+        keys_only: true,
+        before: false,
+        bytes: 1,
+        wait_ms: 0,
+        consistency: Consistency::Linearizable,
+    }
 }
 
 fn idempotent(command: Command) -> Request {

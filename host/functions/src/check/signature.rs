@@ -1,7 +1,7 @@
 //! Reads the types of functions from a validated component, without compiling it.
 //!
 //! Guarantees a bounded description. A small type definition can double in size at each nesting
-//! level, so both depth and element count are limited.
+//! level, so depth, element count and name lengths are limited.
 
 use aspen_core::function::{Field, FunctionSignature, Type};
 use aspen_core::limits::VAL_DEPTH_MAX;
@@ -11,7 +11,7 @@ use wasmparser::component_types::{
 };
 use wasmparser::types::TypesRef;
 
-use super::unsupported::{self, TYPE_PARTS_MAX, UnsupportedReason};
+use super::unsupported::{self, TYPE_NAMES_BYTES_MAX, TYPE_PARTS_MAX, UnsupportedReason};
 
 /// Returns the signature of a function.
 pub(super) fn signature(
@@ -19,7 +19,7 @@ pub(super) fn signature(
     name: &str,
     function: ComponentFuncTypeId,
 ) -> Result<FunctionSignature, UnsupportedReason> {
-    let mut reader = Reader { types, parts: 0 };
+    let mut reader = Reader { types, parts: 0, name_bytes: 0 };
     let function = &types[function];
     if function.async_ {
         return Err(unsupported::ASYNCHRONOUS);
@@ -33,11 +33,17 @@ pub(super) fn signature(
 struct Reader<'a> {
     types: TypesRef<'a>,
     parts: usize,
+    name_bytes: usize,
 }
 
 impl Reader<'_> {
+    fn name(&mut self, name: &str) -> Read<String> {
+        self.name_bytes += name.len();
+        (self.name_bytes <= TYPE_NAMES_BYTES_MAX).then(|| name.into()).ok_or(unsupported::NAMES)
+    }
+
     fn field(&mut self, name: &str, ty: &ComponentValType, depth: usize) -> Read<Field> {
-        Ok(Field { name: name.to_string(), ty: self.value(ty, depth)? })
+        Ok(Field { name: self.name(name)?, ty: self.value(ty, depth)? })
     }
 
     fn value(&mut self, ty: &ComponentValType, depth: usize) -> Read<Type> {
@@ -80,15 +86,15 @@ impl Reader<'_> {
             ComponentDefinedType::Variant(variant) => {
                 let cases = variant.cases.iter().map(|(name, case)| {
                     let payload = case.ty.as_ref().map(|ty| self.value(ty, depth)).transpose()?;
-                    Ok((name.to_string(), payload))
+                    Ok((self.name(name)?, payload))
                 });
                 Type::Variant(cases.collect::<Read<_>>()?)
             }
             ComponentDefinedType::Enum(cases) => {
-                Type::Enum(cases.iter().map(ToString::to_string).collect())
+                Type::Enum(cases.iter().map(|name| self.name(name)).collect::<Read<_>>()?)
             }
             ComponentDefinedType::Flags(flags) => {
-                Type::Flags(flags.iter().map(ToString::to_string).collect())
+                Type::Flags(flags.iter().map(|name| self.name(name)).collect::<Read<_>>()?)
             }
             ComponentDefinedType::Option { ty, .. } => Type::Option(self.boxed(ty, depth)?),
             ComponentDefinedType::Result { ok, err, .. } => {

@@ -10,6 +10,10 @@ pub type UnsupportedReason = &'static str;
 /// type definition can double in size at each nesting level.
 pub const TYPE_PARTS_MAX: usize = 1000;
 
+/// The maximum total length of the names in a function's types. Each use of a type copies its
+/// names, so a small component could otherwise have a huge description.
+pub const TYPE_NAMES_BYTES_MAX: usize = 64 << 10;
+
 pub const ASYNCHRONOUS: UnsupportedReason =
     "it is asynchronous, which is not supported: remove `async`";
 pub const RESOURCE: UnsupportedReason =
@@ -24,5 +28,7 @@ pub const ERROR_CONTEXT: UnsupportedReason =
     "it uses the error-context type, which is not supported: use a string instead";
 pub const PARTS: UnsupportedReason =
     "its types have more than 1000 elements: use fewer fields, or pass bytes";
+pub const NAMES: UnsupportedReason =
+    "the names in its types exceed 64 KiB: use shorter names or fewer cases";
 pub const DEPTH: UnsupportedReason = "its types are nested too deeply";
 pub const OTHER: UnsupportedReason = "it uses an unsupported type";

@@ -15,6 +15,7 @@ use aspen_tables::cbor::token::{PREFIX, Token};
 use bytes::Bytes;
 
 use super::call_stop::CallStop;
+use crate::profile::limits::LOG_LINE_BYTES_MAX;
 use crate::profile::prices::{BYTE_FUEL, VALUE_FUEL};
 
 /// The largest integer that JavaScript's numbers represent unambiguously.
@@ -45,7 +46,7 @@ pub(super) fn metered_call(
     let mut reader = Reader { input: args.strip_prefix(&PREFIX).unwrap_or_default(), fuel };
     match reader.call(manifest, name, function) {
         _ if *fuel == 0 => Err(GuestFault::OutOfFuel.into()),
-        call => call.map_err(CallStop::Timer),
+        call => call.map_err(|cause| CallStop::Timer(format!("{cause:.LOG_LINE_BYTES_MAX$}"))),
     }
 }
 

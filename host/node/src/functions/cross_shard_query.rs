@@ -35,7 +35,7 @@ pub async fn query_cross_shard(
     if let Some(refusal) = call.check().err().or(misrouted) {
         return Ok((refused(refusal), Dependencies::default()));
     }
-    let snapshot = match at {
+    let mut snapshot = match at {
         None => Snapshot::latest(node).await?,
         Some(At::Time(time)) => Snapshot::historical(time),
         Some(At::Revision(_)) => {
@@ -50,6 +50,13 @@ pub async fn query_cross_shard(
                 (reply(node.router(), ran), dependencies)
             }
             Err(CallFailure::Refusal(refusal)) => (refused(refusal), Dependencies::unknown()),
+            // A large write since the snapshot cannot be undone, but a new snapshot includes it.
+            Err(CallFailure::Refused(ErrorReply::ValueNotKept { .. }))
+                if at.is_none() && Instant::now() < until =>
+            {
+                snapshot = Snapshot::latest(node).await?;
+                continue;
+            }
             Err(CallFailure::Refused(error)) => return Err(error),
         };
         if snapshot.validate(node).await? {

@@ -33,7 +33,7 @@ use crate::limits::{
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, ShardJobs, synced_leader};
 
-/// What a leader remembers about a shard's timers. It only avoids reads.
+/// A leader's position in a shard's timers. It only avoids reads.
 #[derive(Default)]
 struct Progress {
     /// Each owner's position in its queue.

@@ -14,7 +14,7 @@
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, Revision, ShardId, Timestamp, ViewId};
-use aspen_core::key::KeyRange;
+use aspen_core::key::{Key, KeyRange};
 use aspen_core::view::At;
 use aspen_net::PoolSlot;
 use aspen_protocol::request::{OpenHistorical, Watermark};
@@ -74,13 +74,17 @@ pub async fn historical(
             }
         }
     }
-    undo(replica, range, at).await
+    undo(replica, move |key| range.contains(key.as_bytes()), at).await
 }
 
-/// Returns the applied state of `range` with the changes after `at` undone.
-pub async fn undo(replica: &Replica, range: KeyRange, at: At) -> Result<PinnedView, ErrorReply> {
+/// Returns the applied state of the wanted keys with the changes after `at` undone.
+pub async fn undo(
+    replica: &Replica,
+    is_wanted: impl Fn(&Key) -> bool + Send + 'static,
+    at: At,
+) -> Result<PinnedView, ErrorReply> {
     let reader = replica.reader.clone();
-    let pinned = Runtime::spawn_blocking(move || reader.pin_historical(&range, at)).await;
+    let pinned = Runtime::spawn_blocking(move || reader.pin_historical(&is_wanted, at)).await;
     let pinned = pinned
         .map_err(|_| ErrorReply::Failed { reason: "panic during a historical read".into() })?;
     pinned.map_err(failed)?.map_err(refuse)

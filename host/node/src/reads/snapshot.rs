@@ -16,7 +16,7 @@
 //! so only entries that were already in flight can fail the validation, and repeating the reads at
 //! the same T succeeds. Safety does not depend on any clock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -142,7 +142,7 @@ async fn read(
     is_historical: bool,
     request: Request,
 ) -> Result<SnapshotReply, ErrorReply> {
-    let open = async |range: KeyRange| {
+    let open = async |range: KeyRange, keys: Option<BTreeSet<Key>>| {
         if is_historical {
             return Ok((historical(node, replica, range, At::Time(time)).await?, None));
         }
@@ -152,17 +152,22 @@ async fn read(
         if before.prepared > 0 && !is_injected(Bug::SnapshotIgnoresLocks) {
             wait_for_writers(node, replica, &range).await?;
         }
-        let view = undo(replica, range, At::Time(time)).await?;
+        let is_wanted = move |key: &Key| match &keys {
+            Some(keys) => keys.contains(key),
+            None => range.contains(key.as_bytes()),
+        };
+        let view = undo(replica, is_wanted, At::Time(time)).await?;
         Ok::<_, ErrorReply>((view, (before.clock <= time).then_some(before.revision)))
     };
     let (response, validate_after) = match request.into() {
         Incoming::Get(get, reply) => {
-            let (view, validate_after) = open(span(&get.keys)).await?;
+            let (view, validate_after) =
+                open(span(&get.keys), Some(get.keys.iter().cloned().collect())).await?;
             let found = view.read(|view, header| records(view, header, &get.keys, &mut 0));
             (reply(found.map_err(failed)??), validate_after)
         }
         Incoming::Scan(scan, reply) => {
-            let (view, validate_after) = open(scan.range.clone()).await?;
+            let (view, validate_after) = open(scan.range.clone(), None).await?;
             let found = view.read(|view, header| page(view, header, &scan));
             (reply(Ok(found.map_err(failed)?)), validate_after)
         }

@@ -1,7 +1,8 @@
 //! Conditional reads, which validate earlier reads and wait for cross-shard transactions.
 //!
 //! Guarantees that a result is returned only if the earlier reads are valid at its revision, and
-//! that no key is read while a cross-shard transaction has it write-locked.
+//! that the read waits for the locks that its caller selects. A stale scan selects only the locks
+//! that existed when it began; other reads select every write lock on their keys.
 
 use std::sync::Arc;
 

@@ -13,7 +13,7 @@
 
 use aspen_core::change::ChangeSet;
 use aspen_core::ids::{Revision, Timestamp};
-use aspen_core::key::{Key, KeyRange};
+use aspen_core::key::Key;
 use aspen_core::state::{ChangeLogStatus, Header};
 use aspen_core::view::At;
 use aspen_core::view::HostError;
@@ -37,7 +37,7 @@ pub enum HistoryRefusal {
 
 /// The records as they were before the changes that are being undone.
 struct UndoBuffer<'a> {
-    range: &'a KeyRange,
+    is_wanted: &'a dyn Fn(&Key) -> bool,
     at: At,
     records: Memtable,
     bytes: usize,
@@ -51,8 +51,7 @@ impl UndoBuffer<'_> {
         if matches!(self.at, At::Time(time) if set.time <= time) {
             return true;
         }
-        let inside = |key: &Key| self.range.contains(key.as_bytes());
-        for change in set.changes.iter().filter(|change| inside(&change.key)) {
+        for change in set.changes.iter().filter(|change| (self.is_wanted)(&change.key)) {
             if self.records.get(&change.key).is_some() {
                 continue;
             }
@@ -76,12 +75,12 @@ impl UndoBuffer<'_> {
 }
 
 impl StateReader {
-    /// Returns a view of `range` at a point in time that the replica has already applied. The view
+    /// Returns a view of the wanted keys at a time that the replica has already applied. The view
     /// shows the current aliases and components, not historical ones. Blocks on disk I/O while
     /// reading all later changes.
     pub fn pin_historical(
         &self,
-        range: &KeyRange,
+        is_wanted: &dyn Fn(&Key) -> bool,
         at: At,
     ) -> Result<Result<PinnedView, HistoryRefusal>, HostError> {
         let found = match at {
@@ -95,7 +94,7 @@ impl StateReader {
         let view = self.pin_now()?;
         let present = view.header();
         let mut undone =
-            UndoBuffer { range, at, records: Memtable::default(), bytes: 0, refusal: None };
+            UndoBuffer { is_wanted, at, records: Memtable::default(), bytes: 0, refusal: None };
         let read =
             self.changes(after, &mut |set| set.revision <= present.revision && undone.take(set))?;
         if let Err(log) = read {

@@ -135,6 +135,14 @@ fn quota() -> impl Strategy<Value = Command> {
         .prop_map(|(prefix, limit)| Command::SetQuota { prefix: prefix.parse().unwrap(), limit })
 }
 
+fn pinned() -> impl Strategy<Value = Call> {
+    (key(), 0..3u8).prop_map(|(key, number)| {
+        let component = ComponentRef::Hash(ComponentHash::of(&[number; 50]));
+        let (function, args) = ("run".to_string(), Bytes::new());
+        Call::new(key, component, function, args)
+    })
+}
+
 fn command() -> impl Strategy<Value = Command> {
     let otherwise = proptest::option::weighted(0.3, vec(operation(), 0..3));
     let parts = (vec(read(), 0..2), vec(operation(), 0..4), otherwise, any::<bool>());
@@ -162,13 +170,6 @@ fn command() -> impl Strategy<Value = Command> {
         let canary = share.map(|(number, percent)| (ComponentHash::of(&[number; 50]), percent));
         Command::Canary { name, canary, source: None }
     });
-    let pinned = || {
-        (key(), 0..3u8).prop_map(|(key, number)| {
-            let component = ComponentRef::Hash(ComponentHash::of(&[number; 50]));
-            let (function, args) = ("run".to_string(), Bytes::new());
-            Call::new(key, component, function, args)
-        })
-    };
     // Entry time advances by 10 ms per entry.
     let times = (0..200u64, proptest::option::of(1_000..1_200u64));
     let timer = (pinned(), times).prop_map(|(call, (after, every_ms))| {

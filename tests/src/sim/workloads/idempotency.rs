@@ -18,7 +18,7 @@ use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok}
 
 const PREFIX: &str = "account/once/";
 
-/// What the replies have revealed about one order.
+/// The facts that the replies have revealed about one order.
 #[derive(Clone, Debug, Default)]
 struct Order {
     /// The variant that was applied.
