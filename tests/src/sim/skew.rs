@@ -16,18 +16,17 @@ use aspen_core::codec::encode;
 use aspen_core::ids::ShardId;
 use aspen_net::{Purpose, Transport};
 use aspen_protocol::{Request, Timed};
-use futures::future::join_all;
 use madsim::time::sleep;
 
 use super::addresses::{CLIENTS, node_address};
 use super::hostile::connect;
 use super::site::{PATIENCE, Site, retry_until_ok};
 
-const ROUNDS: u64 = 24;
+const ROUNDS: u64 = 60;
 /// How much further ahead each round moves a shard. The total is below what a node accepts.
-const STEP_MS: u64 = 300;
+const STEP_MS: u64 = 150;
 /// The reads between the first and the last, during which a transaction can commit.
-const DETOURS: usize = 10;
+const DETOURS: usize = 5;
 
 /// Runs the scenario on three shards.
 pub async fn query_skewed_shards(site: &Site<'_>, reader: &Client) {
@@ -49,9 +48,9 @@ pub async fn query_skewed_shards(site: &Site<'_>, reader: &Client) {
                 .find(|it| u64::from(reader.router().shard(it.as_bytes()).get()) == shard)
                 .unwrap()
         });
-        let write = |number| async move {
-            sleep(Duration::from_millis(rand::random_range(0..30))).await;
-            let put = |all: TransactionBuilder, prefix| all.write(format!("{prefix}{number}"), "");
+        let write = async {
+            sleep(Duration::from_millis(rand::random_range(10..40))).await;
+            let put = |all: TransactionBuilder, prefix| all.write(prefix, "");
             let transaction = [first, last].into_iter().fold(TransactionBuilder::new(), put);
             writer.commit(transaction.build().unwrap()).await.unwrap();
         };
@@ -59,7 +58,7 @@ pub async fn query_skewed_shards(site: &Site<'_>, reader: &Client) {
         let prefixes = [first.clone()].into_iter().chain(detours).chain([last.clone()]);
         let args = [Val::List(prefixes.map(Val::String).collect())];
         let query = reader.query_cross_shard("probe", "sizes", fast, &args, ReadAt::Latest);
-        let (reply, _) = futures::join!(query, join_all((0..3).map(write)));
+        let (reply, _) = futures::join!(query, write);
         let Some(Val::List(sizes)) = reply.unwrap().value else { panic!("expected a list") };
         assert_eq!(sizes.first(), sizes.last(), "queries: a transaction is partly visible");
     }

@@ -84,9 +84,13 @@ async fn live_query_survives_function_errors_and_deployments() {
     assert_eq!(next(&mut balance).await.unwrap(), Some(Val::U64(5)));
     let typed = Bank::new(client.clone()).balance("ada").key("k");
     assert_eq!(typed.subscribe().next().await.unwrap().unwrap(), 5);
-    functions.upload("bank", component("echo")).await.unwrap();
+    let echo = functions.upload("bank", component("echo")).await.unwrap();
     assert_eq!(failure(&mut balance).await, ErrorKind::NotFound);
     functions.set_alias("bank", bank).await.unwrap();
+    assert_eq!(next(&mut balance).await.unwrap(), Some(Val::U64(5)));
+    functions.canary("bank", Some((echo, 100))).await.unwrap();
+    assert_eq!(failure(&mut balance).await, ErrorKind::NotFound);
+    functions.canary("bank", None).await.unwrap();
     assert_eq!(next(&mut balance).await.unwrap(), Some(Val::U64(5)));
     functions.remove_alias("bank").await.unwrap();
     assert_eq!(failure(&mut balance).await, ErrorKind::NotFound);

@@ -2,6 +2,7 @@
 //! rejected.
 
 use std::hash::{BuildHasher, RandomState};
+use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -94,11 +95,12 @@ fn process_backup_restores_everything() {
 
     let backup = at("backup");
     let reported = node.ok(&["backup", path(&backup)]);
-    assert!(reported.starts_with("saved: 33 keys, "), "{reported}");
+    // The count includes the timer.
+    assert!(reported.starts_with("saved: 34 keys, "), "{reported}");
     let again = node.run(&["backup", path(&backup)]);
     assert!(again.0 == 1 && again.2.contains("is not empty"), "{again:?}");
     let checked = ok(directory.path(), &["backup", "check", path(&backup)]);
-    assert!(checked.starts_with("valid: 33 keys, "), "{checked}");
+    assert!(checked.starts_with("valid: 34 keys, "), "{checked}");
 
     // An independent reader of the format finds the same records.
     assert_eq!(read_by_python(&[path(&backup)]), records(&node.dir));
@@ -432,4 +434,35 @@ fn process_backup_resumes_at_the_same_timestamp_after_a_kill() {
     server.kill();
     let (code, _, errors) = run(&data, &restore);
     assert!(code == 1 && data.join("log").exists(), "a complete node is kept: {errors}");
+}
+
+#[test]
+fn process_routing_and_live_queries_work_after_a_restore_under_a_quota() {
+    let node = Node::start(3);
+    let [shop, backup, data] = ["shop.wasm", "backup", "new"].map(|name| node.file(name));
+    std::fs::write(&shop, component("shop")).unwrap();
+    node.does(&format!("upload {shop} --name shop"));
+    node.does("call shop restock lamp 500 2");
+    node.does("auth quota @table/receipt/* --keys 0");
+    let reserve = "call shop reserve lamp ada 3600000 --idempotency-key first";
+    let hold = node.does(reserve);
+    node.ok(&["backup", &backup]);
+
+    let data = Path::new(&data);
+    let _server = restored(Path::new(&backup), data, &["--shards", "2"]);
+    let does = |line: &str| run(data, &line.split(' ').collect::<Vec<_>>());
+    let mut command = aspen(data);
+    command.args(["query", "shop", "products", "--follow"]).stdout(std::process::Stdio::piped());
+    let mut follow = command.spawn().unwrap();
+    let mut lines = BufReader::new(follow.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.next().unwrap().contains("free: 1, held: 1, sold: 0"));
+    assert_eq!(does(reserve).1, hold);
+    assert!(does("call shop checkout ada").2.contains("quota exceeded"));
+    assert_eq!(does("call shop release lamp ada --cross-shard --dry-run").0, 0);
+    assert!(does("function timer list").1.contains("hold/ada"));
+    assert_eq!(does("call shop release lamp ada").1, "1");
+    assert!(lines.next().unwrap().contains("free: 2, held: 0, sold: 0"));
+    assert!(!does("function timer list").1.contains("hold/ada"));
+    follow.kill().unwrap();
+    follow.wait().unwrap();
 }

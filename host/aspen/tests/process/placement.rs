@@ -62,7 +62,7 @@ fn process_placement_is_changed_by_command() {
     // Removing a node is idempotent.
     let (code, output, notice) = run(first, &["cluster", "remove-node", "4", "--no-wait"]);
     assert_eq!((code, &output[..]), (0, "node n4 is being removed"));
-    assert!(notice.contains("ticket will be paused") && notice.lines().count() == 1, "{notice}");
+    assert!(notice.contains("ticket will fail") && notice.lines().count() == 1, "{notice}");
     let (code, output, errors) = run(first, &["cluster", "remove-node", "4"]);
     let gone = "node n4 is no longer a member; its process can be stopped";
     // The first removal may already have finished.

@@ -20,7 +20,7 @@ import { Client } from './client.js';
 import { native, run } from './native.js';
 
 export { Client } from './client.js';
-export { Component } from './component.js';
+export * from './component.js';
 export * from './errors.js';
 export { Functions, Leases, Timers } from './namespaces.js';
 export { Consumer, Watch } from './streams.js';

@@ -23,7 +23,7 @@ export function open(directory: string | URL, options?: Abortable & {
     shards?: number;
 }): Promise<Client>;
 export { Client } from "./client.js";
-export { Component } from "./component.js";
+export * from "./component.js";
 export * from "./errors.js";
 export * from "./types.js";
 export { Subscription } from "./subscription.js";

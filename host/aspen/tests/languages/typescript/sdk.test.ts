@@ -390,9 +390,10 @@ test('a timer accepts the values that its function would receive', async () => {
     "'sameRest', [['light-red', { mayRead: true }, undefined, 'é', true]]",
   ]) {
     const shard = harness();
-    await shard.call('evaluate', `timers.set('t', 0, ${call})`);
+    await shard.call('evaluate', `timers.set('k', 0, ${call})`);
+    assert.equal(shard.timerDue('k'), 0);
     await shard.advance(0);
-    assert.equal(shard.timerDue('t'), undefined);
+    assert.equal(shard.timerDue('k'), undefined);
   }
   await faults([["timers.set('t', 0, 'sameU32', [1.5])", /argument n of same-u32 must be a u32/]]);
 });
