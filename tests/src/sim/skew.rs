@@ -51,7 +51,8 @@ pub async fn query_skewed_shards(site: &Site<'_>, reader: &Client) {
         let write = async {
             sleep(Duration::from_millis(rand::random_range(10..40))).await;
             let put = |all: TransactionBuilder, prefix| all.write(prefix, "");
-            let transaction = [first, last].into_iter().fold(TransactionBuilder::new(), put);
+            // The coordinator, which assigns the commit time, is the shard of the first write.
+            let transaction = [last, first].into_iter().fold(TransactionBuilder::new(), put);
             writer.commit(transaction.build().unwrap()).await.unwrap();
         };
         let detours = (0..DETOURS).map(|number| format!("{fast}{number}"));
