@@ -2,7 +2,7 @@
 //!
 //! Guarantees that the last save is always built, that a build whose sources changed while it ran
 //! is discarded, and that a typed client describes the component that is running. Dropping
-//! [`Project::watch`] kills the build with all of its subprocesses. Out of scope: which files are
+//! `Project::watch` kills the build with all of its subprocesses. Out of scope: which files are
 //! sources (`aspen_toolchain::sources`).
 
 use std::fs;
