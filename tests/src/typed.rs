@@ -43,16 +43,6 @@
 //! let receipt: u64 = bank.transfer("ada", "ben", 30).key("ada").await?;
 //! # Ok(()) }
 //! ```
-//!
-//! A call without a key does not compile, because the key determines where the call runs:
-//!
-//! ```compile_fail,E0277
-//! # use aspen_tests::typed::bank::{Bank, Receipt};
-//! # async fn example(client: aspen_client::Client) -> Result<(), Box<dyn std::error::Error>> {
-//! let bank = Bank::new(client);
-//! let receipt: Receipt = bank.transfer("ada", "ben", 30).await?;
-//! # Ok(()) }
-//! ```
 
 pub mod bank;
 pub mod echo;

@@ -82,6 +82,8 @@ async fn live_query_survives_function_errors_and_deployments() {
     assert_eq!(failure(&mut open.subscribe(&client)).await, ErrorKind::InvalidArgument);
     open.call(&client, vec![]).await.unwrap();
     assert_eq!(next(&mut balance).await.unwrap(), Some(Val::U64(5)));
+    let error = Bank::new(client.clone()).balance("ada").await.unwrap_err();
+    assert!(error.to_string().contains("pass a routing key"), "{error}");
     let typed = Bank::new(client.clone()).balance("ada").key("k");
     assert_eq!(typed.subscribe().next().await.unwrap().unwrap(), 5);
     let echo = functions.upload("bank", component("echo")).await.unwrap();
