@@ -22,9 +22,12 @@
 //! at `run.rs`, and see `docs/internals/simulator.md` for usage.
 
 mod addresses;
+mod background;
+mod backlog;
 mod boot;
 mod cluster;
 mod comeback;
+mod connection;
 mod disk;
 mod diverge;
 mod fault_kind;
@@ -36,6 +39,7 @@ mod operator;
 mod quorum_loss;
 mod invariants;
 mod join;
+mod links;
 mod network;
 mod plan;
 mod removal;
@@ -49,12 +53,15 @@ mod site;
 mod trace;
 mod transport;
 mod upgrade;
+mod wide_area;
 mod workload;
 mod workloads;
+mod zones;
 
 pub use cluster::SimCluster;
 pub use disk::SimDisk;
 pub use fault_kind::FaultKind;
+pub use links::WideArea;
 pub use plan::Plan;
 pub use run::run;
 pub use scenario::Scenario;

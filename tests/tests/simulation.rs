@@ -241,6 +241,16 @@ fn simulation_wiped_replica_does_not_help_elect_a_leader() {
     Simulator::build().must_pass(&["--scenario", "comeback"], SCENARIO_SEEDS);
 }
 
+#[test]
+fn simulation_loss_of_any_one_zone_stops_nothing() {
+    Simulator::build().must_pass(&["--scenario", "zones"], 1..7);
+}
+
+#[test]
+fn simulation_replica_count_changes_under_load_and_faults() {
+    Simulator::build().must_pass(&["--scenario", "replicas"], 1..7);
+}
+
 /// A partitioned node has an outdated access list and serves stale reads.
 #[test]
 fn simulation_every_node_rejects_a_client_without_permissions() {
@@ -330,7 +340,7 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::ForgetLostReply => "--workload counters",
         Bug::UnsyncedRoll => "--fault powerfailure --fault blackout",
         Bug::MixedBatch => "--workload batches",
-        Bug::SharedPermission => HOSTILE,
+        Bug::SharedPermission | Bug::IgnoreLayout | Bug::ReadAnyShard => HOSTILE,
         Bug::StaleCache => "--workload leases",
         Bug::RunAgain | Bug::StaleTimer | Bug::DropFailedTimer | Bug::LocalTimers => {
             "--workload timers"
@@ -377,9 +387,41 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::UnsharedViews | Bug::RawErrors => HOSTILE,
         Bug::AbortOnRecovery => "--scenario recovery",
         Bug::UnsafeAddVoter => "--scenario replace",
+        Bug::IgnoreZones | Bug::SystemIgnoresZones => "--scenario zones",
+        Bug::KeepDeadReplica => "--scenario replicas",
         Bug::IgnoreRollback => "--scenario rollback",
+        _ => network_conditions(bug),
+    }
+}
+
+/// Returns the arguments for a bug that needs a particular network.
+fn network_conditions(bug: Bug) -> &'static str {
+    match bug {
+        Bug::FixedTiming => "--scenario distance",
+        Bug::FixedAppendDeadline | Bug::UnorderedAppends => "--scenario backlog",
+        Bug::ForwardAsNode => "--scenario hidden",
+        Bug::ForwardHidesLoss => "--hidden 2 --round-trip 30 --workload counters --fault crash",
+        Bug::LateReadRound => "--workload registers",
         _ => "",
     }
+}
+
+#[test]
+fn simulation_distant_and_hidden_nodes_serve_without_elections() {
+    let simulator = Simulator::build();
+    for scenario in ["distance", "hidden"] {
+        simulator.must_pass(&["--scenario", scenario], SCENARIO_SEEDS);
+    }
+}
+
+#[test]
+fn simulation_narrow_links_starve_no_shard_and_no_follower() {
+    Simulator::build().must_pass(&["--scenario backlog"], SCENARIO_SEEDS);
+}
+
+#[test]
+fn simulation_wide_area_upholds_every_invariant_under_faults() {
+    Simulator::build().must_pass(&["--round-trip 300 --hidden 1"], SCENARIO_SEEDS);
 }
 
 #[test]

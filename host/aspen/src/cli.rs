@@ -13,7 +13,7 @@ use clap_complete::Shell;
 use crate::commands::auth::{Auth, AuthCommand};
 use crate::commands::backup::{Backup, BackupCommand};
 use crate::commands::cluster::Cluster;
-use crate::commands::connect::{connect, within};
+use crate::commands::connect::{connect, disconnect, within};
 use crate::commands::doctor::Doctor;
 use crate::commands::import::Import;
 use crate::commands::values::timeout;
@@ -45,10 +45,6 @@ const TEXT: &str = r"Syntax:
 
 /// Display order of the global options, which follow each command's own options.
 const GLOBAL: usize = 100;
-
-/// How long a finished command waits for connections to close. A responsive node closes its
-/// connection within milliseconds; iroh would wait a second for an unreachable address.
-const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The log format.
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -302,7 +298,7 @@ impl Cli {
     pub async fn run(&self) -> Result<(), Failure> {
         match &self.command {
             Command::Put(options) => self.write(keys::put, options).await,
-            Command::Get(options) => self.read(keys::get, options).await,
+            Command::Get(options) => keys::get(&self.connect, self.timeout, options).await,
             Command::Delete(options) => self.write(keys::delete, options).await,
             Command::Scan(options) => self.read(keys::scan, options).await,
             Command::Txn(options) => self.write(txn::run, options).await,
@@ -340,6 +336,7 @@ impl Cli {
                 }
                 Cluster::Members { .. }
                 | Cluster::Status { .. }
+                | Cluster::Replicas { count: None, .. }
                 | Cluster::Doctor(_)
                 | Cluster::Verify(_)
                 | Cluster::Metrics(_) => self.read(cluster::run, command).await,
@@ -427,8 +424,7 @@ impl Cli {
     ) -> Result<(), Failure> {
         let client = connect(&self.connect, self.timeout).await?;
         let done = Box::pin(command(&client)).await;
-        // Any remaining connections close when the process exits.
-        let _ = tokio_real::time::timeout(CLOSE_TIMEOUT, client.close()).await;
+        disconnect(&client).await;
         done
     }
 }

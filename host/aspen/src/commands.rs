@@ -15,6 +15,7 @@ mod names;
 mod replace;
 mod schema_progress;
 mod serving;
+mod timing;
 
 pub mod auth;
 pub mod audit;
@@ -48,3 +49,4 @@ pub mod test;
 pub mod top;
 pub mod txn;
 pub mod verify;
+pub mod zones;

@@ -55,6 +55,8 @@ pub enum Bug {
     UnboundedStamp,
     /// A leader without a quorum prevents the voters it can reach from electing a new one.
     HoldVoters,
+    /// Raft timeouts do not grow with the round-trip time.
+    FixedTiming,
     /// A leader that has lost its quorum reports that its data is up to date.
     ClaimFreshness,
     /// The log is truncated by entry count, regardless of size.
@@ -110,6 +112,12 @@ pub enum Bug {
     NonAtomicCursor,
     /// Callers in a batch receive each other's outcomes.
     MixedBatch,
+    /// A follower passes pipelined appends to Raft in the order of their arrival.
+    UnorderedAppends,
+    /// An append fails after a fixed time, although its bytes are still moving.
+    FixedAppendDeadline,
+    /// A read joins a read index round that has already begun.
+    LateReadRound,
     /// A node checks the permissions of only the first request in a batch.
     SharedPermission,
     /// A deleted key stays in the record cache.
@@ -169,10 +177,20 @@ pub enum Bug {
     IgnoreArguments,
     /// Idempotency records are deleted before they expire.
     EarlyKeyExpiry,
+    /// Replicas are placed without regard to zones.
+    IgnoreZones,
+    /// The system group's voters are chosen without regard to zones.
+    SystemIgnoresZones,
+    /// Lowering the replication factor keeps the replicas of unreachable nodes.
+    KeepDeadReplica,
+    /// A shard applies an entry that was routed by another shard layout.
+    IgnoreLayout,
+    /// A shard serves a read of a key that it does not own.
+    ReadAnyShard,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 75] = [
+    pub const ALL: [Bug; 84] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -195,6 +213,7 @@ impl Bug {
         Bug::NamelessLease,
         Bug::UnboundedStamp,
         Bug::HoldVoters,
+        Bug::FixedTiming,
         Bug::ClaimFreshness,
         Bug::CutByCount,
         Bug::LoseChanges,
@@ -220,6 +239,9 @@ impl Bug {
         Bug::UnindexedSpill,
         Bug::NonAtomicCursor,
         Bug::MixedBatch,
+        Bug::UnorderedAppends,
+        Bug::FixedAppendDeadline,
+        Bug::LateReadRound,
         Bug::SharedPermission,
         Bug::StaleCache,
         Bug::GuessedRevision,
@@ -248,6 +270,11 @@ impl Bug {
         Bug::UncheckedDecision,
         Bug::IgnoreArguments,
         Bug::EarlyKeyExpiry,
+        Bug::IgnoreZones,
+        Bug::SystemIgnoresZones,
+        Bug::KeepDeadReplica,
+        Bug::IgnoreLayout,
+        Bug::ReadAnyShard,
     ];
 
     /// Returns the name that the simulation's options use.

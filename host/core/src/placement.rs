@@ -1,16 +1,18 @@
 //! Placement: mapping keys to shards and shards to nodes.
 //!
-//! [`ShardRouter`] maps keys to shards and never changes. [`Placement`] maps shards to replicas and
-//! changes as nodes join and leave.
+//! [`ShardRouter`] maps keys to shards under one shard layout. [`Placement`] lists the layouts,
+//! maps shards to replicas and changes as nodes join and leave.
 
 mod router;
 mod routing;
 mod table_keys;
 mod map;
+mod zones;
+mod balance;
 mod change;
 
 pub use change::{PlacementChange, PlacementError};
-pub use map::{PLACEMENT_KEY, PlacedNode, Placement, Replicas, is_host_name, key_of};
+pub use map::{PLACEMENT_KEY, PlacedNode, Placement, Replicas, ShardLayout, is_host_name, key_of};
 pub use router::{ShardCountError, ShardRouter, range_tag, tag, tag_hash};
 pub use routing::{Routing, TagSource};
 pub use table_keys::{TABLE_PREFIX, descriptor_key, is_descriptor_key, is_table_key};

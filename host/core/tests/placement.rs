@@ -1,5 +1,5 @@
 //! The placement map is balanced at bootstrap and after each change, preserves quorums, and has
-//! unique ids.
+//! unique ids. Groups tolerate the loss of a zone whenever the nodes allow it.
 
 #![allow(
     clippy::unwrap_used,
@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use aspen_core::ids::{NodeId, ShardId};
+use aspen_core::ids::{Name, NodeId, ShardId};
 use aspen_core::placement::{Placement, PlacementChange, PlacementError};
 use proptest::prelude::*;
 
@@ -312,5 +312,133 @@ proptest! {
                 prop_assert!(replicas.all().iter().all(|node| placement.nodes.contains_key(node)));
             }
         }
+    }
+}
+
+fn set_zone(placement: &mut Placement, node: NodeId, zone: u8) {
+    if let Some(node) = placement.nodes.get_mut(&node) {
+        node.zone = Some(Name::new(format!("z{zone}")).unwrap());
+    }
+}
+
+/// Returns a settled cluster with one node for each element of `zones`.
+fn zoned(zones: &[u8], factor: u8) -> Placement {
+    let mut placement = cluster(zones.len() as u64, 8, factor);
+    (1..).zip(zones).for_each(|(node, zone)| set_zone(&mut placement, id(node), *zone));
+    placement.spread(&all(&placement));
+    arrive(&mut placement);
+    placement
+}
+
+fn survives(placement: &Placement, voters: &[NodeId]) -> bool {
+    let left = |lost: &Vec<NodeId>| voters.iter().filter(|id| !lost.contains(id)).count();
+    placement.zones().values().all(|lost| 2 * left(lost) > voters.len())
+}
+
+fn could_survive(placement: &Placement, voters: usize) -> bool {
+    placement.zones().values().map(|it| it.len().min((voters - 1) / 2)).sum::<usize>() >= voters
+}
+
+#[test]
+fn last_node_of_a_zone_keeps_its_replicas() {
+    let mut placement = zoned(&[0, 1, 2, 0], 3);
+    let (alive, shard, node) = (all(&placement), ShardId::new(0), id(3));
+    let moved =
+        placement.change(&PlacementChange::Move { shard, from: Some(node), to: id(4) }, &alive);
+    assert_eq!(moved, Err(PlacementError::CrowdedZone { shard, from: node }));
+    let remove = PlacementChange::RemoveNode { node, force: false };
+    assert_eq!(
+        placement.change(&remove, &alive),
+        Err(PlacementError::NeededInZone { node, shard })
+    );
+    placement.change(&remove, &[1, 2, 4].map(id).into()).unwrap();
+}
+
+#[test]
+fn replicas_spread_only_to_live_nodes_and_once_all_zones_are_known() {
+    let mut placement = cluster(5, 1, 3);
+    (1..).zip([0, 0, 1, 2]).for_each(|(node, zone)| set_zone(&mut placement, id(node), zone));
+    assert!(!placement.spread(&all(&placement)));
+    set_zone(&mut placement, id(5), 1);
+    assert!(!placement.spread(&[1, 2, 3, 5].map(id).into()));
+    assert!(placement.spread(&[1, 3, 4].map(id).into()));
+    assert_eq!(placement.shards[0].target, [1, 3, 4].map(id));
+}
+
+#[test]
+fn replication_factor_changes_keep_a_quorum() {
+    let mut placement = cluster(5, 8, 5);
+    let to = |factor| PlacementChange::Factor { factor, force: true };
+    let down = Err(PlacementError::Unreachable { node: id(1) });
+    assert_eq!(placement.change(&to(3), &[4, 5].map(id).into()), down);
+    let alive = [2, 4, 5].map(id).into();
+    placement.change(&to(3), &alive).unwrap();
+    assert!(placement.shards.iter().all(|shard| shard.target == [2, 4, 5].map(id)));
+    assert_eq!(placement.change(&to(3), &alive), Ok(None), "retried");
+    let moving = Err(PlacementError::MoveInProgress { shard: ShardId::new(0) });
+    assert_eq!(placement.change(&to(1), &alive), moving);
+    arrive(&mut placement);
+    assert_eq!(placement.change(&to(5), &alive), down);
+    placement.change(&to(1), &alive).unwrap();
+    assert_eq!(placement.counts().into_values().collect::<Vec<_>>(), [0, 3, 0, 3, 2]);
+}
+
+fn operator_change() -> impl Strategy<Value = PlacementChange> {
+    let (node, shard) = (|| (1..10u64).prop_map(id), (0..8u16).prop_map(ShardId::new));
+    prop_oneof![
+        (20..99u64).prop_map(|node| PlacementChange::AddNode { address: address(node) }),
+        node().prop_map(|node| PlacementChange::RemoveNode { node, force: true }),
+        (shard, prop::option::of(node()), node())
+            .prop_map(|(shard, from, to)| PlacementChange::Move { shard, from, to }),
+        (0..3u8).prop_map(|half| PlacementChange::Factor { factor: 2 * half + 1, force: true }),
+        Just(PlacementChange::Rebalance),
+    ]
+}
+
+proptest! {
+    /// Only a node that announces a zone makes spreading necessary. Every other change chooses the
+    /// right nodes itself.
+    #[test]
+    fn shards_survive_the_loss_of_a_zone_whenever_possible(
+        zones in prop::collection::vec(0..4u8, 1..9),
+        steps in prop::collection::vec((operator_change(), 1..30u64, 0..4u8), 1..16),
+    ) {
+        let mut placement = zoned(&zones, 3);
+        for (change, relocated, zone) in steps {
+            let added = placement.change(&change, &all(&placement)).ok().flatten();
+            arrive(&mut placement);
+            if change == PlacementChange::Rebalance {
+                for nodes in placement.zones().values() {
+                    let mut counts = placement.counts();
+                    counts.retain(|node, _| nodes.contains(node));
+                    prop_assert!(spread(&counts) <= 1, "{counts:?}");
+                }
+            }
+            let announcing = added.unwrap_or(id(relocated));
+            if placement.nodes.contains_key(&announcing) {
+                set_zone(&mut placement, announcing, zone);
+                placement.spread(&all(&placement));
+                arrive(&mut placement);
+            }
+            prop_assert_eq!(placement.crowded(), []);
+            let size = usize::from(placement.factor).min(placement.nodes.len());
+            for shard in &placement.shards {
+                prop_assert_eq!(shard.now.len(), size);
+                prop_assert_eq!(survives(&placement, &shard.now), could_survive(&placement, size));
+            }
+        }
+    }
+
+    #[test]
+    fn system_group_gets_the_most_voters_that_survive_the_loss_of_a_zone(
+        zones in prop::collection::vec(0..5u8, 1..12),
+    ) {
+        let placement = zoned(&zones, 3);
+        let nodes: Vec<NodeId> = placement.staying().collect();
+        let voters = placement.voters_across_zones(&nodes, 5).map(Vec::from_iter);
+        let most = (1..=5).rev().find(|size| could_survive(&placement, *size));
+        prop_assert_eq!(voters.as_ref().map(Vec::len), most);
+        prop_assert_eq!(voters.is_some(), placement.zones().len() >= 3);
+        prop_assert!(voters.is_none_or(|voters| survives(&placement, &voters)));
     }
 }

@@ -3,7 +3,11 @@
 //! Guarantees that changing these limits does not affect any replicated decision. Out of scope:
 //! cluster-wide limits (`aspen_core::limits`).
 
+mod timing;
+
 use std::time::Duration;
+
+pub use timing::*;
 
 /// Maximum total size of the entries in one Raft message. A message that exceeds this by one entry
 /// still fits in an 8 MiB frame.
@@ -21,8 +25,33 @@ pub const APPEND_ENTRIES_MAX: u64 = 1024;
 /// or two.
 pub const COMMIT_WAIT: Duration = Duration::from_millis(5);
 
-/// Timeout for a follower to write entries. It is longer than a typical disk stall.
+/// How long an append may make no progress, excluding round trips. It is longer than a typical disk
+/// stall.
 pub const APPEND_WAIT: Duration = Duration::from_secs(1);
+
+/// Maximum size of the first append to a follower, unless one entry is larger. The follower may
+/// reject it or already have its entries.
+pub const APPEND_PROBE_BYTES: usize = 8 << 10;
+
+/// Maximum number of a shard's appends in flight to one follower. With one append per
+/// [`BATCH_WAIT`], this fills a round trip of 320 ms.
+pub const APPENDS_IN_FLIGHT_MAX: usize = 32;
+
+/// No further append is sent to a follower while this many bytes of a shard are in flight to it.
+/// This exceeds the transport's receive window.
+pub const APPEND_WINDOW_BYTES: usize = 3 << 20;
+
+/// How long an append or a read index round waits for the previous one before it overlaps with it.
+/// On a local network, the previous one normally finishes sooner, which keeps batches large.
+pub const PIPELINE_DELAY: Duration = Duration::from_millis(5);
+
+/// How long an append or snapshot chunk waits for an earlier one that it has overtaken. It is then
+/// rejected, and the leader sends it again.
+pub const REORDER_WAIT: Duration = Duration::from_secs(10);
+
+/// Maximum number of a snapshot's chunks in flight. Two fill the transport's receive window, and
+/// the others cover the time that the receiver takes to write them.
+pub const SNAPSHOT_CHUNKS_IN_FLIGHT_MAX: usize = 4;
 
 /// Chunk size for snapshot transfers.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
@@ -38,6 +67,9 @@ pub const BATCH_WAIT: Duration = Duration::from_millis(10);
 /// How long a write waits for its outcome before the client is asked to retry. This is shorter than
 /// the client's attempt timeout, so that the client learns the cause.
 pub const WRITE_WAIT: Duration = Duration::from_secs(4);
+
+/// Replaces [`WRITE_WAIT`] for a bulk write while a quorum responds. Allows 1 MiB at 9 kB/s.
+pub const BULK_WRITE_WAIT: Duration = Duration::from_secs(120);
 
 /// How long a read waits for a quorum to confirm the leader. This is shorter than the client's
 /// attempt timeout.
@@ -269,7 +301,7 @@ pub const SERVICE_GAP_MIN: Duration = Duration::from_millis(500);
 /// How long a leader waits for a quorum when it tries to resume service after an outage.
 pub const RESUME_WAIT: Duration = Duration::from_secs(1);
 
-/// Timeout for transferring one snapshot chunk.
+/// How long the transfer of a snapshot chunk may make no progress.
 pub const SNAPSHOT_CHUNK_WAIT: Duration = Duration::from_secs(10);
 
 /// How long a leader that is shutting down waits for another node to take over.
@@ -286,6 +318,10 @@ pub const BALANCING_PAUSE: Duration = Duration::from_millis(200);
 /// Pause after a failed leadership transfer. It is long enough for any election triggered by the
 /// transfer to finish.
 pub const BALANCING_BACKOFF: Duration = Duration::from_secs(10);
+
+/// How long a node in a preferred leader zone must respond to a shard's leader before it takes
+/// over. This limits how often a node that keeps failing can interrupt the shard.
+pub const PREFERRED_LEADER_WAIT: Duration = Duration::from_secs(10);
 
 /// Maximum number of entries by which a replica may lag and still be the target of a leadership
 /// transfer. Equal to the number of entries in one Raft message.

@@ -4,7 +4,7 @@
 //! bootstraps the cluster. `reconcile.rs` finds pending work for each shard: opening or deleting a
 //! replica (`host.rs`), or changing membership (`reconfigure.rs`) toward its target (`target.rs`).
 //! `address.rs` handles address changes, `recover.rs` refetches lost state, and
-//! `leader_balancing.rs` spreads leadership across nodes.
+//! `leader_balancing.rs` spreads leadership across nodes. `zones.rs` spreads replicas across zones.
 
 mod address;
 mod bootstrap;
@@ -17,6 +17,7 @@ mod reconfigure;
 mod recover;
 mod target;
 mod version_gate;
+mod zones;
 
 pub use address::{announce_address, handle_address_change, is_running, with_current_addresses};
 pub use bootstrap::{bootstrap_map, create_group, is_served};
@@ -31,3 +32,4 @@ pub use recover::WAITS_FOR_SNAPSHOT;
 pub use version_gate::check_version;
 #[cfg(test)]
 pub use version_gate::{PROTOCOL_KEY, raise};
+pub use zones::announce_zone;

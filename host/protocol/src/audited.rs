@@ -10,6 +10,7 @@ use aspen_core::codec::encode;
 use aspen_core::entry::{Command, Upload};
 use aspen_core::function::Call;
 use aspen_core::ids::ComponentHash;
+use aspen_core::limits::NODES_MAX;
 use aspen_core::placement::PlacementChange;
 use aspen_core::state::{QuotaLimit, Retention};
 
@@ -41,6 +42,13 @@ fn of_request(request: &Request) -> Option<String> {
         Request::Place(PlacementChange::RemoveNode { node, .. }) => format!("node {node} removed"),
         Request::Place(PlacementChange::Move { shard, to, .. }) => format!("{shard} moves to {to}"),
         Request::Place(PlacementChange::Rebalance) => "replicas rebalanced".into(),
+        Request::Place(PlacementChange::Factor { factor, .. }) => {
+            format!("replication factor set to {factor}")
+        }
+        Request::Place(PlacementChange::LeaderZones { zones }) => {
+            let zones: Vec<&str> = zones.iter().take(NODES_MAX).map(|it| it.as_str()).collect();
+            format!("leader zones set to [{}]", zones.join(", "))
+        }
         Request::SetBudget { prefix, units: Some(units) } => {
             format!("budget {prefix}: {units} units per second")
         }

@@ -43,14 +43,14 @@ impl DevCluster {
         Box::pin(async move {
             let ticket = dir.join("ticket");
             let bound = if ticket.exists() {
-                reopen(&dir, nodes, shards, factor).await?
+                reopen(&dir, nodes, shards).await?
             } else {
                 let factor = factor.unwrap_or(REPLICATION_FACTOR_DEFAULT);
                 create(&dir, nodes.unwrap_or(1), shards.unwrap_or(SHARDS_DEFAULT), factor).await?
             };
             let mut cluster = DevCluster { servers: vec![], ticket };
             // Stop any started nodes on failure, because a running node holds its port and files.
-            match cluster.serve(bound, timing).await {
+            match cluster.serve(bound, timing).await.and_then(|()| cluster.same_factor(factor)) {
                 Ok(()) => Ok(cluster),
                 Err(error) => {
                     cluster.stop().await;
@@ -83,6 +83,21 @@ impl DevCluster {
         for server in &self.servers {
             server.node().wait_until_ready().await;
         }
+        Ok(())
+    }
+
+    /// Checks that `wanted`, if given, is the replication factor in the placement map.
+    fn same_factor(&self, wanted: Option<u8>) -> Result<(), ServerError> {
+        let maps = self.servers.iter().map(|server| server.node().map());
+        let map = maps.filter(|map| map.epoch > 0).max_by_key(|map| map.epoch);
+        let Some((has, wanted)) = map.map(|it| it.placement.factor).zip(wanted) else {
+            return Ok(());
+        };
+        let reason = format!(
+            "the cluster has {has} replicas, not {wanted}: start it without --replicas, then run \
+             `aspen cluster replicas {wanted}`"
+        );
+        ensure!(has == wanted, MismatchSnafu { reason });
         Ok(())
     }
 
@@ -148,7 +163,6 @@ async fn reopen(
     dir: &Path,
     nodes: Option<u16>,
     shards: Option<u16>,
-    factor: Option<u8>,
 ) -> Result<Vec<BoundServer>, ServerError> {
     let has = (1..).take_while(|node| directory(dir, *node).exists()).count();
     if let Some(wanted) = nodes.filter(|wanted| usize::from(*wanted) != has) {
@@ -157,11 +171,6 @@ async fn reopen(
     }
     let made = Directory::open(directory(dir, 1))?.identity()?;
     same_shards(dir, made.shards, shards)?;
-    if let Some(wanted) = factor.filter(|wanted| *wanted != made.factor) {
-        let made = made.factor;
-        let reason = format!("{} was created with {made} replicas, not {wanted}", dir.display());
-        return MismatchSnafu { reason }.fail();
-    }
     bind_all(dir, has).await
 }
 

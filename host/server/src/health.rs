@@ -5,9 +5,10 @@
 //! allows. Out of scope: output, and checking a stopped node's directory.
 
 mod diagnosis;
+mod zones;
 mod checks;
 mod observe;
 
 pub use checks::{CHECKS, Check};
 pub use diagnosis::{Diagnosis, names};
-pub use observe::Observation;
+pub use observe::{Observation, prefetch};

@@ -86,8 +86,8 @@ async fn problems(client: &Client) -> Vec<String> {
     retry_until_ok(|| Observation::of(client)).await.diagnosis().problems()
 }
 
-/// Waits until the cluster is healthy, then stops a node other than `repaired`.
-async fn survive_one_more(cluster: &SimCluster, repaired: u8, client: &Client, trace: &Trace) {
+/// Waits until all health checks pass.
+pub async fn until_healthy(client: &Client) {
     let until = Instant::now() + HEALTHY_WAIT;
     loop {
         let mut problems = problems(client).await;
@@ -99,6 +99,11 @@ async fn survive_one_more(cluster: &SimCluster, repaired: u8, client: &Client, t
         assert!(Instant::now() < until, "health: the cluster does not recover: {problems:?}");
         sleep(Duration::from_millis(200)).await;
     }
+}
+
+/// Waits until the cluster is healthy, then stops a node other than `repaired`.
+async fn survive_one_more(cluster: &SimCluster, repaired: u8, client: &Client, trace: &Trace) {
+    until_healthy(client).await;
     let other = 1
         + (repaired + rand::random_range(0..cluster.initial_members - 1)) % cluster.initial_members;
     trace.event(format_args!("the cluster is healthy, and n{other} is lost"));

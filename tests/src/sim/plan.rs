@@ -6,11 +6,13 @@
 
 use std::time::Duration;
 
+use aspen_client::Options;
 use aspen_core::bug::Bug;
 use aspen_node::Timing;
 
 use crate::history::Choices;
 use crate::sim::fault_kind::FaultKind;
+use crate::sim::links::WideArea;
 use crate::sim::scenario::Scenario;
 use crate::sim::workload::Workload;
 
@@ -28,6 +30,8 @@ pub struct Plan {
     pub duplicates: f64,
     /// The range of message latencies.
     pub latency: (Duration, Duration),
+    /// If set, replaces `latency` and `duplicates`, and `loss` applies to packets.
+    pub wide_area: Option<WideArea>,
     /// The largest difference between clocks, in milliseconds.
     pub skew_ms: i64,
     /// The machine whose clock is off by up to an hour, if any.
@@ -53,6 +57,15 @@ pub struct Plan {
 /// The log disk's capacity in runs with large values. Such runs write more than this amount in
 /// total.
 const LOG_DISK_BYTES: usize = 64 << 20;
+
+/// The workloads that run beside the tour of `wide_area.rs`, one pair per seed.
+const TOUR_WORKLOADS: [[Workload; 2]; 5] = [
+    [Workload::CrossShard, Workload::Leases],
+    [Workload::Branches, Workload::Stale],
+    [Workload::Subscriptions, Workload::Counters],
+    [Workload::Watches, Workload::Timers],
+    [Workload::Queries, Workload::Idempotency],
+];
 
 /// Uses shorter timeouts than the defaults, because simulating time costs CPU. Few entries are
 /// retained, so a node that was down needs a snapshot.
@@ -94,6 +107,7 @@ impl Plan {
             bug: None,
             timing: timing(),
             scenario: None,
+            wide_area: None,
             wrong_clock: None,
         };
         if plan.faults.contains(&FaultKind::Move) {
@@ -183,10 +197,64 @@ impl Plan {
                 (self.loss, self.work) = (self.loss.min(0.01), Duration::from_secs(8));
                 self.pause = Duration::from_millis(300);
             }
+            Scenario::Zones | Scenario::Replicas => {
+                (self.nodes, self.shards, self.pause) = (5, 3, Duration::from_millis(400));
+                (self.loss, self.work) = (self.loss.min(0.01), Duration::from_secs(25));
+            }
+            Scenario::Distance | Scenario::Hidden => self.set_tour(),
+            Scenario::Backlog => self.set_backlog(),
             Scenario::Comeback => {
                 (self.nodes, self.shards, self.work) = (5, 5, Duration::from_secs(20));
             }
         }
+    }
+
+    /// Switches to a wide-area network and the production timeouts, and returns the network.
+    pub fn set_wide_area(&mut self) -> &mut WideArea {
+        let Timing { heartbeat, election, .. } = Timing::default();
+        self.timing = Timing { heartbeat, election, ..self.timing };
+        self.loss = self.loss.min(0.01);
+        self.wide_area.get_or_insert_default()
+    }
+
+    fn set_tour(&mut self) {
+        let (seed, nodes) = (self.seed as usize, self.nodes);
+        self.workloads = TOUR_WORKLOADS[seed % TOUR_WORKLOADS.len()].to_vec();
+        (self.shards, self.pause) = (self.shards.clamp(3, 4), Duration::from_millis(400));
+        self.work = Duration::from_secs(15);
+        let is_hidden = self.scenario == Some(Scenario::Hidden);
+        let wide = self.set_wide_area();
+        if is_hidden {
+            wide.round_trip = Duration::from_millis([300, 30, 80][seed % 3]);
+            wide.hidden = if seed % 4 == 0 { 1 } else { nodes - 1 };
+        } else {
+            wide.round_trip = Duration::from_millis(if seed % 4 == 0 { 160 } else { 300 });
+            wide.far_node = (seed % 3 == 0).then_some(1 + (seed / 3 % 3) as u8);
+        }
+    }
+
+    fn set_backlog(&mut self) {
+        let seed = self.seed;
+        self.workloads.clear();
+        // With more shards than nodes, two shards have the same leader.
+        (self.nodes, self.shards, self.timing) = (3, 4, Timing::default());
+        if seed % 2 == 0 {
+            // The log does not hold the backlog, so the follower needs a snapshot.
+            self.timing.log_bytes = 16 << 20;
+        }
+        let wide = self.set_wide_area();
+        wide.round_trip = Duration::from_millis(if seed % 5 == 0 { 300 } else { 80 });
+        wide.bandwidth = if seed % 3 == 0 { 200_000 } else { 500_000 };
+    }
+
+    /// Returns the longest round trip of a wide-area network, and otherwise zero.
+    pub fn round_trip(&self) -> Duration {
+        self.wide_area.map_or(Duration::ZERO, |wide| wide.round_trip)
+    }
+
+    /// Returns a client's attempt timeout. Only lost datagrams call for a `short` one.
+    pub fn attempt_timeout(&self, short: Duration) -> Duration {
+        self.wide_area.map_or(short, |_| Options::default().attempt_timeout)
     }
 
     /// Returns the largest difference between a machine's clock and true time, in milliseconds.
@@ -254,6 +322,7 @@ impl Plan {
             bug: None,
             timing: timing(),
             scenario: None,
+            wide_area: None,
         }
     }
 }

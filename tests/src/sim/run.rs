@@ -11,6 +11,7 @@ use madsim::net::NetSim;
 use tokio::sync::{mpsc, oneshot};
 
 use super::addresses::CLIENTS;
+use super::backlog::saturate_links;
 use super::cluster::SimCluster;
 use super::comeback::come_back_empty;
 use super::directories::mishandle_directories;
@@ -28,6 +29,8 @@ use super::site::{PATIENCE, Site};
 use super::skew::query_skewed_shards;
 use super::trace::Trace;
 use super::upgrade::upgrade;
+use super::wide_area::{ADAPT_WAIT, use_every_feature};
+use super::zones::{change_replica_count, lose_each_zone};
 
 /// Runs `plan` with files in `directory`.
 pub async fn run(
@@ -43,17 +46,10 @@ pub async fn run(
     trace.event(format_args!("{plan:?}"));
     let cluster =
         SimCluster::start(&plan, &directory.join("states"), &directory.join("synced"), &trace);
-    // Some scenarios need a longer timeout: a placement map change waits 2 s for a partitioned
-    // node.
-    let attempt = if matches!(
-        plan.scenario,
-        Some(Scenario::Comeback | Scenario::Directories | Scenario::Replace)
-    ) {
-        5
-    } else {
-        1
-    };
-    let client = harness_client(&cluster, Duration::from_secs(attempt)).await;
+    if plan.wide_area.is_some() {
+        madsim::time::sleep(ADAPT_WAIT).await;
+    }
+    let client = harness_client(&cluster, &plan).await;
     let site = Site::new(&cluster, &plan, components, &trace, 1);
     for workload in &plan.workloads {
         workload.prepare(&client, &site).await;
@@ -76,7 +72,11 @@ pub async fn run(
         Some(Scenario::Rollback) => roll_back(&cluster, &client, &trace).await,
         Some(Scenario::Recovery) => lose_quorum(&cluster, &trace).await,
         Some(Scenario::Hostile) => attack_tenants(&site, &client).await,
+        Some(Scenario::Zones) => lose_each_zone(&cluster, plan.seed, &client, &trace).await,
+        Some(Scenario::Replicas) => change_replica_count(&cluster, &client, &trace).await,
         Some(Scenario::Skew) => query_skewed_shards(&site, &client).await,
+        Some(Scenario::Distance | Scenario::Hidden) => use_every_feature(&site).await,
+        Some(Scenario::Backlog) => saturate_links(&site).await,
         None => Attack::new(&cluster, &plan, &trace).run(&client).await,
     }
     NetSim::current().update_config(|config| {
@@ -95,6 +95,7 @@ pub async fn run(
     leaks::sessions(&cluster).await;
     replicas::stored_alike(&client, plan.shards).await;
     drop(client);
+    cluster.network.elections.forbid(false);
     cluster.stop().await;
 }
 
@@ -104,7 +105,24 @@ pub async fn run(
 const LOSS_HEALED_MAX: f64 = 0.05;
 
 /// Returns a client with a long timeout, for the harness's own requests.
-async fn harness_client(cluster: &SimCluster, attempt: Duration) -> Client {
+async fn harness_client(cluster: &SimCluster, plan: &Plan) -> Client {
+    // Some scenarios need a longer timeout: a placement map change waits 2 s for a partitioned
+    // node.
+    let attempt = if matches!(
+        plan.scenario,
+        Some(
+            Scenario::Comeback
+                | Scenario::Directories
+                | Scenario::Replace
+                | Scenario::Zones
+                | Scenario::Replicas
+        )
+    ) {
+        5
+    } else {
+        1
+    };
+    let attempt = plan.attempt_timeout(Duration::from_secs(attempt));
     let (sender, receiver) = oneshot::channel();
     let options = Options::default().timeout(PATIENCE).attempt_timeout(attempt);
     cluster.run_client(CLIENTS, options, |client| async move {

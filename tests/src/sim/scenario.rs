@@ -25,11 +25,21 @@ pub enum Scenario {
     Hostile,
     /// One shard's time jumps ahead just before each cross-shard query.
     Skew,
+    /// All nodes, or one of them, are up to 300 ms away.
+    Distance,
+    /// Clients reach some nodes only through other nodes.
+    Hidden,
+    /// Large values saturate narrow links, and a follower must catch up over one.
+    Backlog,
+    /// Five nodes in three zones lose each zone in turn.
+    Zones,
+    /// The replication factor changes while nodes fail.
+    Replicas,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 11] = [
+    pub const ALL: [Scenario; 16] = [
         Scenario::Diverge,
         Scenario::Upgrade,
         Scenario::Shapes,
@@ -41,5 +51,10 @@ impl Scenario {
         Scenario::Recovery,
         Scenario::Hostile,
         Scenario::Skew,
+        Scenario::Distance,
+        Scenario::Hidden,
+        Scenario::Backlog,
+        Scenario::Zones,
+        Scenario::Replicas,
     ];
 }

@@ -21,7 +21,9 @@ use crate::commands::backup::secret_keys;
 use crate::commands::connect::answers;
 use crate::commands::doctor::Doctor;
 use crate::commands::status::{observe, old_profiles};
+use crate::commands::timing;
 use crate::commands::values::now;
+use crate::commands::zones;
 use crate::failure::Failure;
 use crate::print::{exact_time, print_json, print_line, time};
 use crate::txn_print::print_ms;
@@ -58,15 +60,20 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
         advice.extend(principals(epoch, &access, now()));
         advice.extend(paused(client).await);
     }
+    advice.extend(diagnosis.nodes.iter().copied().filter_map(timing::advice));
+    advice.extend(zones::advice(&diagnosis));
     advice.extend(versions(&metrics));
     advice.extend(old_profiles(&Profiles::of(&diagnosis.nodes)));
     if options.json {
-        print_json(&json!({ "problems": problems, "advice": advice }))?;
+        let zones = zones::losses_json(&diagnosis);
+        print_json(&json!({ "problems": problems, "advice": advice, "zones": zones }))?;
     } else {
         if problems.is_empty() {
             print_line(&diagnosis.healthy_summary())?;
         }
         problems.iter().try_for_each(|problem| print_line(problem))?;
+        timing::summary(&diagnosis.nodes).map_or(Ok(()), |line| print_line(&line))?;
+        zones::print_losses(&diagnosis)?;
         advice.iter().try_for_each(|line| print_line(&format!("advice: {line}")))?;
     }
     if problems.is_empty() {

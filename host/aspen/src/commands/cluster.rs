@@ -16,7 +16,7 @@ use clap::Subcommand;
 use serde_json::{Value as Json, json};
 
 use crate::commands::values::{node_number, shard_number};
-use crate::commands::{changes, checkup, doctor, metrics, restore, verify};
+use crate::commands::{changes, checkup, doctor, metrics, restore, verify, zones};
 use crate::failure::Failure;
 use crate::print::{Table, emit, print_json, print_line, size, spaced};
 
@@ -72,7 +72,7 @@ pub enum Cluster {
         #[arg(value_parser = node_number)]
         node: u64,
         /// Remove a healthy node even if another node is down or its replicas cannot be moved
-        /// elsewhere.
+        /// elsewhere, or if a shard would no longer tolerate the loss of a zone.
         #[arg(long)]
         force: bool,
         /// Do not wait until the node is removed.
@@ -93,6 +93,22 @@ pub enum Cluster {
         #[arg(long)]
         json: bool,
     },
+    /// Show or change the number of replicas per shard while the cluster stays online.
+    Replicas {
+        /// Replicas per shard (1, 3 or 5), at most one per node [default: show the current number]
+        count: Option<u8>,
+        /// Allow a reduction to one replica, which tolerates no failure.
+        #[arg(long, requires = "count")]
+        force: bool,
+        /// Do not wait until all replicas are added or dropped.
+        #[arg(long, requires = "count")]
+        no_wait: bool,
+        /// Print as JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Show or set the zones that should lead the shards.
+    LeaderZones(zones::LeaderZones),
     /// Balance replicas evenly across nodes.
     Rebalance {
         /// Do not wait until all moves are complete.
@@ -111,7 +127,7 @@ pub enum Cluster {
         #[arg(long, value_parser = node_number)]
         to: u64,
         /// The source node [default: of the nodes hosting this shard, the one with the most
-        /// replicas]
+        /// replicas that the zones allow]
         #[arg(long, value_parser = node_number)]
         from: Option<u64>,
         /// Do not wait until the move is complete.
@@ -168,6 +184,10 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
         Cluster::Upgrade { profile, json } => {
             upgrade(client, profile.map(ProfileId::new), *json).await
         }
+        Cluster::Replicas { count, force, no_wait, json } => {
+            replicas(client, *count, *force, *no_wait, *json).await
+        }
+        Cluster::LeaderZones(options) => zones::leader_zones(client, options).await,
         Cluster::Rebalance { no_wait, json } => {
             let is_done = |info: &ClusterInfo| info.placement.is_settled();
             client.admin().rebalance().await?;
@@ -189,6 +209,34 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
             emit(*json, &shard_line(shard, replicas), &shard_json(shard, replicas))
         }
     }
+}
+
+async fn replicas(
+    client: &Client,
+    count: Option<u8>,
+    force: bool,
+    no_wait: bool,
+    as_json: bool,
+) -> Result<(), Failure> {
+    if let Some(count) = count {
+        if force {
+            client.admin().force_set_replicas(count).await?;
+        } else {
+            client.admin().set_replicas(count).await?;
+        }
+        wait(client, no_wait, |info| info.placement.is_settled()).await?;
+    }
+    let placement = client.admin().wait_for_placement(|_| true).await?.placement;
+    let (factor, nodes, settled) =
+        (placement.factor, placement.staying().count(), placement.is_settled());
+    let mut text = format!("replicas per shard: {factor}");
+    if nodes < usize::from(factor) {
+        text += &format!(", limited to {nodes} until more nodes join");
+    }
+    if !settled {
+        text += "; moves are in progress";
+    }
+    emit(as_json, &text, &json!({ "factor": factor, "nodes": nodes, "settled": settled }))
 }
 
 async fn upgrade(client: &Client, wanted: Option<ProfileId>, as_json: bool) -> Result<(), Failure> {
@@ -233,7 +281,7 @@ async fn members(client: &Client, as_json: bool) -> Result<(), Failure> {
         let member = |(id, node): (&NodeId, &PlacedNode)| {
             json!({
                 "node": id.get(), "address": node.address, "replicas": has(id),
-                "state": state(id, node),
+                "state": state(id, node), "zone": node.zone,
             })
         };
         let members: Vec<Json> = placement.nodes.iter().map(member).collect();
@@ -361,7 +409,9 @@ async fn progress(client: &Client, info: &ClusterInfo) -> Vec<String> {
             }
             None => format!("{node} has not started replicating"),
         });
-        format!("{}: {}", shard_line(*shard, replicas), far.collect::<Vec<_>>().join(", "))
+        let far = far.collect::<Vec<_>>().join(", ");
+        let far = if far.is_empty() { "dropping replicas" } else { &far };
+        format!("{}: {far}", shard_line(*shard, replicas))
     };
     moving.iter().map(line).collect()
 }

@@ -35,7 +35,7 @@ pub async fn run(options: &Dev) -> Result<(), Failure> {
     let umask = keep_files_private();
     let project = Project::new(&options.reload, &options.dir, umask)?;
     compile_in_subprocess();
-    let mut cluster = start(options).await?;
+    let mut cluster = start(options, options.replicas).await?;
     let first = cluster.servers().first();
     let shards = first.map_or(0, |server| server.node().router().shards());
     let mut stopped = std::pin::pin!(stop_signal());
@@ -60,16 +60,16 @@ pub async fn run(options: &Dev) -> Result<(), Failure> {
             return ended;
         }
         cluster = tokio_real::select! {
-            started = restart_with_retry(|| start(options)) => started?,
+            started = restart_with_retry(|| start(options, None)) => started?,
             () = &mut stopped => return Ok(()),
         };
         eprintln!("the cluster has resumed serving requests");
     }
 }
 
-async fn start(options: &Dev) -> Result<DevCluster, Failure> {
-    let Dev { dir, nodes, shards, replicas, .. } = options;
-    let cluster = DevCluster::start(dir, *nodes, *shards, *replicas, Timing::default());
+async fn start(options: &Dev, replicas: Option<u8>) -> Result<DevCluster, Failure> {
+    let Dev { dir, nodes, shards, .. } = options;
+    let cluster = DevCluster::start(dir, *nodes, *shards, replicas, Timing::default());
     let cluster = cluster.await?;
     // Enable tag checks, because a call whose keys happen to share a shard here could fail on a
     // cluster with a different shard count.

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use aspen_core::ids::NodeId;
+use aspen_core::ids::{Name, NodeId};
 use aspen_core::limits::{REPLICATION_FACTOR_DEFAULT, SHARDS_DEFAULT};
 use aspen_net::{Address, Ticket};
 use clap::Args;
@@ -14,11 +14,16 @@ use crate::commands::full_disk::{restart_with_retry, space_reclaimed};
 use crate::commands::metrics::{check_metrics_file, maintain_file};
 use crate::commands::replace::{ensure_member, replace_node};
 use crate::commands::serving::{compile_in_subprocess, keep_files_private, ready, stop_signal};
-use crate::commands::values::{bytes, duration, node_number};
+use crate::commands::timing::round_trip;
+use crate::commands::values::{bytes, duration, name, node_number};
 use crate::failure::Failure;
 use aspen_server::listen_config::{ListenConfig, advertised};
 use aspen_server::server::Server;
 use aspen_server::{join, member};
+
+/// How long a node delays its `ready` line to record a new zone. Without a quorum, it continues in
+/// the background.
+const ZONE_WAIT: Duration = Duration::from_secs(5);
 
 /// `aspen node`
 #[derive(Debug, Args)]
@@ -41,6 +46,10 @@ pub struct Node {
     /// --listen address]
     #[arg(long, value_name = "HOST[:PORT]", value_parser = advertised)]
     pub advertise: Option<Address>,
+    /// The node's failure domain, such as a data center or availability zone. Each shard's replicas
+    /// are spread across zones [default: the current zone; for a new node, none]
+    #[arg(long, value_name = "NAME", value_parser = name)]
+    pub zone: Option<Name>,
     /// Write the node's metrics to this file for node_exporter's textfile collector, such as
     /// `/var/lib/prometheus/node-exporter/aspen.prom`. The file is removed when the node stops
     #[arg(long, value_name = "FILE")]
@@ -53,6 +62,10 @@ pub struct Node {
     /// [default: 32MiB]
     #[arg(long, value_name = "SIZE", value_parser = bytes)]
     pub cache_size: Option<u64>,
+    /// Derive heartbeat and election timeouts from this round-trip time between nodes, such as
+    /// 200ms [default: measured continuously]
+    #[arg(long, value_name = "TIME", value_parser = round_trip)]
+    pub round_trip: Option<Duration>,
     /// With --join, take over the given node's replicas and then remove it, whether or not it is
     /// running. The ticket needs the admin permission
     #[arg(long, value_name = "NODE", requires = "join", value_parser = node_number)]
@@ -103,20 +116,33 @@ async fn serve_until_stopped(
     let path = data.join("ticket");
     let id = server.node().id();
     let mut stopped = std::pin::pin!(stop_signal());
+    if let Some(zone) = &options.zone
+        && server.node().map().placement.zone(id) != Some(zone)
+    {
+        let _ = tokio_real::time::timeout(ZONE_WAIT, server.node().announce_zone(zone)).await;
+    }
     ready(&format!("ready {} (node {id} at {})", path.display(), server.address().addr));
     loop {
+        server.node().set_round_trip(options.round_trip);
         if let Some(bytes) = options.cache_size {
             server.node().set_cache_size(bytes);
         }
         if let Some(limit) = slow {
             server.node().log_slow_requests(*limit);
         }
+        let take_place = async {
+            // The zone determines which of the replaced node's replicas this node can take.
+            if let Some(zone) = &options.zone {
+                server.node().announce_zone(zone).await;
+            }
+            replace_node(&server, replace.map(NodeId::new), ticket).await;
+        };
         let ended = tokio_real::select! {
             error = member::follow(&server, hints) => Some(Err(error.into())),
             () = &mut stopped => Some(Ok(())),
             () = space_reclaimed(std::slice::from_ref(&server)) => None,
             () = maintain_file(server.node(), metrics_file.as_deref()) => None,
-            () = replace_node(&server, replace.map(NodeId::new), ticket) => None,
+            () = take_place => None,
         };
         server.stop().await;
         if let Some(ended) = ended {

@@ -24,7 +24,7 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use aspen_client::{ChangeLogStatus, Client, ErrorKind, PeerAddr, Profiles};
+use aspen_client::{ChangeLogStatus, Client, Error, ErrorKind, PeerAddr, Profiles};
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_protocol::{ClusterInfo, NodeStatus, ReplicaStatus};
 use clap::Args;
@@ -34,10 +34,12 @@ use tokio_real::time::{sleep, timeout};
 use crate::commands::connect::{answers, poll_once};
 use crate::commands::disk_use;
 use crate::commands::metrics::check_metrics_file;
+use crate::commands::timing;
 use crate::commands::values::interval;
+use crate::commands::zones;
 use crate::failure::Failure;
 use crate::print::{Table, print_json, print_line, size, time};
-use aspen_server::health::{CHECKS, Check, Diagnosis, Observation};
+use aspen_server::health::{CHECKS, Check, Diagnosis, Observation, prefetch};
 use aspen_server::metrics::{replace_file, text_of_checks};
 
 /// `aspen status`
@@ -96,17 +98,23 @@ async fn sample(client: &Client, options: &Status) -> Result<(), Failure> {
     if options.disk {
         return disk_use::print_as_json(client).await;
     }
-    let observed = observe(client).await;
+    let observed = prefetch(observe(client), client.admin().change_logs());
+    let ((observed, logs), disks) = prefetch(observed, client.admin().disk_usage()).await;
     if let Some(file) = &options.metrics_file {
         write_metrics(file, observed.as_ref().ok().map(Observation::diagnosis).as_ref());
     }
     let observation = observed?;
     let (diagnosis, info, responses) =
         (observation.diagnosis(), &observation.info, &observation.answers);
-    let logs = change_logs(client, &diagnosis).await;
+    let logs = change_logs(logs, &diagnosis).await;
     if options.json {
         let json = |answer| answer_json(info, &logs, answer);
-        print_json(&json!(responses.iter().flat_map(json).collect::<Vec<_>>()))?;
+        let mut rows: Vec<Json> = responses.iter().flat_map(json).collect();
+        for row in &mut rows {
+            let node = row["node"].as_u64().map(NodeId::new);
+            row["zone"] = json!(node.and_then(|node| info.placement.zone(node)));
+        }
+        print_json(&json!(rows))?;
         diagnosis.problems().iter().for_each(|problem| eprintln!("aspen: {problem}"));
     } else {
         print(&diagnosis, options.shards)?;
@@ -114,7 +122,7 @@ async fn sample(client: &Client, options: &Status) -> Result<(), Failure> {
             print_horizon(&logs)?;
         }
         let named = |at: &PeerAddr| responses.iter().find(|(address, _)| address == at);
-        disk_use::print(client, |at| Some(named(at)?.1.as_ref().ok()?.node)).await?;
+        disk_use::print(disks.await, |at| Some(named(at)?.1.as_ref().ok()?.node))?;
     }
     if diagnosis.problems().is_empty() {
         Ok(())
@@ -161,6 +169,7 @@ fn print(diagnosis: &Diagnosis<'_>, all_shards: bool) -> Result<(), Failure> {
         }
     }
     print_line(&format!("\n{table}"))?;
+    zones::print_table(diagnosis)?;
     let (shards, idle) = (diagnosis.shards(), diagnosis.without_leader());
     let is_shown =
         |shard: &ShardId| all_shards || shards.len() <= SHARDS_SHOWN || idle.contains(shard);
@@ -182,19 +191,20 @@ fn print(diagnosis: &Diagnosis<'_>, all_shards: bool) -> Result<(), Failure> {
             shards.len() - shown.len()
         ))?;
     }
+    timing::summary(nodes).map_or(Ok(()), |line| print_line(&format!("\n{line}")))?;
     old_profiles(&Profiles::of(nodes)).map_or(Ok(()), |line| print_line(&format!("\n{line}")))
 }
 
 /// Asks the leaders how much history their change logs retain. Returns an empty list if the cluster
 /// is unhealthy or a leader has just failed, because `aspen status` does not wait for an election.
 async fn change_logs(
-    client: &Client,
+    logs: impl Future<Output = Result<Vec<(ShardId, ChangeLogStatus)>, Error>>,
     diagnosis: &Diagnosis<'_>,
 ) -> Vec<(ShardId, ChangeLogStatus)> {
     if !diagnosis.problems().is_empty() {
         return vec![];
     }
-    let Ok(Ok(logs)) = timeout(HORIZON_WAIT, client.admin().change_logs()).await else {
+    let Ok(Ok(logs)) = timeout(HORIZON_WAIT, logs).await else {
         return vec![];
     };
     logs
@@ -262,7 +272,11 @@ fn answer_json<E: ToString>(
     match status {
         Ok(status) => {
             let replica = |shard| replica_json(&address, status.node, shard, logs);
-            status.shards.iter().map(replica).collect()
+            let with_timing = |mut replica: Json| {
+                replica["timing"] = timing::to_json(&status.timing);
+                replica
+            };
+            status.shards.iter().map(replica).map(with_timing).collect()
         }
         Err(error) => {
             let mut nodes = info.placement.nodes.iter();

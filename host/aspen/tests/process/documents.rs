@@ -36,6 +36,8 @@ pages! {
     testing_functions: "docs/guides/testing-functions.md", "";
     edit_loop: "docs/guides/edit-loop.md", "";
     deploy: "docs/operations/deploy.md", "";
+    zones: "docs/operations/zones.md", "";
+    replica_count: "docs/operations/replica-count.md", "";
     retention: "docs/operations/retention.md", "";
     calling_functions: "docs/guides/calling-functions.md", CLUSTER;
     rust_exports: "docs/guides/rust-exports.md", CLUSTER;

@@ -133,7 +133,7 @@ fn process_dev_refuses_calls_with_keys_of_several_tags() {
     server.interrupt();
 
     let refused = Server::try_start(&["dev", path(&dir), "--replicas", "5"]).err().unwrap();
-    assert!(refused.contains("was created with 3 replicas, not 5"), "{refused}");
+    assert!(refused.contains("has 3 replicas, not 5"), "{refused}");
 }
 
 /// Calls are replayed against historical state. Against the current state, a call that opens an

@@ -95,6 +95,10 @@ fn process_invalid_placement_is_rejected_with_a_reason() {
     refused(&["remove-node", "9"], 4, "aspen: not found: node n9");
     refused(&["move", "9", "--to", "1"], 4, "aspen: not found: shard s9");
     refused(&["move", "0", "--to", "9"], 4, "aspen: not found: node n9");
+    refused(&["leader-zones", "east"], 4, "aspen: not found: zone east");
+    refused(&["replicas", "2"], 1, "aspen: replication factor must be 1, 3 or 5, not 2");
+    let single = "aspen: with one replica, losing any node loses data: use --force to proceed";
+    refused(&["replicas", "1"], 1, single);
     refused(&["remove-node", "1"], 1, "aspen: n1 is the only node and cannot be removed");
     let (code, _, errors) = run(&dir, &["cluster", "add-node", "there"]);
     assert!(

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use aspen_core::ids::{Caller, NodeId, ShardId};
+use aspen_core::ids::{Caller, Name, NodeId, ShardId};
 use aspen_core::placement::PlacementChange;
 use aspen_net::{PeerAddr, PeerId, Secret};
 use aspen_protocol::{ClusterInfo, JoinProof, PROTOCOL_VERSION, request};
@@ -89,6 +89,29 @@ impl Admin<'_> {
     /// again after those moves complete.
     pub async fn rebalance(self) -> Result<(), Error> {
         self.place(PlacementChange::Rebalance).await.map(|_| ())
+    }
+
+    /// Changes the number of replicas per shard to 3 or 5, limited by the node count.
+    ///
+    /// # Errors
+    /// `FailedPrecondition` if the count is raised while a node is down, or lowered while a shard
+    /// is being moved or has no quorum.
+    pub async fn set_replicas(self, factor: u8) -> Result<(), Error> {
+        self.place(PlacementChange::Factor { factor, force: false }).await.map(|_| ())
+    }
+
+    /// Like [`Self::set_replicas`], but also allows a single replica, which tolerates no failure.
+    pub async fn force_set_replicas(self, factor: u8) -> Result<(), Error> {
+        self.place(PlacementChange::Factor { factor, force: true }).await.map(|_| ())
+    }
+
+    /// Sets the zones that should lead the shards, most preferred first. An empty list balances
+    /// leaders across all nodes. Leadership moves in the background.
+    ///
+    /// # Errors
+    /// `NotFound` if one of the zones has no node.
+    pub async fn set_leader_zones(self, zones: &[Name]) -> Result<(), Error> {
+        self.place(PlacementChange::LeaderZones { zones: zones.to_vec() }).await.map(|_| ())
     }
 
     /// Returns a shard's leader as known to its replicas, or `None` if there currently is none.

@@ -40,7 +40,7 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// How long a request waits before it starts checking that packets are still arriving from the
 /// leader. Nearly all requests complete sooner.
 const POLL_DELAY: Duration = Duration::from_millis(250);
-/// Timeout for a leader lookup.
+/// Timeout for a leader lookup, in addition to two round trips.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl Link {
@@ -86,7 +86,8 @@ impl Link {
         let others = self.table().other_replicas(shard, leader);
         let send = async |node: &PeerAddr| {
             let body = self.encode(&Request::Cluster);
-            let reply = self.transport.request(node, Purpose::Client, body, LOOKUP_TIMEOUT).await;
+            let limit = LOOKUP_TIMEOUT + self.transport.round_trip(node, Purpose::Client) * 2;
+            let reply = self.transport.request(node, Purpose::Client, body, limit).await;
             let response = self.decode(&reply.ok()?).ok()?.pop()?;
             let Response::Cluster(info) = response else { return None };
             self.table().record_leadership(node, &leads(&info));
@@ -140,10 +141,10 @@ mod tests {
             shards: 1,
             node: NodeId::new(node),
             epoch: 0,
-            placement: Placement { factor: 1, last_node, nodes, shards: vec![] },
+            placement: Placement { factor: 1, last_node, nodes, ..Placement::default() },
             leaders: vec![Some(NodeId::new(leader))],
         });
-        encode(&Timed { time: Timestamp::default(), message })
+        encode(&Timed { layout: Default::default(), time: Timestamp::default(), message })
     }
 
     impl Transport for TwoNodes {

@@ -5,18 +5,22 @@
 //! shard's next leader resumes the move from the map.
 //!
 //! Guarantees that a change is rejected if it would leave a shard without a quorum, and that
-//! replica counts per node differ by at most one after `initial` and `rebalance`. Decisions depend
-//! only on the map and the set of live nodes. Node ids are never reused.
+//! replica counts per node differ by at most one after `initial` and, within each zone, after
+//! `rebalance`. Decisions depend only on the map and the set of live nodes. Node ids are never
+//! reused. Out of scope: choosing nodes (`balance.rs`).
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use snafu::{OptionExt, Snafu, ensure};
 
-use crate::ids::{NodeId, ShardId};
+use crate::ids::{Name, NodeId, ShardId};
 use crate::limits::{NODES_MAX, REPLICATION_FACTORS};
+use crate::placement::balance::swapped;
 use crate::placement::map::key_of;
-use crate::placement::map::{PlacedNode, Placement, Replicas};
+use crate::placement::map::{PlacedNode, Placement, Replicas, ShardLayout};
+use crate::placement::router::{ShardCountError, ShardRouter};
 
 /// A change to the placement map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,19 +34,27 @@ pub enum PlacementChange {
     RemoveNode {
         node: NodeId,
         /// Remove a healthy node even if another node is down, or if no other node can take over
-        /// its replicas.
+        /// its replicas without making a shard depend on one zone.
         force: bool,
     },
     /// Move a replica of a shard.
     Move {
         shard: ShardId,
-        /// The source node; defaults to the one with the most replicas.
+        /// The source node; defaults to the one with the most replicas that the zones allow.
         from: Option<NodeId>,
         /// The node that gets the replica.
         to: NodeId,
     },
     /// Even out the number of replicas per node.
     Rebalance,
+    /// Change the number of replicas per shard.
+    Factor {
+        factor: u8,
+        /// Allow a reduction to one replica.
+        force: bool,
+    },
+    /// Set the zones that should lead the shards, most preferred first.
+    LeaderZones { zones: Vec<Name> },
 }
 
 /// A placement change was rejected.
@@ -110,6 +122,32 @@ pub enum PlacementError {
     /// A shard cannot have this many replicas.
     #[snafu(display("replication factor must be 1, 3 or 5, not {factor}"))]
     Factor { factor: u8 },
+    /// A reduction to one replica was not forced.
+    #[snafu(display("with one replica, losing any node loses data: use --force to proceed"))]
+    SingleReplica,
+    /// The replication factor cannot change without this node.
+    #[snafu(display(
+        "{node} is unreachable: start or remove it before changing the replica count"
+    ))]
+    Unreachable { node: NodeId },
+    /// No node is in this zone.
+    #[snafu(display("zone {zone}"))]
+    NoZone { zone: Name },
+    /// Without a healthy node, a shard would no longer survive the loss of a zone.
+    #[snafu(display(
+        "without {node}, the loss of one zone could stop {shard}: add a node to the zone of \
+         {node} first, or use --force"
+    ))]
+    NeededInZone { node: NodeId, shard: ShardId },
+    /// A move would concentrate a shard's replicas in one zone.
+    #[snafu(display(
+        "one zone could have too many replicas of {shard}: choose a destination in the zone of \
+         {from}"
+    ))]
+    CrowdedZone { shard: ShardId, from: NodeId },
+    /// The shard count is not supported.
+    #[snafu(transparent)]
+    Shards { source: ShardCountError },
 }
 
 impl Placement {
@@ -120,7 +158,8 @@ impl Placement {
         factor: u8,
     ) -> Result<Placement, PlacementError> {
         ensure!(REPLICATION_FACTORS.contains(&factor), FactorSnafu { factor });
-        let place = |(node, address)| (node, PlacedNode { address, leaves: false });
+        let layouts = vec![ShardLayout { router: ShardRouter::new(shards)?, ..Default::default() }];
+        let place = |(node, address)| (node, PlacedNode::new(address));
         let nodes: BTreeMap<NodeId, PlacedNode> = nodes.into_iter().map(place).collect();
         let ids: Vec<NodeId> = nodes.keys().copied().collect();
         let each = usize::from(factor).min(ids.len());
@@ -133,7 +172,7 @@ impl Placement {
         };
         let shards = (0..usize::from(shards)).map(deal).collect();
         let last_node = ids.last().copied().unwrap_or_default();
-        Ok(Placement { factor, last_node, nodes, shards })
+        Ok(Placement { factor, last_node, nodes, shards, leader_zones: vec![], layouts })
     }
 
     /// Applies a change. `alive` is the set of nodes that are responding. Repeating a completed or
@@ -155,6 +194,10 @@ impl Placement {
                 self.rebalance(alive);
                 Ok(None)
             }
+            PlacementChange::Factor { factor, force } => {
+                self.set_factor(*factor, *force, alive).map(|()| None)
+            }
+            PlacementChange::LeaderZones { zones } => self.set_leader_zones(zones).map(|()| None),
         }
     }
 
@@ -174,7 +217,7 @@ impl Placement {
         ensure!(self.nodes.len() < NODES_MAX, FullSnafu);
         let node = self.last_node.next();
         self.last_node = node;
-        self.nodes.insert(node, PlacedNode { address: address.into(), leaves: false });
+        self.nodes.insert(node, PlacedNode::new(address.into()));
         for shard in &mut self.shards {
             if shard.target.len() < usize::from(self.factor) {
                 shard.target.push(node);
@@ -196,17 +239,15 @@ impl Placement {
         let stay = self.nodes.iter().filter(|(id, it)| **id != node && !it.leaves);
         ensure!(stay.count() > 0, OnlyNodeSnafu { node });
         let mut next = self.clone();
+        if let Some(placed) = next.nodes.get_mut(&node) {
+            placed.leaves = true;
+        }
         for (shard, at) in (0..).map(ShardId::new).zip(0..self.shards.len()) {
             if !self.shards[at].all().contains(&node) {
                 continue;
             }
-            let replacement = next.emptiest(at, alive);
-            let target = &mut next.shards[at].target;
-            target.retain(|other| *other != node);
-            if let Some(replacement) = replacement.filter(|_| target.len() < self.factor.into()) {
-                target.push(replacement);
-                target.sort();
-            }
+            next.shards[at].target.retain(|other| *other != node);
+            next.fill(at, alive);
             majority(node, shard, &self.shards[at].now, alive)?;
             majority(node, shard, &next.shards[at].target, alive)?;
         }
@@ -223,20 +264,17 @@ impl Placement {
         if let Some(replicas) = fewer.filter(|_| alive.contains(&node) && !force) {
             return FewerReplicasSnafu { node, replicas }.fail();
         }
-        if let Some(placed) = next.nodes.get_mut(&node) {
-            placed.leaves = true;
+        for (shard, (old, new)) in (0..).map(ShardId::new).zip(self.shards.iter().zip(&next.shards))
+        {
+            let is_weaker =
+                self.survives_zone_loss(&old.target) && !self.survives_zone_loss(&new.target);
+            ensure!(
+                !is_weaker || force || !alive.contains(&node),
+                NeededInZoneSnafu { node, shard }
+            );
         }
         *self = next;
         Ok(())
-    }
-
-    /// Returns the node with the fewest replicas that could host the shard at index `at`.
-    fn emptiest(&self, at: usize, alive: &BTreeSet<NodeId>) -> Option<NodeId> {
-        let (counts, has) = (self.counts(), self.shards[at].all());
-        let can = |(id, node): &(&NodeId, &PlacedNode)| {
-            !node.leaves && alive.contains(id) && !has.contains(id)
-        };
-        self.nodes.iter().filter(can).map(|(id, _)| *id).min_by_key(|id| (counts[id], *id))
     }
 
     fn move_replica(
@@ -257,54 +295,62 @@ impl Placement {
         ensure!(replicas.is_settled(), MoveInProgressSnafu { shard });
         ensure!(!target.contains(&to), AlreadySnafu { shard, node: to });
         let counts = self.counts();
-        let fullest = || target.iter().copied().max_by_key(|node| (counts.get(node), *node));
+        let cost = |from: &NodeId| {
+            (self.excess(&swapped(target, *from, to)), Reverse((counts.get(from), *from)))
+        };
+        let fullest = || target.iter().copied().min_by_key(cost);
         let from = from.or_else(fullest).context(NoShardSnafu { shard })?;
         ensure!(target.contains(&from), NotThereSnafu { shard, node: from });
-        let mut next: Vec<NodeId> = target.iter().copied().filter(|node| *node != from).collect();
-        next.push(to);
-        next.sort();
+        let next = swapped(target, from, to);
+        ensure!(self.excess(&next) <= self.excess(target), CrowdedZoneSnafu { shard, from });
         majority(from, shard, now, alive)?;
         majority(from, shard, &next, alive)?;
         self.shards[usize::from(shard.get())].target = next;
         Ok(())
     }
 
-    /// Adds missing replicas, and chooses target nodes that balance the number of replicas per node
-    /// with as few moves as possible.
-    fn rebalance(&mut self, alive: &BTreeSet<NodeId>) {
-        // Skip shards with a move in progress.
-        let settled: Vec<bool> = self.shards.iter().map(Replicas::is_settled).collect();
-        // A shard can be under-replicated if one of its nodes was removed while the replacement
-        // node was unreachable.
-        for at in (0..self.shards.len()).filter(|at| settled[*at]) {
-            while self.shards[at].target.len() < usize::from(self.factor)
-                && let Some(node) = self.emptiest(at, alive)
-            {
-                self.shards[at].target.push(node);
-                self.shards[at].target.sort();
+    fn set_factor(
+        &mut self,
+        factor: u8,
+        force: bool,
+        alive: &BTreeSet<NodeId>,
+    ) -> Result<(), PlacementError> {
+        ensure!(REPLICATION_FACTORS.contains(&factor), FactorSnafu { factor });
+        if factor == self.factor {
+            return Ok(());
+        }
+        ensure!(factor > 1 || force, SingleReplicaSnafu);
+        let is_down = |node: &NodeId| !alive.contains(node);
+        if factor < self.factor {
+            for (shard, replicas) in (0..).map(ShardId::new).zip(&self.shards) {
+                ensure!(replicas.is_settled(), MoveInProgressSnafu { shard });
+                let down: Vec<NodeId> = replicas.now.iter().copied().filter(is_down).collect();
+                if let Some(node) = down.first().filter(|_| 2 * down.len() >= replicas.now.len()) {
+                    return UnreachableSnafu { node: *node }.fail();
+                }
+            }
+        } else if let Some(node) = self.staying().find(is_down) {
+            // A group does not add voters while one of its voters is unresponsive.
+            return UnreachableSnafu { node }.fail();
+        }
+        self.factor = factor;
+        for at in 0..self.shards.len() {
+            self.trim(at, alive);
+            self.fill(at, alive);
+        }
+        Ok(())
+    }
+
+    fn set_leader_zones(&mut self, zones: &[Name]) -> Result<(), PlacementError> {
+        let (known, mut distinct) = (self.zones(), vec![]);
+        for zone in zones {
+            ensure!(known.contains_key(zone), NoZoneSnafu { zone: zone.clone() });
+            if !distinct.contains(zone) {
+                distinct.push(zone.clone());
             }
         }
-        loop {
-            let mut counts = self.counts();
-            counts.retain(|node, _| !self.nodes[node].leaves && alive.contains(node));
-            let step = |(at, shard): (usize, &Replicas)| {
-                let can_lose = |node: &&NodeId| settled[at] && counts.contains_key(*node);
-                let from = shard.target.iter().filter(can_lose).max_by_key(|node| counts[*node])?;
-                let others = counts.iter().filter(|(node, _)| !shard.target.contains(node));
-                let (to, fewest) = others.min_by_key(|(_, count)| **count)?;
-                let gain = counts[from].checked_sub(*fewest).filter(|gain| *gain >= 2)?;
-                Some((gain, at, *from, *to))
-            };
-            let steps = self.shards.iter().enumerate().filter_map(step);
-            // Pick the move between the nodes whose replica counts differ the most. Break ties in
-            // favor of the lowest-numbered shard.
-            let best = steps.max_by_key(|(gain, at, ..)| (*gain, std::cmp::Reverse(*at)));
-            let Some((_, at, from, to)) = best else { return };
-            let target = &mut self.shards[at].target;
-            target.retain(|node| *node != from);
-            target.push(to);
-            target.sort();
-        }
+        self.leader_zones = distinct;
+        Ok(())
     }
 }
 

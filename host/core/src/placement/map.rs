@@ -23,7 +23,8 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::bug::{Bug, is_injected};
-use crate::ids::{NodeId, ShardId};
+use crate::ids::{Name, NodeId, Revision, ShardId, Timestamp};
+use crate::placement::router::ShardRouter;
 
 /// The key of the placement map in the system group.
 pub const PLACEMENT_KEY: &str = "placement";
@@ -38,16 +39,33 @@ pub struct Placement {
     pub nodes: BTreeMap<NodeId, PlacedNode>,
     /// The replicas of each shard, in shard order.
     pub shards: Vec<Replicas>,
+    /// The zones that should lead the shards, most preferred first. Empty for no preference.
+    pub leader_zones: Vec<Name>,
+    /// Every shard layout that the cluster has had, oldest first.
+    pub layouts: Vec<ShardLayout>,
+}
+
+/// A shard layout and the point at which it took effect on all shards. A revision or a timestamp
+/// therefore identifies its layout, and tokens and backups do not need to name one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardLayout {
+    pub router: ShardRouter,
+    /// The first revision under this layout; 0 for the first layout.
+    pub revision: Revision,
+    /// The first entry time under this layout; 0 for the first layout.
+    pub time: Timestamp,
 }
 
 /// A node in the placement map.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlacedNode {
     /// The key and address of the node, `hex@host:port`.
     pub address: String,
     /// True while the node is draining. A draining node receives no new replicas and is removed
     /// once all its replicas have moved.
     pub leaves: bool,
+    /// The node's failure domain, once the node has announced one.
+    pub zone: Option<Name>,
 }
 
 /// The nodes that host a shard, sorted by id.
@@ -59,6 +77,13 @@ pub struct Replicas {
     pub target: Vec<NodeId>,
     /// The number of times that the `now` field has changed since the cluster was bootstrapped.
     pub changes: u64,
+}
+
+impl PlacedNode {
+    /// Creates the entry of a node that has just joined.
+    pub fn new(address: String) -> PlacedNode {
+        PlacedNode { address, ..PlacedNode::default() }
+    }
 }
 
 impl Replicas {
@@ -74,6 +99,11 @@ impl Replicas {
 }
 
 impl Placement {
+    /// Returns the router of the current layout, or `None` if the map has not been written yet.
+    pub fn router(&self) -> Option<ShardRouter> {
+        self.layouts.last().map(|layout| layout.router)
+    }
+
     pub fn replicas(&self, shard: ShardId) -> Option<&Replicas> {
         self.shards.get(usize::from(shard.get()))
     }

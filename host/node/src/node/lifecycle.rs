@@ -11,7 +11,7 @@ use std::time::Duration;
 use aspen_client::Client;
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Outcome, RestoredPart};
-use aspen_core::ids::{Caller, NodeId, Owner, ShardId};
+use aspen_core::ids::{Caller, Name, NodeId, Owner, ShardId};
 use aspen_core::placement::{Placement, ShardRouter};
 use aspen_functions::WasmFunctions;
 use aspen_net::{BoxFuture, Handler, Origin, PeerAddr, PeerId, Purpose, Transport};
@@ -34,7 +34,7 @@ use crate::monitoring::RequestRecorder;
 use crate::node::dispatch::Features;
 use crate::node::peers::{leader_server, refuse_non_member, serve_peer};
 use crate::node::serve::serve;
-use crate::peer::{MemberTransport, Membership, PlacementMap};
+use crate::peer::{MemberTransport, Membership, NetworkTiming, PlacementMap};
 use crate::reads::WatchLag;
 use crate::replica::{HeldResources, NodeClock, Replica};
 use crate::replication::{LocalNode, ReplicaOpener, local_leader};
@@ -89,6 +89,7 @@ impl ShardedRaftNode {
             log,
             cache: Default::default(),
             log_bytes_max: timing.log_bytes,
+            timing: Arc::new(NetworkTiming::new(&raft)),
             raft,
             transport,
             functions,
@@ -160,6 +161,12 @@ impl ShardedRaftNode {
         self.local().opener().cache.resize(bytes);
     }
 
+    /// Derives this node's timeouts from `round_trip`, up to [`crate::ROUND_TRIP_MAX`], or from
+    /// measurements if it is `None`. Nodes that use measurements allow for at least this value.
+    pub fn set_round_trip(&self, round_trip: Option<Duration>) {
+        self.local().timing().update(|known| known.fixed = round_trip);
+    }
+
     /// Logs requests that take `limit` or longer, except watches, to `aspen_node::slow` at level
     /// `warn`.
     pub fn log_slow_requests(&self, limit: Duration) {
@@ -212,6 +219,12 @@ impl ShardedRaftNode {
     /// once the map has the address.
     pub async fn announce_address(&self, hints: &[PeerAddr]) -> bool {
         placement::announce_address(&self.features.node, hints).await
+    }
+
+    /// Records this node's zone in the placement map. Waits for as long as the system group has no
+    /// quorum. Replicas then move in the background if the zone has too many of them.
+    pub async fn announce_zone(&self, zone: &Name) {
+        placement::announce_zone(&self.features.node, zone).await;
     }
 
     /// Returns true if the node has recently heard from the system group's leader and is therefore
@@ -297,6 +310,12 @@ async fn transfer_all_leadership(node: &LocalNode) {
 async fn open_replicas(Features { node, access, .. }: &Features) -> Result<(), NodeError> {
     placement::open_replica(node, ShardId::SYSTEM).await?;
     placement::reload_map(node);
+    // A replica that began with another layout would diverge.
+    let found = node.opener().router.shards();
+    let shards = node.map().placement.layouts.first().map_or(found, |it| it.router.shards());
+    if found != shards {
+        return Err(NodeError::FirstLayout { found, shards });
+    }
     access::load_at_startup(access);
     // A replica with local files is treated as a member, regardless of the map, until its group
     // confirms its removal.
@@ -330,6 +349,8 @@ fn spawn_tasks(features: &Features, timing: &Timing, heartbeat: Duration) {
     tasks.spawn(audit::flush_denials(Arc::downgrade(access), access.audit_queue.clone()));
     tasks.spawn(placement::reconcile(weak()));
     tasks.spawn(replication::send_heartbeats(weak(), heartbeat));
+    tasks.spawn(replication::measure_round_trips(weak(), heartbeat));
+    tasks.spawn(replication::replicate_round_trip(weak(), heartbeat));
     tasks.spawn(replication::compare_clocks(weak()));
     tasks.spawn(functions::tick(Arc::downgrade(runner)));
     tasks.spawn(crate::idempotency::expire(weak()));
@@ -353,7 +374,7 @@ pub(crate) fn handle(
     body: Bytes,
 ) -> BoxFuture<Bytes> {
     match purpose {
-        Purpose::Raft | Purpose::Snapshot => {
+        Purpose::Raft | Purpose::Data | Purpose::Snapshot => {
             Box::pin(async move { serve_peer(&features, from.id, body).await })
         }
         Purpose::Client => Box::pin(async move { serve(&features, from, body).await }),

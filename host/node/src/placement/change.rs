@@ -84,7 +84,7 @@ pub async fn change(
         return Err(ErrorReply::Unavailable { reason });
     }
     let alive = match change {
-        PlacementChange::AddNode { .. } => BTreeSet::new(),
+        PlacementChange::AddNode { .. } | PlacementChange::LeaderZones { .. } => BTreeSet::new(),
         _ => alive(node).await,
     };
     let given = Mutex::new(None);
@@ -154,9 +154,9 @@ async fn alive(node: &LocalNode) -> BTreeSet<NodeId> {
 
 fn refusal(error: PlacementError) -> ErrorReply {
     match error {
-        PlacementError::NoNode { .. } | PlacementError::NoShard { .. } => {
-            ErrorReply::NotFound { what: error.to_string() }
-        }
+        PlacementError::NoNode { .. }
+        | PlacementError::NoShard { .. }
+        | PlacementError::NoZone { .. } => ErrorReply::NotFound { what: error.to_string() },
         error => ErrorReply::Invalid { reason: error.to_string() },
     }
 }

@@ -12,33 +12,50 @@
 //! converges because every transfer between nodes whose counts differ by two or more reduces the
 //! imbalance.
 //!
+//! Preferred leader zones take precedence. A leader transfers to a more preferred zone regardless
+//! of the counts, once the target has responded for [`PREFERRED_LEADER_WAIT`], and never transfers
+//! to a less preferred one.
+//!
 //! Guarantees at most one transfer at a time, at least [`BALANCING_PAUSE`] apart, never during a
 //! membership change, and never to an unresponsive or lagging node. After a failed transfer, the
 //! node pauses while Raft holds an election. Out of scope: balancing by load. All shards have equal
 //! weight.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 use std::time::Duration;
 
 use aspen_core::ids::{NodeId, ShardId};
+use tokio::time::Instant;
 
-use crate::limits::{BALANCING_BACKOFF, BALANCING_INTERVAL, BALANCING_PAUSE, HANDOVER_WAIT};
+use crate::limits::{
+    BALANCING_BACKOFF, BALANCING_INTERVAL, BALANCING_PAUSE, HANDOVER_WAIT, PREFERRED_LEADER_WAIT,
+};
 use crate::replication::LocalNode;
+
+/// For each shard that this node leads, the time since which each member has been responding.
+type Responding = BTreeMap<(ShardId, NodeId), Instant>;
 
 /// Balances leadership until the node is dropped.
 pub async fn balance_leaders(node: Weak<LocalNode>) {
     let mut pause = BALANCING_INTERVAL;
+    let mut responding = Responding::new();
     loop {
         tokio::time::sleep(pause).await;
         let Some(node) = node.upgrade() else { return };
-        pause = transfer_one(&node).await;
+        let led = node.replicas().filter(|replica| replica.leader() == Some(node.id()));
+        let heard = led.flat_map(|led| led.heard_from().into_iter().map(move |id| (led.id, id)));
+        let since =
+            |member| (member, responding.get(&member).copied().unwrap_or_else(Instant::now));
+        responding = heard.map(since).collect();
+        pause = transfer_one(&node, &responding).await;
     }
 }
 
 /// Transfers leadership of one shard if that improves the balance. Returns the delay until the next
 /// check.
-async fn transfer_one(node: &LocalNode) -> Duration {
+async fn transfer_one(node: &LocalNode, responding: &Responding) -> Duration {
     let mut leads: BTreeMap<NodeId, usize> = BTreeMap::new();
     let replicas = || node.replicas().filter(|replica| replica.id != ShardId::SYSTEM);
     for leader in replicas().filter_map(|replica| replica.leader()) {
@@ -46,19 +63,26 @@ async fn transfer_one(node: &LocalNode) -> Duration {
     }
     let led = replicas().filter(|replica| replica.leader() == Some(node.id()));
     let offers = led.flat_map(|led| led.successors().into_iter().map(move |to| (led.id, to)));
-    let offers: Vec<(ShardId, NodeId)> = offers.collect();
-    if choose(node.id(), &leads, offers.iter().copied()).is_none() {
+    let map = node.map();
+    let rank = |id: NodeId| map.placement.leader_rank(id);
+    let is_eligible = |offer @ (shard, to): &(ShardId, NodeId)| {
+        let stays = map.placement.replicas(*shard).is_some_and(|it| it.target.contains(to));
+        let is_stable =
+            responding.get(offer).is_some_and(|it| it.elapsed() >= PREFERRED_LEADER_WAIT);
+        stays && (is_stable || rank(*to) == rank(node.id()))
+    };
+    let offers: Vec<(ShardId, NodeId)> = offers.filter(is_eligible).collect();
+    if choose(node.id(), &leads, rank, offers.iter().copied()).is_none() {
         return BALANCING_INTERVAL;
     }
     // Query the peers, since they may lead shards that have no local replica.
-    let map = node.map();
     for to in offers.iter().map(|(_, to)| *to).collect::<BTreeSet<_>>() {
         let Some(address) = map.placement.address(to) else { continue };
         let asked = node.opener().net(ShardId::SYSTEM).peer(address).lead_count().await;
         let Some(count) = asked else { return BALANCING_INTERVAL };
         leads.insert(to, count);
     }
-    let chosen = choose(node.id(), &leads, offers.into_iter());
+    let chosen = choose(node.id(), &leads, rank, offers.into_iter());
     let Some((shard, to)) = chosen else { return BALANCING_INTERVAL };
     let Some(replica) = node.replica(shard) else { return BALANCING_INTERVAL };
     if replica.transfer_leadership(to, HANDOVER_WAIT).await {
@@ -68,16 +92,21 @@ async fn transfer_one(node: &LocalNode) -> Duration {
     }
 }
 
-/// Chooses the transfer whose target leads the fewest shards. Returns `None` if no candidate leads
-/// at least two fewer shards than this node.
+/// Chooses the transfer whose target has the best `rank` and leads the fewest shards. A target of
+/// this node's rank must lead at least two fewer shards than this node.
 fn choose(
     me: NodeId,
     leads: &BTreeMap<NodeId, usize>,
+    rank: impl Fn(NodeId) -> usize,
     offers: impl Iterator<Item = (ShardId, NodeId)>,
 ) -> Option<(ShardId, NodeId)> {
     let leads = |node: &NodeId| leads.get(node).copied().unwrap_or(0);
-    let evens = offers.filter(|(_, to)| leads(to) + 2 <= leads(&me));
-    evens.min_by_key(|(shard, to)| (leads(to), *to, *shard))
+    let better = offers.filter(|(_, to)| match rank(*to).cmp(&rank(me)) {
+        Ordering::Less => true,
+        Ordering::Equal => leads(to) + 2 <= leads(&me),
+        Ordering::Greater => false,
+    });
+    better.min_by_key(|(shard, to)| (rank(*to), leads(to), *to, *shard))
 }
 
 #[cfg(test)]
@@ -97,8 +126,12 @@ mod tests {
                     let others = (0..leads.len()).filter(|other| *other != me);
                     let others: Vec<_> = others.map(|at| NodeId::new(at as u64 + 1)).collect();
                     let offer = |shard| others.iter().map(move |to| (shard, *to));
-                    let (_, to) =
-                        choose(NodeId::new(me as u64 + 1), &known, shards(me).flat_map(offer))?;
+                    let (_, to) = choose(
+                        NodeId::new(me as u64 + 1),
+                        &known,
+                        |_| 0,
+                        shards(me).flat_map(offer),
+                    )?;
                     Some((me, to.get() as usize - 1))
                 })
                 .collect();
@@ -131,17 +164,27 @@ mod tests {
     }
 
     #[test]
+    fn preferred_zones_take_precedence_over_even_counts() {
+        let ([n1, n2, n3], shard) = ([1, 2, 3].map(NodeId::new), ShardId::new(0));
+        let (leads, rank) = (BTreeMap::from([(n1, 7), (n3, 1)]), |id: NodeId| id.get() as usize);
+        let chosen = |me, to: &[NodeId]| choose(me, &leads, rank, to.iter().map(|to| (shard, *to)));
+        assert_eq!(chosen(n3, &[n2, n1]), Some((shard, n1)));
+        assert_eq!(chosen(n3, &[n2]), Some((shard, n2)));
+        assert_eq!(chosen(n1, &[n2, n3]), None);
+    }
+
+    #[test]
     fn leadership_moves_to_the_least_loaded_eligible_node() {
         let (me, n2, n3) = (NodeId::new(1), NodeId::new(2), NodeId::new(3));
         let leads = BTreeMap::from([(me, 4), (n2, 1)]);
         let (s0, s1) = (ShardId::new(0), ShardId::new(1));
         let check = |offers: &[(ShardId, NodeId)], want| {
-            assert_eq!(choose(me, &leads, offers.iter().copied()), want);
+            assert_eq!(choose(me, &leads, |_| 0, offers.iter().copied()), want);
         };
         check(&[(s0, n2), (s1, n3)], Some((s1, n3)));
         check(&[(s1, n2), (s0, n2)], Some((s0, n2)));
         check(&[], None);
         let even = BTreeMap::from([(me, 2), (n2, 1)]);
-        assert_eq!(choose(me, &even, [(s0, n2)].into_iter()), None);
+        assert_eq!(choose(me, &even, |_| 0, [(s0, n2)].into_iter()), None);
     }
 }

@@ -8,6 +8,7 @@
 //! the leader is leaving                  the shard's leader   transfers leadership first
 //! local replica is no longer assigned    this node            checks with the leader, deletes it
 //! a departing node has no replicas       the system leader    removes the node
+//! a zone has too many of a shard         the system leader    plans a move to another zone
 //! ```
 //!
 //! Each step is small, idempotent and based on the current state, so after a crash the same loop
@@ -23,9 +24,10 @@
 //! position until the replica has caught up again. Until then, the replica neither votes nor
 //! campaigns.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
-use aspen_core::ids::ShardId;
+use aspen_core::ids::{NodeId, ShardId};
 use tokio::time::sleep;
 
 use crate::limits::{
@@ -35,7 +37,8 @@ use crate::peer::PlacementMap;
 use crate::placement::bootstrap::create_group;
 use crate::placement::host::{clear, open};
 use crate::placement::reconfigure::reconfigure;
-use crate::placement::target::{TargetMembers, bootstrap_node, is_copied};
+use crate::placement::target::{TargetMembers, bootstrap_node, is_copied, responsive};
+use crate::placement::zones::spread;
 use crate::replica::Replica;
 use crate::replication::{LocalNode, ShardJobs};
 
@@ -49,6 +52,8 @@ enum Step {
     Reconfigure(Arc<Replica>),
     /// Delete the replica.
     Clear,
+    /// Spread replicas across the zones of these live nodes.
+    Spread(BTreeSet<NodeId>),
 }
 
 /// Runs pending steps until the node is dropped.
@@ -150,6 +155,12 @@ fn due(node: &LocalNode, map: &PlacementMap, shard: ShardId, copying: &mut usize
     if !node.leads(shard) {
         return None;
     }
+    if shard == ShardId::SYSTEM {
+        let alive = responsive(&replica);
+        if map.placement.clone().spread(&alive) {
+            return Some(Step::Spread(alive));
+        }
+    }
     let wanted = TargetMembers::of(map, &replica);
     let is_steady = wanted.is_reached(&replica);
     if is_steady && !wanted.is_unrecorded(map, shard) {
@@ -186,6 +197,7 @@ impl Step {
                     tracing::debug!("{shard}: membership change deferred: {why}");
                 }
             }
+            Step::Spread(alive) => spread(node, &alive).await,
             Step::Clear => clear(node, shard).await,
         }
     }

@@ -1,7 +1,8 @@
 //! Derives a group's target membership from the placement map and tracks progress toward it.
 //!
-//! Guarantees that the system group changes as few voters as possible, and that its voter set does
-//! not grow while any voter is unresponsive. Out of scope: applying the changes (`reconfigure.rs`).
+//! Guarantees that the system group changes as few voters as possible, that its voter set does not
+//! grow while any voter is unresponsive, and that it survives the loss of a zone if there are at
+//! least three. Out of scope: applying the changes (`reconfigure.rs`).
 
 use std::collections::BTreeSet;
 
@@ -35,7 +36,7 @@ impl TargetMembers {
         let stays = |id: &NodeId| placement.nodes.get(id).is_some_and(|node| !node.leaves);
         let votes = |id: &NodeId| members.get(id).is_some_and(|(_, votes)| *votes);
         let now = placement.nodes.keys().copied().filter(|id| stays(id) && votes(id));
-        let heard = replica.heard_from();
+        let heard = responsive(replica);
         let others = placement.nodes.keys().copied();
         let others = others.filter(|id| stays(id) && !votes(id) && heard.contains(id));
         // While a voter is unresponsive, a new node is promoted only to replace a departing voter.
@@ -46,7 +47,14 @@ impl TargetMembers {
             SYSTEM_VOTERS_MAX
         };
         let seats = seats.max(now.clone().count());
-        let voters: BTreeSet<NodeId> = now.chain(others).take(seats).collect();
+        let mut candidates: Vec<NodeId> = now.chain(others).collect();
+        // If a zone has too many voters, keep the leader and those that respond.
+        let me = NodeId::new(*replica.raft.node_id());
+        candidates.sort_by_key(|id| (!votes(id), *id != me, !heard.contains(id)));
+        let voters = placement
+            .voters_across_zones(&candidates, seats.min(SYSTEM_VOTERS_MAX))
+            .filter(|voters| 2 * voters.intersection(&heard).count() > voters.len())
+            .unwrap_or_else(|| candidates.into_iter().take(seats).collect());
         let learners = placement.nodes.keys().copied().filter(|id| !voters.contains(id)).collect();
         TargetMembers { voters, learners }
     }
@@ -75,6 +83,13 @@ impl TargetMembers {
             None => map.placement.clone().remove_drained(),
         }
     }
+}
+
+/// Returns the leader and the members that have responded recently. Call only on the leader.
+pub fn responsive(replica: &Replica) -> BTreeSet<NodeId> {
+    let mut members = replica.heard_from();
+    members.insert(NodeId::new(*replica.raft.node_id()));
+    members
 }
 
 /// Returns true if one of `voters` has not responded recently. Call only on the leader.

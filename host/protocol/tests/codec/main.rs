@@ -60,6 +60,7 @@ fn key(text: &str) -> Key {
 
 fn entry(command: Command) -> Entry {
     Entry {
+        layout: Default::default(),
         stamp: Timestamp::new(300),
         seed: 5,
         caller: Caller::LOCAL,
@@ -255,7 +256,7 @@ fn entries_are_pinned() {
     for (command, tail) in commands().into_iter().zip(tails) {
         let entry = entry(command);
         let bytes = encode(&entry);
-        assert_eq!(hex(&bytes), format!("{start}{tail}00"));
+        assert_eq!(hex(&bytes), format!("{start}{tail}0000"));
         assert_eq!(decode::<Entry>(&bytes).unwrap(), entry);
     }
 }
@@ -363,11 +364,18 @@ fn status_is_pinned() {
         system: None,
         clock_ahead_ms: -2,
         is_log_full: true,
+        timing: Box::new(aspen_protocol::TimingStatus {
+            round_trip_ms: 4,
+            heartbeat_ms: 5,
+            election_ms: 6,
+            is_fixed: true,
+            peers: vec![(node, 7)],
+        }),
     });
     let bytes = encode(&status);
     assert_eq!(
         hex(&bytes),
-        "010201010203010101050403020607000101770201010200ac0209010102ac020108090102000301"
+        "010201010203010101050403020607000101770201010200ac0209010102ac02010809010200030104050601010107"
     );
     assert_eq!(decode::<Response>(&bytes).unwrap(), status);
 }
@@ -387,7 +395,7 @@ fn map_is_pinned() {
     let mut placement = Placement::initial(nodes, 1, 1).unwrap();
     placement.shards[0].target = vec![NodeId::new(2)];
     let bytes = encode(&placement);
-    assert_eq!(hex(&bytes), "010102020101610002016200010101010200");
+    assert_eq!(hex(&bytes), "0101020201016100000201620000010101010200000100010000");
     assert_eq!(decode::<Placement>(&bytes).unwrap(), placement);
 }
 

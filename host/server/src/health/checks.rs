@@ -15,6 +15,7 @@ use aspen_protocol::ReplicaStatus;
 use aspen_store::is_disk_full;
 
 use super::diagnosis::{Diagnosis, names};
+use super::zones::zones;
 use aspen_protocol::exact_time;
 
 /// Maximum replica lag in entries, about one second of work in a busy cluster.
@@ -41,13 +42,14 @@ pub struct Check {
 }
 
 /// All checks.
-pub const CHECKS: [Check; 12] = [
+pub const CHECKS: [Check; 13] = [
     Check { name: "quorum", find: quorum },
     Check { name: "replica_failed", find: replica_failed },
     Check { name: "node_down", find: node_down },
     Check { name: "replica_reverted", find: replica_reverted },
     Check { name: "replica_stalled", find: replica_stalled },
     Check { name: "replica_count", find: replica_count },
+    Check { name: "zones", find: zones },
     Check { name: "replica_warning", find: replica_warning },
     Check { name: "replica_lag", find: replica_lag },
     Check { name: "node_clock", find: node_clock },
@@ -388,6 +390,24 @@ mod tests {
         let nodes = [1, 2, 3].map(|id| node(id, 2, Some(1), None));
         let problems = Diagnosis::new(&info, nodes.iter().collect()).problems();
         assert_eq!(problems, ["s1: fewer than 3 replicas: run `aspen cluster rebalance`"]);
+    }
+
+    #[test]
+    fn groups_that_depend_on_one_zone_are_reported() {
+        let mut info = info(4, 1);
+        let nodes = [1, 2, 3, 4].map(|id| node(id, 1, Some(1), None));
+        let mut diagnose = |labels: [&str; 4]| {
+            for (node, zone) in info.placement.nodes.values_mut().zip(labels) {
+                node.zone = aspen_core::ids::Name::new(zone).ok();
+            }
+            let diagnosis = Diagnosis::new(&info, nodes.iter().collect());
+            let stopped: Vec<_> = diagnosis.stopped_by_zone().values().map(Vec::len).collect();
+            (diagnosis.problems().concat(), stopped)
+        };
+        assert_eq!(diagnose(["a", "b", "c", "a"]), (String::new(), vec![0, 0, 0]));
+        assert_eq!(diagnose(["a", "a", "b", "b"]), (String::new(), vec![2, 0]));
+        assert!(diagnose(["a", "a", "b", "c"]).0.starts_with("s0 and the system group: too many"));
+        assert!(diagnose(["a", "b", "c", ""]).0.starts_with("n4 has no zone"));
     }
 
     #[test]
