@@ -43,6 +43,7 @@ mod links;
 mod network;
 mod plan;
 mod removal;
+mod reroute;
 mod run;
 mod running_nodes;
 pub mod scale;

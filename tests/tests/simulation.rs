@@ -399,6 +399,7 @@ fn network_conditions(bug: Bug) -> &'static str {
     match bug {
         Bug::FixedTiming => "--scenario distance",
         Bug::FixedAppendDeadline | Bug::UnorderedAppends => "--scenario backlog",
+        Bug::OutrunFollower => "--scenario backlog",
         Bug::ForwardAsNode => "--scenario hidden",
         Bug::ForwardHidesLoss => "--hidden 2 --round-trip 30 --workload counters --fault crash",
         Bug::LateReadRound => "--workload registers",
@@ -412,6 +413,11 @@ fn simulation_distant_and_hidden_nodes_serve_without_elections() {
     for scenario in ["distance", "hidden"] {
         simulator.must_pass(&["--scenario", scenario], SCENARIO_SEEDS);
     }
+}
+
+#[test]
+fn simulation_timeouts_follow_the_round_trip_but_not_a_pause() {
+    Simulator::build().must_pass(&["--scenario reroute"], SCENARIO_SEEDS);
 }
 
 #[test]

@@ -19,6 +19,7 @@ mod simulator {
     use std::path::{Path, PathBuf};
     use std::process::ExitCode;
     use std::sync::Arc;
+    use std::time::Duration;
     use std::{env, fs, thread};
 
     use aspen_core::bug::{self, Bug};
@@ -101,6 +102,18 @@ mod simulator {
         /// Fraction of messages to drop
         #[arg(long)]
         loss: Option<f64>,
+        /// Use a wide-area network with this round trip
+        #[arg(long, value_name = "MS")]
+        round_trip: Option<u64>,
+        /// Apply the round trip only to the links of this node
+        #[arg(long, value_name = "NODE", requires = "round_trip")]
+        far_node: Option<u8>,
+        /// Use a wide-area network whose links carry this many bytes per second
+        #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(1..))]
+        bandwidth: Option<u64>,
+        /// Use a wide-area network in which clients cannot reach this many nodes
+        #[arg(long, value_name = "NODES")]
+        hidden: Option<u8>,
         /// Number of shards
         #[arg(long)]
         shards: Option<u16>,
@@ -293,6 +306,16 @@ mod simulator {
                 let named = |name: &String| named(name, &FaultKind::ALL);
                 plan.faults = self.fault.iter().map(named).collect::<Result<_, _>>()?;
             }
+            if self.round_trip.is_some() || self.bandwidth.is_some() || self.hidden.is_some() {
+                let wide = plan.set_wide_area();
+                wide.round_trip = self.round_trip.map_or(wide.round_trip, Duration::from_millis);
+                wide.far_node = self.far_node.or(wide.far_node);
+                wide.bandwidth = self.bandwidth.unwrap_or(wide.bandwidth);
+                wide.hidden = self.hidden.unwrap_or(wide.hidden);
+            }
+            if plan.wide_area.is_some_and(|wide| wide.hidden >= plan.nodes) {
+                return Err(format!("--hidden must be less than the {} nodes", plan.nodes));
+            }
             Ok(plan)
         }
 
@@ -304,6 +327,10 @@ mod simulator {
             self.workload.iter().for_each(|workload| add("--workload", workload));
             self.fault.iter().for_each(|fault| add("--fault", fault));
             self.scenario.iter().for_each(|scenario| add("--scenario", scenario));
+            self.round_trip.iter().for_each(|ms| add("--round-trip", &ms.to_string()));
+            self.far_node.iter().for_each(|node| add("--far-node", &node.to_string()));
+            self.bandwidth.iter().for_each(|bytes| add("--bandwidth", &bytes.to_string()));
+            self.hidden.iter().for_each(|nodes| add("--hidden", &nodes.to_string()));
             let directory = self.components.iter();
             directory.for_each(|directory| add("--components", &directory.to_string_lossy()));
             if let Some(loss) = self.loss {

@@ -1,6 +1,6 @@
 //! The keys and addresses of simulated nodes and clients, derived from their machine numbers.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use aspen_net::{PeerAddr, PeerId};
 
@@ -11,6 +11,23 @@ pub const CLIENTS: u8 = 45;
 pub fn node_address(number: u8) -> PeerAddr {
     let addr = SocketAddr::from(([10, 0, 0, number], 4000)).into();
     PeerAddr { id: PeerId::from_bytes([number; 32]), addr }
+}
+
+/// Returns the IP address of a node's machine.
+pub fn node_ip(number: u8) -> IpAddr {
+    socket_of(&node_address(number)).ip()
+}
+
+/// Returns the number of a node's machine, or `None` for a client's machine.
+pub fn node_number(ip: IpAddr) -> Option<u8> {
+    let IpAddr::V4(ip) = ip else { return None };
+    let [10, 0, 0, number] = ip.octets() else { return None };
+    Some(number)
+}
+
+/// Returns the socket address of a simulated machine. The simulation does not use host names.
+pub fn socket_of(peer: &PeerAddr) -> SocketAddr {
+    peer.addr.socket().expect("machines have IP addresses")
 }
 
 /// Returns the key of a client.

@@ -11,12 +11,12 @@ use aspen_functions::WasmFunctions;
 use aspen_net::{PeerAddr, PeerId, Transport};
 use aspen_node::{Clock, Identity, NodeConfig, NodeHandler, ShardedRaftNode, Timing};
 
-use super::addresses::node_address;
+use super::addresses::{node_address, socket_of};
 use super::disk::SimDisk;
 use super::network::Network;
 use super::running_nodes::RunningNodes;
 use super::trace::Trace;
-use super::transport::{SimTransport, socket_of};
+use super::transport::SimTransport;
 
 /// Everything that a machine needs to start.
 #[derive(Clone)]

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -23,7 +23,8 @@ use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::JoinHandle;
 use madsim::time::{sleep, timeout};
 
-use super::addresses::{CLIENTS, client_address, node_address};
+use super::addresses::{CLIENTS, client_address, node_address, node_ip, socket_of};
+use super::background::{Drift, POLL_INTERVAL, drift, is_equal, observe};
 use super::boot::Boot;
 use super::disk::{SimDisk, Trouble};
 use super::invariants::Watch;
@@ -32,16 +33,9 @@ use super::plan::Plan;
 use super::running_nodes::RunningNodes;
 use super::scenario::Scenario;
 use super::trace::Trace;
-use super::transport::{SimTransport, socket_of};
+use super::transport::SimTransport;
 
 const CLUSTER: u128 = 0xa59e;
-
-/// The replica polling interval, short enough for several polls between elections.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// The interval at which clocks drift, and the maximum drift per interval in milliseconds (2%).
-pub const DRIFT_STEP: Duration = Duration::from_millis(100);
-pub const DRIFT_MS_MAX: i64 = 2;
 
 /// Timeout for replicas to converge after writes stop. Allows for an election and a snapshot
 /// transfer with several lost responses, each detected after 10 s (`SNAPSHOT_CHUNK_WAIT`).
@@ -71,9 +65,6 @@ pub struct SimCluster {
     drifter: JoinHandle<()>,
 }
 
-/// The drift of a clock in milliseconds per [`DRIFT_STEP`]; negative if the clock is slow.
-type Drift = Arc<AtomicI64>;
-
 struct Machine {
     handle: NodeHandle,
     states: PathBuf,
@@ -93,7 +84,7 @@ impl SimCluster {
     /// under `synced`.
     pub fn start(plan: &Plan, states: &Path, synced: &Path, trace: &Trace) -> SimCluster {
         sim_files::keep_synced(states, synced);
-        let (running, network) = (RunningNodes::default(), Network::new(plan.duplicates));
+        let (running, network) = (RunningNodes::default(), Network::new(plan));
         let numbers = 1..=plan.nodes;
         let bootstrap_node = |number| (NodeId::new(u64::from(number)), node_address(number));
         let initial_members: Vec<_> = numbers.map(bootstrap_node).collect();
@@ -279,6 +270,7 @@ impl SimCluster {
 
     /// Pauses or resumes a machine.
     pub fn pause(&self, number: u8, is_paused: bool) {
+        self.network.links().pause(node_ip(number), is_paused);
         let machine = self.machines[&number].handle.id();
         match is_paused {
             true => Handle::current().pause(machine),
@@ -288,6 +280,7 @@ impl SimCluster {
 
     /// Cuts or restores the link from one machine to another.
     pub fn cut(&self, from: u8, to: u8, is_cut: bool) {
+        self.network.links().cut((node_ip(from), node_ip(to)), is_cut);
         let (from, to) = (self.machines[&from].handle.id(), self.machines[&to].handle.id());
         match is_cut {
             true => NetSim::current().clog_link(from, to),
@@ -297,11 +290,10 @@ impl SimCluster {
 
     /// Adds latency to messages from one machine to another.
     pub fn slow_link(&self, from: u8, to: u8, delay: Duration) {
-        let ip = |number| socket_of(&node_address(number)).ip();
-        self.network.slow_down(ip(from), ip(to), delay);
+        self.network.links().slow.insert((node_ip(from), node_ip(to)), delay);
     }
 
-    /// Sets how far a machine's clock is ahead of true time, and its drift per [`DRIFT_STEP`].
+    /// Sets how far a machine's clock is ahead of true time, and its drift per `DRIFT_STEP`.
     pub fn set_clock(&self, number: u8, ahead_ms: i64, gains_ms: i64) {
         let Machine { clock, drift, .. } = &self.machines[&number];
         clock.set_ahead(ahead_ms);
@@ -465,35 +457,4 @@ impl SimCluster {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn is_equal(status: &[(NodeId, ReplicaStatus)]) -> bool {
-    status.iter().all(|(_, a)| {
-        let mut others = status.iter().map(|(_, b)| b).filter(|b| b.shard == a.shard);
-        a.last == a.applied && others.all(|b| (b.applied, b.digest) == (a.applied, a.digest))
-    })
-}
-
-/// Applies clock drift until aborted.
-async fn drift(clocks: Vec<(Clock, Drift)>) {
-    loop {
-        sleep(DRIFT_STEP).await;
-        for (clock, drift) in &clocks {
-            clock.advance(drift.load(Ordering::Relaxed));
-        }
-    }
-}
-
-/// Polls the replicas until aborted.
-async fn observe(running: RunningNodes, watch: Arc<Mutex<Watch>>, trace: Trace) {
-    for look in 0u64.. {
-        let known = running.lock().diverging;
-        for (id, status) in running.status() {
-            lock(&watch).look(id, &status, known == Some(id));
-        }
-        if look % 50 == 0 {
-            trace.checkpoint();
-        }
-        sleep(POLL_INTERVAL).await;
-    }
 }

@@ -15,7 +15,8 @@ use aspen_core::limits::REPLICATION_FACTOR_DEFAULT;
 use aspen_store::sim_files;
 use madsim::time::{Instant, sleep, sleep_until, timeout};
 
-use super::cluster::{DRIFT_MS_MAX, SimCluster};
+use super::background::DRIFT_MS_MAX;
+use super::cluster::SimCluster;
 use super::disk::Trouble;
 use super::fault_kind::FaultKind;
 use super::join::join;
@@ -112,7 +113,7 @@ impl<'a> Attack<'a> {
                 self.trace.event(format_args!("  links work again: {links:?}"));
                 links.into_iter().for_each(|(from, to)| cluster.cut(from, to, false));
             }
-            Heal::FastLinks => cluster.network.speed_up(),
+            Heal::FastLinks => cluster.network.links().slow.clear(),
             Heal::FastDisk(number) => cluster.slow_disk(number, Duration::ZERO),
             Heal::Disk(number) => {
                 self.trace.event(format_args!("  the disk of n{number} works again"));

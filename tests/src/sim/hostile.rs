@@ -5,6 +5,7 @@
 //! | the tenant's keys, accounts and leases are unchanged | `Victim::check` |
 //! | other clients' leases, timers and backups work | workloads `leases`, `timers`, `restores` |
 //! | no other client's key or value is disclosed | `crate::hostile::check_response` |
+//! | a request with the wrong layout or shard is not served | `Attacker::misroute` |
 //! | administrators are served | workload `counters`; a scan while the attacker hoards views |
 //! | removal stops the attacker's work, and release frees its resources | final checks |
 
@@ -16,17 +17,21 @@ use aspen_client::{
     ReadAt, ScanOptions, Val,
 };
 use aspen_core::codec::{decode, encode};
-use aspen_core::ids::{Caller, ComponentHash, Name, ShardId};
+use aspen_core::entry::{Command, Outcome};
+use aspen_core::ids::{Caller, ComponentHash, LayoutId, Name, RequestId, ShardId};
+use aspen_core::key::Key;
+use aspen_core::placement::ShardRouter;
+use aspen_core::transaction::{Transact, WriteOp};
 use aspen_net::{Purpose, Transport};
 use aspen_protocol::{ErrorReply, Request, Response, Timed};
 use futures::future::join_all;
 use madsim::runtime::Handle;
 use madsim::time::{Instant, sleep, timeout};
 
-use super::addresses::{CLIENTS, client_address, client_key, node_address};
+use super::addresses::{CLIENTS, client_address, client_key, node_address, socket_of};
 use super::join::until_done;
 use super::site::{PATIENCE, Site, retry_until_ok};
-use super::transport::{SimTransport, socket_of};
+use super::transport::SimTransport;
 use crate::hostile::{Hostile, PERMISSIONS, SECRET, check_response};
 
 /// The client numbers of the two tenants.
@@ -76,13 +81,14 @@ pub async fn attack_tenants(site: &Site<'_>, admin: &Client) {
     let leases = victim.leases.map(|lease| lease.id).into();
     let source = Hostile::new(rand::random(), *admin.router(), ComponentHash::of(bank), leases);
     let attacker = Attacker { transport, source: Mutex::new(source) };
+    attacker.misroute(admin.router()).await;
     let (lanes, until) = ([1, 4, 32][rand::random_range(0..3)], Instant::now() + ATTACK);
     let attack = join_all((0..lanes).map(|_| attacker.run(REQUESTS_MAX / lanes, until)));
     futures::join!(attack, sometimes_crash(site));
     batch_with_forbidden_requests(&client).await;
 
     let hoard = Request::OpenView { shard: ShardId::new(0), range: KeyRange::prefix("h/") };
-    let hoard = Timed { time: Default::default(), message: hoard };
+    let hoard = Timed { layout: Default::default(), time: Default::default(), message: hoard };
     for _ in 0..if budget.is_none() { 20 } else { 0 } {
         attacker.send(&hoard).await;
     }
@@ -187,23 +193,59 @@ impl Attacker {
         }
     }
 
+    /// Sends permitted requests with the wrong layout or to the wrong shard. Stops at a fault.
+    async fn misroute(&self, router: &ShardRouter) -> Option<()> {
+        let key = Key::try_from("{h}0").expect("the key is short");
+        let (home, other) = (router.shard(key.as_bytes()), LayoutId::new(1));
+        let send = async |layout: LayoutId, message: Request| {
+            self.send(&Timed { time: Default::default(), layout, message }).await
+        };
+        for shard in router.all().take(4) {
+            let (keys, consistency) = (vec![key.clone()], Default::default());
+            let layout = if shard == home { other } else { router.layout() };
+            let read = send(layout, Request::Get { shard, keys, reads: vec![], consistency }).await;
+            assert!(
+                matches!(read, None | Some(Response::Error(_))),
+                "routing: {shard} returned {read:?}"
+            );
+        }
+        let write = async |request: Option<RequestId>, command: Command| match send(
+            other,
+            Request::Write { shard: home, request, command },
+        )
+        .await?
+        {
+            Response::Outcome(outcome) => decode::<Outcome>(&outcome).ok(),
+            _ => None,
+        };
+        if let Outcome::SessionOpened { session } = write(None, Command::OpenSession).await? {
+            let request = Some(RequestId { session, sequence: 1, acknowledged: 0 });
+            let delete = Command::Transact(Transact::writes([WriteOp::Delete { key }]));
+            let outcome = write(request, delete).await?;
+            assert!(matches!(outcome, Outcome::Refused(_)), "routing: {other} led to {outcome:?}");
+        }
+        Some(())
+    }
+
     /// Sends a request to an arbitrary node, and follows its redirect to the leader.
-    async fn send(&self, request: &Timed<Request>) {
+    async fn send(&self, request: &Timed<Request>) -> Option<Response> {
         let mut node = node_address(rand::random_range(1..=3));
         for _ in 0..2 {
             let wait = Duration::from_millis(rand::random_range(100..600));
             let sent = self.transport.request(&node, Purpose::Client, encode(request), wait);
-            let Ok(bytes) = sent.await else { return };
+            let bytes = sent.await.ok()?;
             check_response(&request.message, &bytes);
             let response = decode(&bytes).expect("it was checked");
             let mut source = self.source.lock().unwrap_or_else(PoisonError::into_inner);
             source.observe(&request.message, &response);
-            let Response::Error(ErrorReply::NotLeader { leader: Some((_, at)) }) = response.message
+            let Response::Error(ErrorReply::NotLeader { leader: Some((_, at)) }) =
+                &response.message
             else {
-                return;
+                return Some(response.message);
             };
             node = at.parse().expect("valid address");
         }
+        None
     }
 }
 

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `replicas` | equal indexes have equal digests; stored data matches | every 20 ms; at the end |
 //! | `terms` | leaders are totally ordered by term and node | every 20 ms |
+//! | `elections` | no election without a fault | on each request of a wide-area scenario |
 //! | `order` | revisions follow the log, log and state agree | every 20 ms |
 //! | `acknowledged` | every acknowledged write is applied exactly once | at the end |
 //! | `money` | transfers preserve the total balance | mid-run and at the end |
@@ -19,6 +20,7 @@
 
 pub mod acknowledged;
 pub mod clocks;
+pub mod elections;
 pub mod leaks;
 pub mod leases;
 pub mod lists;

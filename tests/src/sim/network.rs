@@ -1,51 +1,84 @@
-//! Network faults in addition to madsim's message loss and delay.
+//! The state that all simulated sockets share.
 //!
-//! madsim delays each message independently, which reorders messages, and it also cuts links
-//! (`faults.rs`). This module adds slow links and duplicate requests.
+//! A run uses one of two networks. By default, each message is a madsim datagram, which may be
+//! lost, reordered or duplicated; this is harsher than QUIC, and tests safety. A wide-area run uses
+//! connections (`connection.rs`) over links with a bandwidth (`links.rs`); this is close to QUIC,
+//! and tests timing. Faults apply to both.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+
+use aspen_net::{PeerAddr, PeerId};
+use bytes::Bytes;
+use madsim::runtime::{Handle, NodeHandle};
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc::UnboundedSender;
+
+use super::invariants::elections::Elections;
+use super::links::Links;
+use super::plan::Plan;
 
 /// The current network conditions. Clones share the same state.
-#[derive(Clone, Debug, Default)]
-pub struct Network(Arc<Mutex<Conditions>>);
-
-#[derive(Debug, Default)]
-struct Conditions {
+#[derive(Clone)]
+pub struct Network {
+    /// Runs the tasks that move bytes, which no fault may stop.
+    pub machine: NodeHandle,
+    pub elections: Arc<Elections>,
     duplicates: f64,
-    slow: BTreeMap<(IpAddr, IpAddr), Duration>,
+    links: Arc<Mutex<Links>>,
+    listeners: Arc<Mutex<BTreeMap<SocketAddr, Listener>>>,
+}
+
+/// Passes requests to a node, each with a function that sends the reply. Closed if the node dies.
+pub type Listener = UnboundedSender<(WireRequest, Box<dyn FnOnce(WireReply) + Send>)>;
+
+/// A request on the wire.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct WireRequest {
+    pub from: PeerAddr,
+    pub to: PeerId,
+    pub purpose: u8,
+    pub body: Bytes,
+}
+
+/// A reply on the wire.
+#[derive(Serialize, Deserialize)]
+pub enum WireReply {
+    Answered(Bytes),
+    Refused(String),
+    /// The connection closed before the response.
+    Dismissed,
+    /// The request was addressed to a different peer key.
+    OtherPeer,
 }
 
 impl Network {
-    /// Creates a network that duplicates the given fraction of requests.
-    pub fn new(duplicates: f64) -> Network {
-        Network(Arc::new(Mutex::new(Conditions { duplicates, slow: BTreeMap::new() })))
+    /// Creates the network that `plan` describes.
+    pub fn new(plan: &Plan) -> Network {
+        let mut links = Links::default();
+        (links.wide_area, links.loss) = (plan.wide_area, plan.loss);
+        Network {
+            machine: Handle::current().create_node().name("network").build(),
+            elections: Arc::default(),
+            duplicates: plan.duplicates,
+            links: Arc::new(Mutex::new(links)),
+            listeners: Arc::default(),
+        }
     }
 
-    /// Randomly decides whether to duplicate the next request.
+    /// Randomly decides whether to duplicate the next datagram.
     pub fn duplicates(&self) -> bool {
-        let share = self.lock().duplicates;
-        share > 0.0 && rand::random_bool(share)
+        self.duplicates > 0.0 && rand::random_bool(self.duplicates)
     }
 
-    /// Adds latency to messages from one machine to another.
-    pub fn slow_down(&self, from: IpAddr, to: IpAddr, delay: Duration) {
-        self.lock().slow.insert((from, to), delay);
+    /// Locks the links. Do not await while holding the lock.
+    pub fn links(&self) -> MutexGuard<'_, Links> {
+        self.links.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Removes the added latency from every link.
-    pub fn speed_up(&self) {
-        self.lock().slow.clear();
-    }
-
-    /// Returns a link's additional latency.
-    pub fn delay(&self, from: IpAddr, to: IpAddr) -> Duration {
-        self.lock().slow.get(&(from, to)).copied().unwrap_or_default()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Conditions> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Locks the sockets that accept connections.
+    pub fn listeners(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, Listener>> {
+        self.listeners.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -203,6 +203,10 @@ impl Plan {
             }
             Scenario::Distance | Scenario::Hidden => self.set_tour(),
             Scenario::Backlog => self.set_backlog(),
+            Scenario::Reroute => {
+                (self.shards, self.pause) = (self.shards.min(2), Duration::from_millis(500));
+                self.set_wide_area();
+            }
             Scenario::Comeback => {
                 (self.nodes, self.shards, self.work) = (5, 5, Duration::from_secs(20));
             }

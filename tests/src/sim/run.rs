@@ -23,6 +23,7 @@ use super::operator::{lose_the_replacement, roll_back};
 use super::plan::Plan;
 use super::quorum_loss::lose_quorum;
 use super::removal::remove_while_partitioned;
+use super::reroute::reroute;
 use super::scenario::Scenario;
 use super::shapes::partition_in_every_shape;
 use super::site::{PATIENCE, Site};
@@ -77,6 +78,7 @@ pub async fn run(
         Some(Scenario::Skew) => query_skewed_shards(&site, &client).await,
         Some(Scenario::Distance | Scenario::Hidden) => use_every_feature(&site).await,
         Some(Scenario::Backlog) => saturate_links(&site).await,
+        Some(Scenario::Reroute) => reroute(&site, &client).await,
         None => Attack::new(&cluster, &plan, &trace).run(&client).await,
     }
     NetSim::current().update_config(|config| {

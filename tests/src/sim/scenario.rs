@@ -31,6 +31,8 @@ pub enum Scenario {
     Hidden,
     /// Large values saturate narrow links, and a follower must catch up over one.
     Backlog,
+    /// The round trip of a running cluster grows from 2 to 300 ms.
+    Reroute,
     /// Five nodes in three zones lose each zone in turn.
     Zones,
     /// The replication factor changes while nodes fail.
@@ -39,7 +41,7 @@ pub enum Scenario {
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 16] = [
+    pub const ALL: [Scenario; 17] = [
         Scenario::Diverge,
         Scenario::Upgrade,
         Scenario::Shapes,
@@ -54,6 +56,7 @@ impl Scenario {
         Scenario::Distance,
         Scenario::Hidden,
         Scenario::Backlog,
+        Scenario::Reroute,
         Scenario::Zones,
         Scenario::Replicas,
     ];

@@ -15,7 +15,8 @@ use bytes::Bytes;
 use madsim::task::JoinHandle;
 use madsim::time::{Instant, sleep};
 
-use super::cluster::{DRIFT_MS_MAX, DRIFT_STEP, SimCluster};
+use super::background::{DRIFT_MS_MAX, DRIFT_STEP};
+use super::cluster::SimCluster;
 use super::fault_kind::FaultKind;
 use super::plan::Plan;
 use super::trace::Trace;
@@ -94,7 +95,8 @@ impl<'a> Site<'a> {
         self.next_client.set(number + 1);
         // Every third client times out before a new leader is elected.
         let limit = Duration::from_millis(if number % 3 == 0 { 400 } else { 10_000 });
-        let attempt = limit.min(Duration::from_millis(700));
+        let limit = limit + self.plan.round_trip() * if number % 3 == 0 { 6 } else { 30 };
+        let attempt = limit.min(self.plan.attempt_timeout(Duration::from_millis(700)));
         let (trace, until, pause) = (self.trace.clone(), self.until, self.plan.pause);
         let Plan { faults, loss, scenario, .. } = self.plan;
         let is_calm = faults.iter().all(|fault| *fault == FaultKind::ClockJump);

@@ -39,7 +39,7 @@ pub async fn query_skewed_shards(site: &Site<'_>, reader: &Client) {
         let time = Timestamp::new(now + round * STEP_MS);
         let message = Request::Watermark { shard, range: KeyRange::all(), time };
         let Some(leader) = site.cluster.leader(shard).map(node_address) else { continue };
-        let advance = encode(&Timed { time, message });
+        let advance = encode(&Timed { layout: Default::default(), time, message });
         transport.request(&leader, Purpose::Client, advance, PATIENCE).await.unwrap();
 
         let [first, last, fast] = &[round % 2, 1 - round % 2, 2].map(|shard| {

@@ -1,58 +1,43 @@
-//! The simulated network, which implements [`Transport`] using madsim's message passing.
+//! The [`Transport`] of a simulated machine, on either of the networks in `network.rs`.
 //!
-//! Upholds the trait's authentication and deadline guarantees. Unlike the real transport, it may
-//! deliver a request twice, which must be harmless. A lost request or response is detected only
-//! when the deadline passes, so the sender cannot know whether the request arrived. Bodies are sent
-//! unchanged. Admission is checked per request, which is stricter than per connection. Out of
-//! scope: connections and connection resets.
+//! Upholds the trait's authentication and deadline guarantees. Unlike the real transport, datagrams
+//! may deliver a request twice, which must be harmless. A lost datagram is detected only when the
+//! deadline passes, so the sender cannot know whether the request arrived. Bodies are sent
+//! unchanged. Admission is checked per request, which is stricter than per connection.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use aspen_client::{Error, ErrorKind};
 use aspen_net::limits::BODY_BYTES_MAX;
-use aspen_net::{BoxFuture, Handler, NetError, PeerAddr, PeerId, Purpose, Transport};
-use aspen_protocol::Response;
+use aspen_net::{BoxFuture, Handler, NetError, PeerAddr, Purpose, Transport};
 use aspen_protocol::batch::{decode_requests, decode_responses};
+use aspen_protocol::{Response, forward};
 use bytes::Bytes;
 use futures::future::{Either, select};
 use madsim::net::Endpoint;
 use madsim::net::rpc::Request;
 use madsim::time::{sleep, timeout};
-use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc::unbounded_channel;
 
-use super::network::Network;
+use super::addresses::socket_of;
+use super::connection::Connection;
+use super::network::{Network, WireReply, WireRequest};
 use super::trace::Trace;
 
 /// The socket of one simulated machine.
+#[derive(Clone)]
 pub struct SimTransport {
     endpoint: Endpoint,
     local: PeerAddr,
     network: Network,
+    connections: Arc<Mutex<Connections>>,
     trace: Trace,
 }
 
-/// A request on the wire.
-#[derive(Serialize, Deserialize)]
-struct WireRequest {
-    from: PeerAddr,
-    to: PeerId,
-    purpose: u8,
-    body: Bytes,
-}
-
-/// A reply on the wire.
-#[derive(Serialize, Deserialize)]
-enum WireReply {
-    Answered(Bytes),
-    Refused(String),
-    /// The connection closed before the response.
-    Dismissed,
-    /// The request was addressed to a different peer key.
-    OtherPeer,
-}
+type Connections = BTreeMap<(PeerAddr, Purpose), Arc<Connection>>;
 
 impl Request for WireRequest {
     type Response = WireReply;
@@ -63,57 +48,77 @@ impl SimTransport {
     /// Binds `local` on the calling machine.
     pub async fn bind(local: PeerAddr, network: Network, trace: Trace) -> io::Result<Arc<Self>> {
         let endpoint = Endpoint::bind(socket_of(&local)).await?;
-        Ok(Arc::new(Self { endpoint, local, network, trace }))
+        Ok(Arc::new(Self { endpoint, local, network, connections: Arc::default(), trace }))
     }
 
     /// Answers requests with `handler` until this machine stops.
     pub fn serve(&self, handler: Arc<dyn Handler>) {
         let (local, trace) = (self.local, self.trace.clone());
-        self.endpoint.add_rpc_handler(move |ask: WireRequest| {
-            let (handler, trace) = (handler.clone(), trace.clone());
-            async move {
-                let from = ask.from;
-                let purpose = Purpose::from_byte(ask.purpose).expect("the sender had a purpose");
-                let reply = answer(&*handler, local, purpose, ask).await;
-                if let WireReply::Answered(body) = &reply {
-                    trace.message(&local, &from, purpose, body);
-                }
-                reply
+        let serve = move |ask| answer(handler.clone(), local, trace.clone(), ask);
+        if self.network.links().wide_area.is_none() {
+            return self.endpoint.add_rpc_handler(serve);
+        }
+        let (listener, mut requests) = unbounded_channel();
+        self.network.listeners().insert(socket_of(&local), listener);
+        madsim::task::spawn(async move {
+            while let Some((ask, reply)) = requests.recv().await {
+                let answered = serve(ask);
+                madsim::task::spawn(async move { reply(answered.await) });
             }
         });
     }
-}
 
-async fn pass(delay: Duration) {
-    if !delay.is_zero() {
-        sleep(delay).await;
-    }
-}
-
-/// Returns the socket address of a simulated machine. The simulation does not use host names.
-pub fn socket_of(peer: &PeerAddr) -> SocketAddr {
-    peer.addr.socket().expect("machines have IP addresses")
-}
-
-async fn answer(
-    handler: &dyn Handler,
-    local: PeerAddr,
-    purpose: Purpose,
-    ask: WireRequest,
-) -> WireReply {
-    if ask.to != local.id {
-        return WireReply::OtherPeer;
-    }
-    match handler.admit(ask.from.id.into(), purpose) {
-        Ok(()) => {
-            let dismissed = handler.dismissed(ask.from.id, purpose);
-            let handled = handler.handle(ask.from.id.into(), purpose, ask.body);
-            match select(handled, dismissed).await {
-                Either::Left((answer, _)) => WireReply::Answered(answer),
-                Either::Right(_) => WireReply::Dismissed,
-            }
+    /// Returns the connection to a peer, dialing if necessary, or `None` if the run uses datagrams.
+    fn connection(&self, peer: PeerAddr, purpose: Purpose) -> Option<Arc<Connection>> {
+        self.network.links().wide_area?;
+        let dial = || Connection::dial(&self.network, &self.local, peer);
+        let mut connections = self.connections();
+        let connection = connections.entry((peer, purpose)).or_insert_with(dial);
+        if connection.has_ended() {
+            *connection = dial();
         }
-        Err(reason) => WireReply::Refused(reason),
+        Some(connection.clone())
+    }
+
+    fn connections(&self) -> MutexGuard<'_, Connections> {
+        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn send_datagram(
+        &self,
+        peer: PeerAddr,
+        ask: WireRequest,
+        deadline: Duration,
+    ) -> Result<WireReply, NetError> {
+        let (is_client, body) = (ask.purpose == Purpose::Client.to_byte(), ask.body.clone());
+        let is_forwarded = || is_client && forward::decode_request(&body).is_some();
+        let is_duplicated = self.network.duplicates() && !is_forwarded();
+        if is_duplicated {
+            let (endpoint, again) = (self.endpoint.clone(), ask.clone());
+            // The reply to the duplicate request is discarded.
+            drop(madsim::task::spawn(async move {
+                let _ = timeout(deadline, endpoint.call(socket_of(&peer), again)).await;
+            }));
+        }
+        let (from, to) = (socket_of(&self.local).ip(), socket_of(&peer).ip());
+        let delay = |route| self.network.links().delay(route);
+        let travel = async {
+            pass(delay((from, to))).await;
+            let answered = self.endpoint.call(socket_of(&peer), ask).await;
+            pass(delay((to, from))).await;
+            answered
+        };
+        match timeout(deadline, travel).await {
+            // A real transport delivers at most once, so a rejection proves that a write was not
+            // applied. Here the duplicate may still succeed, so the rejection is withheld.
+            Ok(Ok(WireReply::Answered(reply)))
+                if is_duplicated && is_client && rejects_write(&body, &reply) =>
+            {
+                Ok(WireReply::Dismissed)
+            }
+            Ok(reply) => Ok(reply.unwrap_or(WireReply::Dismissed)),
+            Err(_) => Err(NetError::Deadline { peer, after: deadline, sent: true }),
+        }
     }
 }
 
@@ -133,61 +138,73 @@ impl Transport for SimTransport {
         if bytes > limit {
             return Box::pin(async move { Err(NetError::TooLarge { bytes, limit }) });
         }
-        let (endpoint, trace) = (self.endpoint.clone(), self.trace.clone());
-        let network = self.network.clone();
-        let (from, peer) = (self.local, *to);
+        let (socket, from, peer) = (self.clone(), self.local, *to);
         Box::pin(async move {
-            trace.message(&from, &peer, purpose, &body);
-            let ask = || WireRequest {
-                from,
-                to: peer.id,
-                purpose: purpose.to_byte(),
-                body: body.clone(),
+            socket.trace.message(&from, &peer, purpose, &body);
+            socket.network.elections.check(&from, purpose, &body);
+            let ask = WireRequest { from, to: peer.id, purpose: purpose.to_byte(), body };
+            let reply = match socket.connection(peer, purpose) {
+                Some(connection) => connection.call(ask, deadline).await?,
+                None => socket.send_datagram(peer, ask, deadline).await?,
             };
-            let is_duplicated = network.duplicates();
-            if is_duplicated {
-                let (endpoint, again) = (endpoint.clone(), ask());
-                // The reply to the duplicate request is discarded.
-                drop(madsim::task::spawn(async move {
-                    let _ = timeout(deadline, endpoint.call(socket_of(&peer), again)).await;
-                }));
-            }
-            let (there, back) = (socket_of(&from).ip(), socket_of(&peer).ip());
-            let travel = async {
-                pass(network.delay(there, back)).await;
-                let answered = endpoint.call(socket_of(&peer), ask()).await;
-                pass(network.delay(back, there)).await;
-                answered
-            };
-            match timeout(deadline, travel).await {
-                // A real transport delivers at most once, so a rejection proves that a write was
-                // not applied. Here the duplicate may still succeed, so the rejection is withheld.
-                Ok(Ok(WireReply::Answered(reply)))
-                    if is_duplicated
-                        && purpose == Purpose::Client
-                        && rejects_write(&body, &reply) =>
-                {
-                    let source = Arc::new(io::Error::other("the request was duplicated"));
+            match reply {
+                WireReply::Answered(body) => Ok(body),
+                WireReply::Refused(reason) => Err(NetError::Refused { peer, reason }),
+                WireReply::Dismissed => {
+                    let source = Arc::new(io::Error::other("the connection was closed"));
                     Err(NetError::ConnectionLost { peer, sent: true, source })
                 }
-                Ok(Ok(WireReply::Answered(body))) => Ok(body),
-                Ok(Ok(WireReply::Refused(reason))) => Err(NetError::Refused { peer, reason }),
-                Ok(Ok(WireReply::Dismissed)) => {
-                    let source = Arc::new(io::Error::other("the peer closed the connection"));
-                    Err(NetError::ConnectionLost { peer, sent: true, source })
-                }
-                Ok(Ok(WireReply::OtherPeer)) => {
+                WireReply::OtherPeer => {
                     let source = Arc::new(io::Error::other("a different peer has this address"));
                     Err(NetError::Unreachable { peer, source })
                 }
-                Ok(Err(error)) => {
-                    let source = Arc::new(error);
-                    Err(NetError::ConnectionLost { peer, sent: true, source })
-                }
-                Err(_) => Err(NetError::Deadline { peer, after: deadline, sent: true }),
             }
         })
     }
+
+    fn connect(&self, to: &PeerAddr, purpose: Purpose) -> BoxFuture<Result<(), NetError>> {
+        let connection = self.connection(*to, purpose);
+        Box::pin(async move {
+            let Some(connection) = connection else { return Ok(()) };
+            connection.established().await
+        })
+    }
+
+    fn packets_from(&self, peer: &PeerAddr, purpose: Purpose) -> u64 {
+        self.connections().get(&(*peer, purpose)).map_or(0, |it| it.packets())
+    }
+
+    fn round_trip(&self, peer: &PeerAddr, purpose: Purpose) -> Duration {
+        self.connections().get(&(*peer, purpose)).and_then(|it| it.round_trip()).unwrap_or_default()
+    }
+}
+
+async fn pass(delay: Duration) {
+    if !delay.is_zero() {
+        sleep(delay).await;
+    }
+}
+
+async fn answer(
+    handler: Arc<dyn Handler>,
+    local: PeerAddr,
+    trace: Trace,
+    ask: WireRequest,
+) -> WireReply {
+    let purpose = Purpose::from_byte(ask.purpose).expect("the sender had a purpose");
+    if ask.to != local.id {
+        return WireReply::OtherPeer;
+    }
+    if let Err(reason) = handler.admit(ask.from.id.into(), purpose) {
+        return WireReply::Refused(reason);
+    }
+    let dismissed = handler.dismissed(ask.from.id, purpose);
+    let handled = handler.handle(ask.from.id.into(), purpose, ask.body);
+    let Either::Left((body, _)) = select(handled, dismissed).await else {
+        return WireReply::Dismissed;
+    };
+    trace.message(&local, &ask.from, purpose, &body);
+    WireReply::Answered(body)
 }
 
 /// Returns true if `request` holds writes and `reply` rejects any of them for a temporary reason.
