@@ -177,6 +177,8 @@ pub enum Bug {
     IgnoreArguments,
     /// Idempotency records are deleted before they expire.
     EarlyKeyExpiry,
+    /// A leader purges the entries that a follower needs after the snapshot that it is receiving.
+    OutrunFollower,
     /// Replicas are placed without regard to zones.
     IgnoreZones,
     /// The system group's voters are chosen without regard to zones.
@@ -190,7 +192,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 84] = [
+    pub const ALL: [Bug; 85] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -270,6 +272,7 @@ impl Bug {
         Bug::UncheckedDecision,
         Bug::IgnoreArguments,
         Bug::EarlyKeyExpiry,
+        Bug::OutrunFollower,
         Bug::IgnoreZones,
         Bug::SystemIgnoresZones,
         Bug::KeepDeadReplica,

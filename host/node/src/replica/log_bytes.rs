@@ -3,6 +3,7 @@
 //! Raft guarantees that only entries covered by a snapshot are purged. Out of scope: log size
 //! limits (`replication/compaction.rs`).
 
+use aspen_core::ids::NodeId;
 use openraft::LogIdOptionExt;
 use openraft::async_runtime::WatchReceiver;
 
@@ -62,6 +63,14 @@ impl Replica {
             // This fails only if the Raft group has stopped.
             let _ = self.raft.trigger().purge_log(upto).await;
         }
+    }
+
+    /// Returns true if this replica leads a responsive member that has not reached its snapshot.
+    pub fn has_follower_behind_snapshot(&self) -> bool {
+        let (heard, metrics) = (self.heard_from(), self.raft.metrics());
+        let metrics = metrics.borrow_watched();
+        let mut members = metrics.replication.iter().flatten();
+        members.any(|(id, has)| *has < metrics.snapshot && heard.contains(&NodeId::new(*id)))
     }
 
     fn snapshot_index(&self) -> u64 {

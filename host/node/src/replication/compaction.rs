@@ -9,6 +9,10 @@
 //! all logs  | <= the limit plus half the states; otherwise the largest logs are fully purged
 //! ```
 //!
+//! While a responsive follower is behind the leader's snapshot, only the total limit applies.
+//! Otherwise, the entries written during a slow transfer would be purged before it ends, and the
+//! follower would need one snapshot after another.
+//!
 //! Guarantees that the total log size stays within the limit plus half the total state size. Writes
 //! can temporarily exceed this bound between checks, during a snapshot, or while a request to a
 //! dead follower is pending (`APPEND_WAIT`), since Raft does not purge in-flight entries. Once a
@@ -38,6 +42,12 @@ pub async fn limit_log_sizes(node: Weak<LocalNode>) {
         let replicas: Vec<Arc<Replica>> = node.replicas().filter(works).collect();
         let logs: Vec<LogBytes> = replicas.iter().map(|replica| replica.log_bytes()).collect();
         for (replica, cut) in replicas.iter().zip(cuts(&logs, node.opener().log_bytes_max)) {
+            let is_needed =
+                replica.has_follower_behind_snapshot() && !is_injected(Bug::OutrunFollower);
+            replica.reader.defer_snapshots(is_needed);
+            if is_needed && cut.keep > 0 {
+                continue;
+            }
             if cut.snapshot {
                 if cut.keep == 0 {
                     replica.reader.need_snapshot(2 * LOG_CHECK_INTERVAL);

@@ -12,6 +12,7 @@ use std::time::Duration;
 use aspen_core::digest::Digest;
 use aspen_core::function::{CallRecord, FunctionStatistics, Histogram};
 use aspen_core::ids::{ComponentRef, LogIndex, RequestId, ShardId, Timestamp};
+use aspen_core::placement::ShardRouter;
 use aspen_core::state::{Header, Resident, State, Verification};
 use aspen_core::view::{HostError, View};
 use bytes::Bytes;
@@ -105,6 +106,11 @@ impl StateReader {
         lock(&self.shared.live).status.header.clock
     }
 
+    /// Returns the shard layout as of the latest batch.
+    pub fn router(&self) -> ShardRouter {
+        lock(&self.shared.live).status.header.router
+    }
+
     /// Returns the index of the last applied entry.
     pub fn applied(&self) -> u64 {
         lock(&self.shared.live).status.applied.map_or(0, |log_id| log_id.index)
@@ -160,6 +166,11 @@ impl StateReader {
     /// Ensures that the next snapshot that Raft requests is built, regardless of the state's size.
     pub fn want_snapshot(&self) {
         self.shared.snapshot_due.want();
+    }
+
+    /// Sets whether snapshots are built only after [`Self::want_snapshot`].
+    pub fn defer_snapshots(&self, is_deferred: bool) {
+        self.shared.snapshot_due.defer(is_deferred);
     }
 
     /// Like [`Self::want_snapshot`], but also disables throttling for `time`, because the caller is

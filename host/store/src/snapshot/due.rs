@@ -18,6 +18,7 @@ pub struct SnapshotDue {
     /// Total size of the entries applied since the last snapshot or restart, whichever is later.
     log_bytes: AtomicU64,
     wanted: AtomicBool,
+    is_deferred: AtomicBool,
 }
 
 impl SnapshotDue {
@@ -31,11 +32,17 @@ impl SnapshotDue {
         self.wanted.store(true, Ordering::Relaxed);
     }
 
+    /// Sets whether only forced snapshots are due.
+    pub fn defer(&self, is_deferred: bool) {
+        self.is_deferred.store(is_deferred, Ordering::Relaxed);
+    }
+
     /// Returns true if a state of this size is due for a snapshot.
     pub fn take(&self, state_bytes: u64) -> bool {
         let wanted = self.wanted.swap(false, Ordering::Relaxed);
         let log_bytes = self.log_bytes.load(Ordering::Relaxed);
-        wanted || state_bytes <= SMALL_STATE_BYTES || log_bytes >= state_bytes
+        let is_worthwhile = state_bytes <= SMALL_STATE_BYTES || log_bytes >= state_bytes;
+        wanted || (is_worthwhile && !self.is_deferred.load(Ordering::Relaxed))
     }
 
     /// Returns the number of log bytes covered by a snapshot that starts now, to pass to
@@ -71,6 +78,8 @@ mod tests {
         due.made(begun);
         assert_eq!(due.begun(), 7, "later entries are not covered");
         assert!(!due.take(large));
+        due.defer(true);
+        assert!(!due.take(SMALL_STATE_BYTES), "deferred");
         due.want();
         assert!(due.take(large), "a forced snapshot is due");
         assert!(!due.take(large), "once");
