@@ -94,6 +94,7 @@ impl FedShard {
             self.index += 1;
             let stamp = Timestamp::new(self.index);
             let entry = Entry {
+                layout: Default::default(),
                 stamp,
                 seed: 1,
                 caller: Caller::LOCAL,

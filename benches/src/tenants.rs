@@ -116,7 +116,8 @@ async fn attack(
     let socket = IrohTransport::bind(IrohConfig { secret, bind: "127.0.0.1:0".parse()? }).await?;
     let sender = socket.clone();
     let send = move |message: &Request| {
-        let body = encode(&Timed { time: Timestamp::default(), message });
+        let body =
+            encode(&Timed { layout: Default::default(), time: Timestamp::default(), message });
         sender.request(&leader, Purpose::Client, body, Duration::from_secs(30))
     };
     let open = Request::Write { shard: SHARD, request: None, command: Command::OpenSession };

@@ -20,7 +20,7 @@ use aspen_core::entry::{Command, Entry, Outcome};
 use aspen_core::function::NoFunctions;
 use aspen_core::ids::{Caller, ShardId, Timestamp};
 use aspen_core::key::{Key, Value};
-use aspen_core::placement::{ShardRouter, tag};
+use aspen_core::placement::tag;
 use aspen_core::state::{Model, State};
 use aspen_core::transaction::{Transact, WriteOp};
 use aspen_core::view::View;
@@ -53,6 +53,7 @@ fn transact(model: &mut Model, writes: Vec<WriteOp>) {
     let command = Command::Transact(Transact::writes(writes));
     let stamp = Timestamp::new(1_000);
     let entry = Entry {
+        layout: Default::default(),
         stamp,
         seed: 1,
         caller: Caller::LOCAL,
@@ -61,8 +62,7 @@ fn transact(model: &mut Model, writes: Vec<WriteOp>) {
         request: None,
         command,
     };
-    let router = ShardRouter::new(1).unwrap();
-    let applied = apply(model, &NoFunctions, ShardId::new(0), router, &entry).unwrap();
+    let applied = apply(model, &NoFunctions, ShardId::new(0), &entry).unwrap();
     let outcome: Outcome = decode(&applied.outcome).unwrap();
     assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");
 }

@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Encodes a request from a client that has not seen a timestamp yet.
 pub fn to_node(request: &Request) -> Bytes {
-    encode(&Timed { time: Timestamp::default(), message: request })
+    encode(&Timed { layout: Default::default(), time: Timestamp::default(), message: request })
 }
 
 /// Decodes a node's response.

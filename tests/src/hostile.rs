@@ -85,7 +85,9 @@ impl Hostile {
             7..9 => self.read(),
             _ => self.other(),
         };
-        Timed { time, message }
+        let layout =
+            if self.is_rare() { LayoutId::new(self.number() as u32) } else { self.router.layout() };
+        Timed { time, layout, message }
     }
 
     /// Records the timestamp, sessions, leases and views found in a response.

@@ -23,17 +23,17 @@ use bytes::Bytes;
 struct Shard {
     functions: WasmFunctions,
     model: Model,
-    router: ShardRouter,
 }
 
 impl Shard {
     fn new(level: Level) -> Self {
         let functions = WasmFunctions::new(Options { level, ..Options::cached() }).unwrap();
-        Self { functions, model: Model::new(), router: ShardRouter::new(1).unwrap() }
+        Self { functions, model: Model::new() }
     }
 
     fn apply(&mut self, command: Command) -> Outcome {
         let entry = Entry {
+            layout: Default::default(),
             stamp: Timestamp::new(1_000),
             seed: 42,
             caller: Caller::LOCAL,
@@ -42,9 +42,9 @@ impl Shard {
             request: None,
             command,
         };
-        let Self { functions, model, router } = self;
+        let Self { functions, model } = self;
         let applied = thread::scope(|scope| {
-            let apply = || apply(model, functions, ShardId::new(0), *router, &entry);
+            let apply = || apply(model, functions, ShardId::new(0), &entry);
             let thread = thread::Builder::new().stack_size(STACK_BYTES);
             thread.spawn_scoped(scope, apply).unwrap().join().unwrap()
         });
@@ -185,7 +185,7 @@ fn functions_call_cost_is_deterministic() {
         args: &args,
         key: b"k",
         shard: Some(ShardId::new(0)),
-        router: shard.router,
+        router: ShardRouter::default(),
         revision: Some(Revision::new(2)),
         time: Timestamp::new(0),
         seed: 0,

@@ -84,6 +84,15 @@ impl Client {
     /// `PermissionDenied` if the nodes reject its key, and `FailedPrecondition` if they belong to
     /// another cluster.
     pub async fn connect_with(ticket: &Ticket, options: Options) -> Result<Client, Error> {
+        Self::connect_early(ticket, options, &mut |_| {}).await
+    }
+
+    /// Like [`Self::connect_with`], but lets `early` send requests before discovery.
+    pub(crate) async fn connect_early(
+        ticket: &Ticket,
+        options: Options,
+        early: &mut (dyn FnMut(&Link) + Send),
+    ) -> Result<Client, Error> {
         let secret = ticket.secret().cloned();
         let secret = secret.ok_or_else(|| Error::invalid("ticket has no secret key"))?;
         let bind = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
@@ -93,8 +102,13 @@ impl Client {
         let bind = if local { SocketAddr::from((Ipv4Addr::LOCALHOST, 0)) } else { bind };
         let socket = IrohTransport::bind_client(IrohConfig { secret, bind }).await;
         let socket = socket.map_err(|error| Error::new(ErrorKind::Unavailable, text_of(&error)))?;
-        let connected =
-            Self::new(socket.clone(), Some(socket.clone()), ticket.nodes().to_vec(), options);
+        let connected = Self::new(
+            socket.clone(),
+            Some(socket.clone()),
+            ticket.nodes().to_vec(),
+            options,
+            early,
+        );
         let found = match connected.await {
             Ok(client) if client.inner.cluster == ticket.cluster() => return Ok(client),
             Ok(client) => client.inner.cluster,
@@ -120,7 +134,7 @@ impl Client {
         nodes: Vec<PeerAddr>,
         options: Options,
     ) -> Result<Client, Error> {
-        Self::new(transport, None, nodes, options).await
+        Self::new(transport, None, nodes, options, &mut |_| {}).await
     }
 
     async fn new(
@@ -128,17 +142,20 @@ impl Client {
         socket: Option<Arc<IrohTransport>>,
         nodes: Vec<PeerAddr>,
         options: Options,
+        early: &mut (dyn FnMut(&Link) + Send),
     ) -> Result<Client, Error> {
         if nodes.is_empty() {
             return Err(Error::invalid("at least one node address is required"));
         }
         let attempt = options.attempt_timeout.min(TIMEOUT_MAX);
         let link = Link::new(transport, nodes, options.timeout.min(TIMEOUT_MAX), attempt);
+        early(&link);
         let info = link.discover().await.map_err(|error| match error.kind() {
             ErrorKind::Unavailable => error.context("cannot reach the cluster"),
             _ => error,
         })?;
-        let router = ShardRouter::new(info.shards).map_err(|_| Error::protocol())?;
+        let router = info.placement.router().ok_or_else(Error::protocol)?;
+        link.set_layout(router.layout());
         let shards = router.all().chain([ShardId::SYSTEM]);
         let sessions = shards.map(|shard| (shard, RwLock::new(None))).collect();
         Ok(Client {
@@ -167,6 +184,16 @@ impl Client {
         self.inner.feeds.close();
         if let Some(socket) = &self.inner.socket {
             socket.close().await;
+        }
+    }
+
+    /// Like [`Self::close`], for a process that is about to exit. Notifies the nodes, but saves a
+    /// round trip by not waiting for their acknowledgements.
+    pub async fn close_for_exit(&self) {
+        self.inner.link.close();
+        self.inner.feeds.close();
+        if let Some(socket) = &self.inner.socket {
+            socket.close_for_exit().await;
         }
     }
 

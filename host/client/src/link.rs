@@ -5,25 +5,30 @@
 //! nodes that have one, so requests succeed even with a stale map. If one node denies a request,
 //! others are tried. Retries are safe because reads have no effect and writes carry request ids.
 //! See `link/routing.rs` for the routing table, `link/discovery.rs` for discovery,
-//! `link/failover.rs` for leader failover, and `link/batches.rs` for batching.
+//! `link/nearest.rs` for the choice of a replica, `link/failover.rs` for leader failover, and
+//! `link/batches.rs` for batching.
 
 mod discovery;
+mod nearest;
 mod routing;
 mod failover;
 mod attempt;
 mod batches;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::{CodecError, encode};
 use aspen_core::entry::{Outcome, OutcomeKind};
-use aspen_core::ids::{ShardId, Timestamp};
-use aspen_net::{Backoff, PeerAddr, Transport};
+use aspen_core::ids::{LayoutId, ShardId, Timestamp};
+use aspen_net::limits::BULK_BYTES_MIN;
+use aspen_net::{Backoff, PeerAddr, Purpose, Transport};
 use aspen_protocol::batch::decode_responses;
 use aspen_protocol::{ClusterInfo, ErrorReply, Request, Response, Timed, TypedRequest, request};
 use bytes::Bytes;
@@ -47,6 +52,8 @@ pub struct Link {
     leader_lookup: tokio::sync::Mutex<()>,
     /// The latest entry time seen in a response.
     time: AtomicU64,
+    /// The layout by which the client routes its requests.
+    layout: AtomicU32,
     is_closed: AtomicBool,
     timeout: Duration,
     attempt: Duration,
@@ -73,6 +80,24 @@ enum Attempt {
     /// The node refused the connection.
     Denied(String),
     Fail(Error),
+}
+
+/// The time limits of one attempt.
+#[derive(Clone, Copy)]
+struct AttemptLimit {
+    /// How long to wait without progress.
+    idle: Duration,
+    /// The time that is left for the whole operation.
+    total: Duration,
+}
+
+impl AttemptLimit {
+    /// Returns the transport's deadline for a request of this size. A bulk request gets all the
+    /// time that is left: the leader may be replicating it over a slow link, where a second copy
+    /// would only queue behind the first. A dead node is detected by its silence instead.
+    fn deadline(self, bytes: usize) -> Duration {
+        if bytes >= BULK_BYTES_MIN { self.total } else { self.idle.min(self.total) }
+    }
 }
 
 /// A finished attempt, with its destination and start time.
@@ -122,8 +147,8 @@ impl Link {
         attempt: Duration,
     ) -> Self {
         let table = Mutex::new(RoutingTable::new(nodes));
-        let (batches, leader_lookup, time, is_closed) = Default::default();
-        Self { transport, table, batches, leader_lookup, time, is_closed, timeout, attempt }
+        let (batches, leader_lookup, time, layout, is_closed) = Default::default();
+        Self { transport, table, batches, leader_lookup, time, layout, is_closed, timeout, attempt }
     }
 
     /// Makes all subsequent requests fail.
@@ -137,7 +162,16 @@ impl Link {
 
     /// Encodes a request with the latest entry time that the client has seen.
     pub fn encode(&self, request: &Request) -> Bytes {
-        encode(&Timed { time: self.latest_time(), message: request })
+        encode(&Timed { time: self.latest_time(), layout: self.layout(), message: request })
+    }
+
+    /// Sets the layout that requests name. It must be the layout of the client's router.
+    pub fn set_layout(&self, layout: LayoutId) {
+        self.layout.store(layout.get(), Ordering::Relaxed);
+    }
+
+    fn layout(&self) -> LayoutId {
+        LayoutId::new(self.layout.load(Ordering::Relaxed))
     }
 
     /// Returns the latest entry time seen in a response.
@@ -146,7 +180,7 @@ impl Link {
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<Vec<Response>, CodecError> {
-        let Timed { time, message } = decode_responses(bytes)?;
+        let Timed { time, message, .. } = decode_responses(bytes)?;
         if is_injected(Bug::TimelessConflict)
             && let [Response::Outcome(outcome)] = &message[..]
             && Outcome::kind_of(outcome) == OutcomeKind::Conflict
@@ -218,7 +252,8 @@ impl Link {
         request: R,
     ) -> Result<R::Reply, Error> {
         let body = self.encode(&request.into());
-        match self.attempt(Target::AnyNode, node, body, self.attempt).await {
+        let limit = AttemptLimit { idle: self.attempt, total: self.timeout.max(self.attempt) };
+        match self.attempt(Target::AnyNode, node, body, limit).await {
             Attempt::Done(response) => reply_to::<R>(response),
             Attempt::Denied(reason) => Err(Error::denied(&reason)),
             Attempt::Fail(error) => Err(error),
@@ -319,8 +354,9 @@ impl Link {
                 }
                 None => {
                     let (node, sent) = (self.choose(target, &mut tried), Instant::now());
-                    let deadline = end.saturating_duration_since(sent).min(attempt);
-                    let result = self.attempt(target, &node, self.encode(request), deadline).await;
+                    let limit =
+                        AttemptLimit { idle: attempt, total: end.saturating_duration_since(sent) };
+                    let result = self.attempt(target, &node, self.encode(request), limit).await;
                     SentAttempt { node, sent, result }
                 }
             };
@@ -370,7 +406,20 @@ impl Link {
         let (left, mut table) = (self.transport.left(), self.table());
         left.iter().for_each(|node| table.record_shutdown(node));
         match target {
-            Target::Replica(_) | Target::Freshest(_) => table.next_untried(target, tried),
+            Target::Replica(shard) | Target::Freshest(shard) => {
+                let round_trip = |node: &_| self.transport.round_trip(node, Purpose::Client);
+                for node in table.measure(shard, round_trip) {
+                    // The reply is not needed. The connection provides the round-trip time.
+                    let body = self.encode(&Request::Cluster);
+                    tokio::spawn(self.transport.request(
+                        &node,
+                        Purpose::Client,
+                        body,
+                        self.attempt,
+                    ));
+                }
+                table.next_untried(target, tried)
+            }
             Target::AnyNode | Target::Leader(_) => table.node_for(target),
         }
     }
@@ -385,7 +434,7 @@ impl Link {
         // attempt uses the cached map.
         if let Ok(_guard) = self.leader_lookup.try_lock() {
             let nodes = self.table().nodes_from_current();
-            let _ = self.discover_hedged(&nodes, self.attempt / 4).await;
+            let _ = self.discover_hedged(&nodes, 1, self.attempt / 4).await;
         }
     }
 

@@ -6,7 +6,7 @@
 //! caller must drop the batch and stop the replica.
 //!
 //! ```text
-//! entry -> entry time -> expiry -> session window -> command -> digest -> outcome
+//! entry -> entry time -> expiry -> session window -> layout -> command -> digest -> outcome
 //!                        |         |  a duplicate only returns the cached outcome
 //!                        |  after an outage, leases are extended first
 //! ```
@@ -43,7 +43,6 @@ use crate::entry::{Command, Entry, Outcome};
 use crate::function::Functions;
 use crate::ids::{LeaseId, Owner, ProfileId, ShardId, Timestamp};
 use crate::limits::EXPIRE_KEYS_MAX;
-use crate::placement::ShardRouter;
 use crate::refusal::Refusal;
 use crate::state::{CatalogItem, Header, RequestStatus, Resident, Retention, State};
 use crate::transaction::{ConflictError, Read, check_read_set};
@@ -61,7 +60,6 @@ pub fn apply<S: State>(
     state: &mut S,
     functions: &dyn Functions,
     shard: ShardId,
-    router: ShardRouter,
     entry: &Entry,
 ) -> Result<AppliedEntry, HostError> {
     let mut header = state.header();
@@ -88,7 +86,7 @@ pub fn apply<S: State>(
         Some(request) => state.resident().sessions.status(request, &entry.caller),
         None => RequestStatus::New,
     };
-    let (time, profile) = (header.clock, header.profile);
+    let (time, profile, router) = (header.clock, header.profile, header.router);
     let (seed, caller) = (entry.seed, entry.caller);
     let owner = entry.tenant.as_ref().map_or(Owner::ADMIN, |tenant| tenant.owner);
     let context = Context { shard, router, time, seed, caller, owner, profile };
@@ -142,6 +140,13 @@ fn run<S: State>(
     context: &Context,
     entry: &Entry,
 ) -> Result<Effect, HostError> {
+    // This follows the session lookup. If a retry of an applied request were refused, the client
+    // would send it to another shard, which would apply it again.
+    let current = context.router.layout();
+    if entry.layout != current && !entry.command.ignores_layout() && !is_injected(Bug::IgnoreLayout)
+    {
+        return Ok(Refusal::WrongLayout { current }.into());
+    }
     if let Some(claim) = &entry.claim
         && let Some(outcome) = idempotency::answer(state, context, claim, &entry.command)?
     {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use snafu::Snafu;
 
 use crate::access::share_of;
-use crate::ids::{LeaseId, Revision, ShardId, TxnId};
+use crate::ids::{LayoutId, LeaseId, Revision, ShardId, TxnId};
 use crate::key::{Key, Pattern};
 use crate::limits::{
     ALIASES_MAX, COMPONENTS_MAX, IDEMPOTENCY_BYTES_MAX, LARGE_COMPONENT_BYTES_MAX,
@@ -240,6 +240,10 @@ pub enum Refusal {
     /// A timer's encoded arguments are too long.
     #[snafu(display("timer arguments are {bytes} bytes; the limit is {TIMER_ARGS_BYTES_MAX}"))]
     TimerTooLarge { bytes: u64 },
+    /// The request was routed by a layout other than the shard's. No attempt with the same request
+    /// id has been or will be applied.
+    #[snafu(display("the request was not routed by the current shard {current}: reconnect"))]
+    WrongLayout { current: LayoutId },
 }
 
 /// A shard resource that is divided among tenants.

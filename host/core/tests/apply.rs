@@ -14,12 +14,14 @@ use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Entry, Outcome, Upload};
 use aspen_core::function::{Call, GuestFault};
 use aspen_core::ids::{
-    Caller, ComponentHash, ComponentRef, Fuel, Name, Revision, ShardId, Timestamp, Version,
+    Caller, ComponentHash, ComponentRef, Fuel, LayoutId, Name, Revision, ShardId, Timestamp,
+    Version,
 };
 use aspen_core::limits::{COMPONENT_BYTES_MAX, SESSION_IDLE_MS, TXN_OPS_MAX};
+use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
-use aspen_core::state::State;
-use aspen_core::transaction::{Actual, Expectation, WriteOp};
+use aspen_core::state::{Header, State};
+use aspen_core::transaction::{Actual, Expectation, Transact, WriteOp};
 use aspen_core::val::encode_vals;
 use aspen_core::view::{Components, View};
 use shard::{Native, Shard, call, delete, key, read, request, set, value_of, versions};
@@ -116,6 +118,7 @@ fn session_rejects_a_request_from_another_client_key() {
     let (stamp, request) = (Timestamp::new(1), shard.next());
     let caller = Caller::new([9; 32]);
     let entry = Entry {
+        layout: Default::default(),
         stamp,
         seed: 1,
         caller,
@@ -124,7 +127,7 @@ fn session_rejects_a_request_from_another_client_key() {
         request,
         command: call("append"),
     };
-    let applied = apply(&mut shard.model, &Native, ShardId::new(0), shard.router, &entry).unwrap();
+    let applied = apply(&mut shard.model, &Native, ShardId::new(0), &entry).unwrap();
     let outcome: Outcome = decode(&applied.outcome).unwrap();
     assert_eq!(outcome, Outcome::Refused(Refusal::SessionUnknown));
     assert_eq!(shard.numbers("log"), None);
@@ -193,6 +196,29 @@ fn sharding_key_of_another_shard_is_refused() {
     let home = shard.router.shard(foreign.as_bytes());
     let outcome = shard.transact(vec![], vec![set(&foreign, "1")]);
     assert_eq!(outcome, Outcome::Refused(Refusal::WrongShard { shard: home }));
+}
+
+#[test]
+fn sharding_layout_is_checked_after_the_session_lookup() {
+    let mut shard = Shard::new();
+    let put = || Command::Transact(Transact::writes([set("a", "1")]));
+    let applied = shard.run(put());
+    assert!(matches!(applied, Outcome::Committed { .. }), "{applied:?}");
+    let (revision, current) = (shard.revision(), LayoutId::new(1));
+    let router = ShardRouter::new(8).unwrap().with_layout(current);
+    shard.model.set_header(Header { router, ..shard.model.header() });
+
+    let refused = Outcome::Refused(Refusal::WrongLayout { current });
+    assert_eq!(shard.entry(Some(request(1)), put()), applied);
+    assert_eq!(shard.run(put()), refused);
+    assert_eq!(shard.entry(None, Command::Tick), Outcome::Ticked);
+    assert!(matches!(shard.entry(None, Command::OpenSession), Outcome::SessionOpened { .. }));
+
+    shard.router = router;
+    assert_eq!(shard.entry(Some(request(2)), put()), refused, "the refusal is final");
+    let moved = Outcome::Refused(Refusal::WrongShard { shard: router.shard(b"a") });
+    assert_eq!(shard.run(put()), moved);
+    assert_eq!(shard.revision(), revision);
 }
 
 #[test]

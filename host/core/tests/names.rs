@@ -14,7 +14,6 @@ use aspen_core::function::{Call, NoFunctions};
 use aspen_core::ids::{Caller, ComponentHash, ComponentRef, Name, ShardId, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::limits::{ALIAS_HISTORY_MAX, ALIASES_MAX, COMPONENTS_MAX};
-use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Model, State};
 use aspen_core::view::{Alias, AliasTarget, Canary, Components};
@@ -31,6 +30,7 @@ impl Shard {
         self.time += 1;
         let stamp = Timestamp::new(self.time);
         let entry = Entry {
+            layout: Default::default(),
             stamp,
             seed: 1,
             caller: Caller::LOCAL,
@@ -39,8 +39,7 @@ impl Shard {
             request: None,
             command,
         };
-        let router = ShardRouter::new(1).unwrap();
-        let applied = apply(&mut self.model, &NoFunctions, ShardId::new(0), router, &entry);
+        let applied = apply(&mut self.model, &NoFunctions, ShardId::new(0), &entry);
         self.model.check();
         decode(&applied.unwrap().outcome).unwrap()
     }

@@ -78,8 +78,8 @@ fn hash_is_pinned() {
         aspen_core::state::Header { profile: aspen_core::ids::ProfileId::new(2), ..model.header() };
     let hashed = hash_state(&model, model.resident(), &header, &|_| true);
     let hash = hashed.unwrap().unwrap();
-    assert_eq!((hash.keys, hash.bytes), (1, 68));
-    let want = "5941f9adf357b554ade40da62da02837687b01dbaafecb5d8c03104e9ab88bfc";
+    assert_eq!((hash.keys, hash.bytes), (1, 70));
+    let want = "edf9473cc17dede1bdb285067317a5c0363682437036fdb8a1d469e3fc5e1a7e";
     assert_eq!(hash.to_string(), want);
 }
 

@@ -142,6 +142,7 @@ fn upload_belongs_to_its_initiator() {
     let whole = large(1);
     send(&mut shard, &whole);
     let outsider = Entry {
+        layout: Default::default(),
         stamp: Timestamp::new(shard.clock),
         seed: 1,
         caller: Caller::new([9; 32]),
@@ -150,7 +151,7 @@ fn upload_belongs_to_its_initiator() {
         request: None,
         command: finish("bank", &whole),
     };
-    let applied = apply(&mut shard.model, &Native, ShardId::new(0), shard.router, &outsider);
+    let applied = apply(&mut shard.model, &Native, ShardId::new(0), &outsider);
     let outcome: Outcome = decode(&applied.unwrap().outcome).unwrap();
     assert_eq!(outcome, Outcome::Refused(Refusal::UploadIncomplete));
     let component = ComponentHash::of(&whole);

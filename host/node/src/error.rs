@@ -97,6 +97,12 @@ pub enum NodeError {
     /// The shard count is invalid.
     #[snafu(display("a cluster must have 1 to 256 shards, not {shards}"))]
     Shards { shards: u16 },
+    /// The identity file contradicts the replicated state.
+    #[snafu(display(
+        "node.json specifies {found} shards, but the cluster was created with {shards}; restore \
+         the original value"
+    ))]
+    FirstLayout { found: u16, shards: u16 },
     /// Data directories cannot be recovered together.
     #[snafu(display("cannot recover from these directories: {reason}"))]
     Sources { reason: String },

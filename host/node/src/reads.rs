@@ -6,6 +6,7 @@
 mod changes;
 mod historical;
 mod keys;
+mod layout;
 mod leases;
 mod snapshot;
 mod validation;
@@ -15,6 +16,7 @@ mod views;
 pub use changes::{WatchLag, catalog_log, change_log, changes};
 pub use historical::{historical, open_historical, reserve_view, watermark};
 pub use keys::{get, get_batch, scan};
+pub use layout::{check_layout, check_shard};
 pub use leases::{lease, leases};
 pub use snapshot::{Snapshot, no_response, run_snapshot_step};
 pub use view_steps::{close_view, run_view_step};

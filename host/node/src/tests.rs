@@ -5,15 +5,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use aspen_core::ids::{NodeId, ShardId};
+use aspen_core::codec::decode;
+use aspen_core::entry::{Command, Outcome};
+use aspen_core::ids::{LayoutId, NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange};
+use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{Read, WriteOp};
 use aspen_net::PeerAddr;
-use aspen_protocol::{ErrorReply, PROTOCOL_VERSION};
+use aspen_protocol::{ErrorReply, PROTOCOL_VERSION, Request};
 
 use crate::limits::{BUDGETS_MAX, OUTGOING_KEEP};
 use crate::node::NoNetwork;
-use crate::peer::{SnapshotPart, SnapshotPartRequest};
+use crate::peer::{LeaderReply, LeaderRequest, SnapshotPart, SnapshotPartRequest, SnapshotStep};
 use crate::placement::{PROTOCOL_KEY, raise};
 use crate::replica::Replica;
 use crate::replication::system;
@@ -183,5 +186,35 @@ async fn cluster_has_a_bounded_number_of_budgets() {
     }
     let refused = set(BUDGETS_MAX).await.unwrap_err().to_string();
     assert!(refused.contains(&format!("limit is {BUDGETS_MAX}")), "{refused}");
+    store.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_checks_the_layout_that_a_peer_names() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = crate::open(directory.path()).await.unwrap();
+    store.client().put("k", "v").await.unwrap();
+    let (node, current, other) = (store.node().local(), LayoutId::FIRST, LayoutId::new(1));
+    let consistency = Default::default();
+    for read in [
+        LeaderRequest::Read(Request::Get {
+            shard: SHARD,
+            keys: vec![],
+            reads: vec![],
+            consistency,
+        }),
+        LeaderRequest::Snapshot(SnapshotStep::Begin),
+        LeaderRequest::ChangedKeys { after: Default::default(), wait: false },
+    ] {
+        for layout in [current, other] {
+            let reply = node.serve_leader(SHARD, layout, read.clone()).await;
+            assert_eq!(matches!(reply, LeaderReply::Unavailable), layout == other, "{read:?}");
+        }
+    }
+    let write = LeaderRequest::Propose(Command::Transact(Default::default()));
+    let reply = node.serve_leader(SHARD, other, write).await;
+    let LeaderReply::Outcome(outcome, _) = reply else { panic!("{reply:?}") };
+    let refused = Outcome::Refused(Refusal::WrongLayout { current });
+    assert_eq!(decode::<Outcome>(&outcome).unwrap(), refused);
     store.close().await;
 }

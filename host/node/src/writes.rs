@@ -52,7 +52,8 @@ pub async fn write(
             let seed = if matches!(command, Command::Transact(_)) { 0 } else { rand::random() };
             let tenant = from.tenant(&command);
             let claim = from.claim.as_deref().cloned().map(Box::new);
-            let entry = Entry { stamp, seed, caller, tenant, request, command, claim };
+            let layout = from.layout;
+            let entry = Entry { stamp, seed, caller, tenant, request, command, claim, layout };
             entries.push(&entry);
             if may_wait && let Command::Call(call) = entry.command {
                 lone_call = Some(call);

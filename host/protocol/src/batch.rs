@@ -1,8 +1,8 @@
 //! Request batches: several independent requests in one message.
 //!
 //! ```text
-//! request   | format | time | request  | request  | ...
-//! reply     | format | time | response | response | ...     one per request, in order
+//! request   | format | time | layout | request  | request  | ...
+//! reply     | format | time | layout | response | response | ...     one per request, in order
 //! ```
 //!
 //! A batch with a single request is encoded as a [`Timed`] message and may hold any request. The
@@ -12,7 +12,7 @@
 
 use aspen_core::codec::{CodecError, decode_first, encode, take};
 use aspen_core::entry::Command;
-use aspen_core::ids::{ShardId, Timestamp};
+use aspen_core::ids::{LayoutId, ShardId, Timestamp};
 use aspen_core::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
 use aspen_core::transaction::Read;
 use serde::de::DeserializeOwned;
@@ -53,8 +53,8 @@ pub fn queue_of(request: &Request) -> Option<(Queue, usize)> {
 }
 
 /// Starts a batch of requests or responses. Add them with [`aspen_core::codec::append`].
-pub fn begin(time: Timestamp) -> Vec<u8> {
-    encode(&time).into()
+pub fn begin(time: Timestamp, layout: LayoutId) -> Vec<u8> {
+    encode(&(time, layout)).into()
 }
 
 /// Decodes one or more requests, each with its encoded size.
@@ -93,7 +93,7 @@ fn decode_all<T: DeserializeOwned, U>(
     bytes: &[u8],
     with_size: impl Fn(T, usize) -> U,
 ) -> Result<Timed<Vec<U>>, CodecError> {
-    let (time, mut rest) = decode_first(bytes)?;
+    let ((time, layout), mut rest) = decode_first(bytes)?;
     let mut message = Vec::new();
     while message.len() < BATCH_OPERATIONS_MAX {
         let (item, after) = take(rest)?;
@@ -103,7 +103,7 @@ fn decode_all<T: DeserializeOwned, U>(
         }
         message.push(with_size(item, size));
         if after.is_empty() {
-            return Ok(Timed { time, message });
+            return Ok(Timed { time, layout, message });
         }
         rest = after;
     }

@@ -5,8 +5,9 @@
 use std::fmt;
 
 use aspen_core::access::Permission;
-use aspen_core::ids::{Name, NodeId, Revision};
+use aspen_core::ids::{LayoutId, Name, NodeId, Revision, ShardId};
 use aspen_core::key::Key;
+use aspen_core::refusal::Refusal;
 use serde::{Deserialize, Serialize};
 
 /// Why a request failed. Nothing was proposed unless the variant says otherwise.
@@ -76,6 +77,11 @@ pub enum ErrorReply {
     Deferred,
     /// The node's memory for live queries, or the principal's share of it, is exhausted.
     TooManyLiveQueries,
+    /// The request was routed by a layout other than the replica's. A write in a session gets
+    /// [`Refusal::WrongLayout`] instead.
+    WrongLayout { current: LayoutId },
+    /// The read includes a key or a range that belongs to `shard`, but was sent to another shard.
+    WrongShard { shard: ShardId },
 }
 
 impl fmt::Display for ErrorReply {
@@ -99,6 +105,8 @@ impl fmt::Display for ErrorReply {
             Self::NotHere { epoch, .. } => {
                 write!(f, "this node has no replica of the shard (placement epoch {epoch})")
             }
+            &Self::WrongLayout { current } => write!(f, "{}", Refusal::WrongLayout { current }),
+            &Self::WrongShard { shard } => write!(f, "{}", Refusal::WrongShard { shard }),
             Self::Deferred => write!(f, "the request must be sent outside a batch"),
             Self::TooManyLiveQueries => {
                 write!(f, "live queries are at their memory limit; close some or read less data")

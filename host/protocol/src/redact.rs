@@ -116,6 +116,7 @@ impl<'a> Redactor<'a> {
             QueryWrites { .. } | Invalid { .. } | NotFound { .. } | Malformed { .. } => {}
             BadComponent { .. } | Denied { .. } | Unsigned { .. } | Unavailable { .. } => {}
             NotLeader { .. } | NotHere { .. } | OutcomeUnknown | ViewLost | Compacted { .. } => {}
+            WrongLayout { .. } | WrongShard { .. } => {}
             OverBudget { .. } | NoPermission | JoinUsed | Deferred | TooManyLiveQueries => {}
         }
     }

@@ -14,13 +14,15 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-use aspen_core::ids::Timestamp;
+use aspen_core::ids::{LayoutId, Timestamp};
 
 /// A timestamped message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timed<T> {
     /// The latest entry time that the sender has seen, or 0.
     pub time: Timestamp,
+    /// In a request, the shard layout by which it was routed. In a reply, the node's layout.
+    pub layout: LayoutId,
     pub message: T,
 }
 

@@ -14,7 +14,7 @@ use aspen_protocol::ClusterInfo;
 use snafu::ensure;
 
 use crate::listen_config::ListenConfig;
-use crate::member::{removed, update_ticket, was_removed};
+use crate::member::{STARTUP_PROBE_TIMEOUT, removed, update_ticket, was_removed};
 use crate::server::{
     BoundServer, MismatchSnafu, Server, ServerError, check_layout, random_cluster, same_shards,
     write_ticket,
@@ -147,7 +147,9 @@ async fn become_member(
     let (node, clients) = added?;
     let is_in = |info: &ClusterInfo| info.placement.nodes.contains_key(&node);
     let info = client.admin().wait_for_placement(is_in).await?;
-    let mut identity = bound.identity(info.cluster, node, info.shards);
+    // A replica that applies a log from its start must begin with the first layout.
+    let shards = info.placement.layouts.first().map_or(info.shards, |it| it.router.shards());
+    let mut identity = bound.identity(info.cluster, node, shards);
     let nodes = info.placement.nodes.values();
     let members = nodes.filter_map(|node| node.address.parse().ok());
     identity.peers = members.collect::<Vec<PeerAddr>>();
@@ -176,7 +178,8 @@ pub async fn restart(
 async fn resume(directory: Directory, listen_config: ListenConfig) -> Result<Server, ServerError> {
     let (identity, dir) = (directory.identity()?, directory.path().to_path_buf());
     let bound = BoundServer::bind(directory, listen_config).await?;
-    let (server, is_removed) = tokio::join!(serve(bound), was_removed(&dir, &identity));
+    let (server, is_removed) =
+        tokio::join!(serve(bound), was_removed(&dir, &identity, STARTUP_PROBE_TIMEOUT));
     let server = server?;
     let (map, node) = (server.node().map(), identity.node);
     if is_removed || map.placement.has_removed(node) {

@@ -13,7 +13,6 @@ use std::sync::{Arc, Mutex};
 use aspen_core::apply::{AppliedEntry, apply};
 use aspen_core::entry::Entry;
 use aspen_core::function::Functions;
-use aspen_core::placement::ShardRouter;
 use aspen_core::state::{Header, Resident, State};
 use aspen_core::view::View;
 
@@ -33,7 +32,6 @@ pub struct Replay {
     state: BufferedState,
     file: SqliteState,
     live: Arc<Mutex<LiveState>>,
-    router: ShardRouter,
 }
 
 impl Replay {
@@ -48,9 +46,9 @@ impl Replay {
                 snapshot.snapshot.verify()?;
                 recovery::install(&snapshot, &owner, &none)?
             }
-            None => recovery::create(none.next(), &owner)?,
+            None => recovery::create(none.next(), &owner, router)?,
         };
-        Self::of(file, router)
+        Self::of(file)
     }
 
     /// Resumes from the state in `config.dir`, as a restarting replica would. The directory is
@@ -58,13 +56,13 @@ impl Replay {
     pub fn resume(config: StateConfig) -> Result<Replay, StoreError> {
         let StateConfig { dir, shard, router, identity, purged, .. } = config;
         let (owner, snapshots) = (Owner { identity, shard }, Snapshots::open(&dir)?);
-        Self::of(recovery::recover(&dir, &owner, purged, &snapshots, false)?, router)
+        Self::of(recovery::recover(&dir, &owner, router, purged, &snapshots, false)?)
     }
 
-    fn of(mut file: SqliteState, router: ShardRouter) -> Result<Replay, StoreError> {
+    fn of(mut file: SqliteState) -> Result<Replay, StoreError> {
         let live = Arc::new(Mutex::new(LiveState::new(&file, None, &Default::default())));
         let state = BufferedState::new(&mut file, live.clone())?;
-        Ok(Replay { state, file, live, router })
+        Ok(Replay { state, file, live })
     }
 
     /// Returns the last applied entry.
@@ -80,9 +78,9 @@ impl Replay {
         mut each: impl FnMut(Entry, AppliedEntry),
     ) -> io::Result<()> {
         self.state.begin();
-        let (shard, router) = (self.file.owner.shard, self.router);
+        let shard = self.file.owner.shard;
         let each = |_: &BufferedState, entry: &Entry, applied, _| each(entry.clone(), applied);
-        let applied = apply_entry(&mut self.state, functions, shard, router, entry, each);
+        let applied = apply_entry(&mut self.state, functions, shard, entry, each);
         applied.map_err(|fault| io::Error::other(chain(&fault)))?;
         self.state.commit().map_err(|fault| io::Error::other(chain(&fault)))?;
         if self.state.unwritten_bytes() >= MEMTABLE_BYTES_MAX {
@@ -94,7 +92,7 @@ impl Replay {
     /// Applies an entry that the caller created, rather than one read from the log.
     pub fn apply_own(&mut self, functions: &dyn Functions, entry: &Entry) -> io::Result<()> {
         self.state.begin();
-        let applied = apply(&mut self.state, functions, self.file.owner.shard, self.router, entry);
+        let applied = apply(&mut self.state, functions, self.file.owner.shard, entry);
         applied.and_then(|_| self.state.commit()).map_err(|fault| io::Error::other(chain(&fault)))
     }
 

@@ -8,7 +8,7 @@ use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Entry, Outcome};
 use aspen_core::ids::{Caller, RequestId, SessionId, ShardId, Timestamp};
 use aspen_core::placement::ShardRouter;
-use aspen_core::state::Model;
+use aspen_core::state::{Model, State};
 use aspen_core::transaction::Transact;
 use bytes::Bytes;
 
@@ -31,8 +31,9 @@ pub struct World {
 impl World {
     pub fn new(shards: u16) -> World {
         let count = usize::from(shards);
+        let router = ShardRouter::new(shards).expect("a script has an allowed number of shards");
         let mut world = World {
-            models: vec![Model::new(); count],
+            models: vec![Model::with_router(router); count],
             clock: CLOCK_START_MS,
             caller: Caller::LOCAL,
             sequences: vec![0; count],
@@ -50,8 +51,7 @@ impl World {
     }
 
     pub fn router(&self) -> ShardRouter {
-        let shards = u16::try_from(self.models.len()).expect("made of a u16");
-        ShardRouter::new(shards).expect("a script has an allowed number of shards")
+        self.models[0].header().router
     }
 
     pub fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
@@ -65,10 +65,18 @@ impl World {
     /// Applies an entry to a shard and returns the encoded outcome.
     pub fn apply(&mut self, shard: ShardId, request: Option<RequestId>, command: Command) -> Bytes {
         let (stamp, caller) = (Timestamp::new(self.clock), self.caller);
-        let entry = Entry { stamp, seed: 1, caller, tenant: None, claim: None, request, command };
-        let router = self.router();
+        let entry = Entry {
+            layout: Default::default(),
+            stamp,
+            seed: 1,
+            caller,
+            tenant: None,
+            claim: None,
+            request,
+            command,
+        };
         let model = &mut self.models[usize::from(shard.get())];
-        let applied = apply(model, &ScriptFunctions, shard, router, &entry);
+        let applied = apply(model, &ScriptFunctions, shard, &entry);
         model.check();
         applied.expect("the model never fails").outcome.to_vec().into()
     }

@@ -71,7 +71,7 @@ impl Setup {
 }
 
 fn batch(requests: &[Request]) -> Vec<u8> {
-    let mut body = begin(Timestamp::default());
+    let mut body = begin(Timestamp::default(), Default::default());
     requests.iter().for_each(|request| append(&mut body, request));
     body
 }

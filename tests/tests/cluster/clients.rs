@@ -52,7 +52,7 @@ fn permissions() -> [Permission; 2] {
 
 /// Returns requests that access keys or call functions. The session, view and component that they
 /// refer to do not exist, so a retry sees the same state.
-fn about_keys() -> Vec<Request> {
+pub fn about_keys() -> Vec<Request> {
     let (shard, consistency) = (SHARD, Consistency::Linearizable);
     let request = RequestId { session: SessionId::new(1 << 20), sequence: 2, acknowledged: 1 };
     let (key, range) = (Key::try_from("app/k").unwrap(), KeyRange::prefix("app/"));

@@ -1,11 +1,16 @@
 //! Live queries in combination with expiry, deployments, access control, tables and failover.
 
+use std::future::poll_fn;
+use std::task::Poll;
 use std::time::Duration;
 
 use aspen_client::{
-    AccessChange, Client, Error, ErrorKind, Invocation, Name, Retention, Subscription, Val, ttl,
+    AccessChange, Client, Error, ErrorKind, Invocation, Name, ReadAt, Retention, Subscription, Val,
+    ttl,
 };
 use aspen_node::Timing;
+use aspen_protocol::ErrorReply;
+use aspen_protocol::cost::{HEAVY_UNITS, SEARCH_UNITS};
 use aspen_tables::guest::Operation::{Delete, Insert, Scan};
 use aspen_tests::cluster::Cluster;
 use aspen_tests::guests::component;
@@ -133,7 +138,7 @@ async fn principals_share_a_live_query_unless_it_reads_the_caller() {
 }
 
 #[tokio::test]
-async fn live_query_is_charged_for_each_evaluation() {
+async fn query_is_charged_for_each_evaluation_even_if_it_is_rejected() {
     let (cluster, admin) = start().await;
     let ada = tenant(&cluster, &admin, "ada", &["query:probe:run"]).await.client;
     let key = admin.admin().access().await.unwrap().1.principals[&Name::new("ada").unwrap()].key;
@@ -146,7 +151,13 @@ async fn live_query_is_charged_for_each_evaluation() {
     let before = units().await;
     admin.put("p/a", "1").await.unwrap();
     text(&mut value).await;
-    assert!(units().await >= before + aspen_protocol::cost::SEARCH_UNITS);
+    assert!(units().await >= before + SEARCH_UNITS);
+    let (before, writes) = (units().await, probe("set"));
+    let error = ada.query("probe", "run", "p/", &writes.args, ReadAt::Latest).await.unwrap_err();
+    assert!(matches!(error.reply(), Some(ErrorReply::QueryWrites { .. })), "{error}");
+    assert!(units().await >= before + HEAVY_UNITS);
+    assert_eq!(failure(&mut writes.subscribe(&ada)).await, ErrorKind::InvalidArgument);
+    assert!(units().await >= before + 2 * HEAVY_UNITS);
     cluster.stop().await;
 }
 
@@ -183,4 +194,38 @@ async fn live_query_of_a_global_index_survives_failover_and_migration() {
         }
     }
     cluster.stop().await;
+}
+
+/// An embedded store serves a query in the caller's task, so the test can suspend the query at each
+/// of its await points in turn.
+#[tokio::test]
+async fn snapshot_query_restarts_after_a_write_that_cannot_be_undone() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = aspen_node::open(directory.path()).await.unwrap();
+    let client = store.client().clone();
+    client.functions().upload("probe", component("probe")).await.unwrap();
+    let (args, large) = ([1u32.into(), false.into()], vec![0; 800 << 10]);
+    let count = |at| Box::pin(client.query_cross_shard("probe", "count", "k", &args, at));
+    let overwrite = || client.transaction().put("a", &large).put("b", &large).put("flight/0", "");
+    overwrite().commit().await.unwrap();
+    let earlier = ReadAt::Time(client.watermark(..).await.unwrap().time);
+    for steps in 1.. {
+        let (mut query, mut polls) = (count(ReadAt::Latest), 0);
+        let is_done = poll_fn(|context| {
+            polls += 1;
+            match query.as_mut().poll(context) {
+                Poll::Pending if polls == steps => Poll::Ready(false),
+                polled => polled.map(|reply| reply.unwrap().value.is_some()),
+            }
+        });
+        if is_done.await {
+            assert!(steps > 2, "the query was not suspended after it took its snapshot");
+            break;
+        }
+        overwrite().commit().await.unwrap();
+        assert_eq!(query.await.unwrap().value, Some(Val::U32(1)));
+    }
+    let error = count(earlier).await.unwrap_err();
+    assert!(matches!(error.reply(), Some(ErrorReply::ValueNotKept { .. })), "{error}");
+    store.close().await;
 }

@@ -67,6 +67,7 @@ impl Transport for Scripted {
                 Fate::CorruptReply => send().await.map(|_| Bytes::new()),
                 Fate::Drop => Err(NetError::Deadline { peer, after, sent: false }),
                 Fate::Reject(error) => Ok(encode(&Timed {
+                    layout: Default::default(),
                     time: Timestamp::default(),
                     message: Response::Error(error),
                 })),

@@ -125,7 +125,11 @@ async fn cluster_tenant_cannot_advance_the_clock_of_a_shard() {
     let message = Request::Write { shard: SHARD, request: None, command: Command::OpenSession };
     let mut known = Timestamp::new(now());
     for step in [9_000; 20] {
-        let body = encode(&Timed { time: known.after(step), message: &message });
+        let body = encode(&Timed {
+            layout: Default::default(),
+            time: known.after(step),
+            message: &message,
+        });
         let sent = eve.socket.request(&eve.node, Purpose::Client, body, Duration::from_millis(100));
         known = sent.await.map_or(known, |bytes| decode::<Timed<Response>>(&bytes).unwrap().time);
     }

@@ -152,8 +152,16 @@ fn request_id() -> RequestId {
 
 pub fn entries() -> Vec<Entry> {
     let (stamp, caller, request) = (Timestamp::new(300), Caller::LOCAL, Some(request_id()));
-    let entry =
-        |command| Entry { stamp, seed: 5, caller, tenant: None, claim: None, request, command };
+    let entry = |command| Entry {
+        layout: Default::default(),
+        stamp,
+        seed: 5,
+        caller,
+        tenant: None,
+        claim: None,
+        request,
+        command,
+    };
     commands().into_iter().map(entry).collect()
 }
 
@@ -315,6 +323,7 @@ fn responses() -> Vec<Response> {
             system: Some(Box::new(shard_status())),
             clock_ahead_ms: -300,
             is_log_full: true,
+            timing: Box::default(),
         }),
         Response::Placed { epoch: 300, node: Some(NodeId::new(1)) },
         Response::Error(ErrorReply::NotLeader { leader: Some((NodeId::new(1), "a".into())) }),

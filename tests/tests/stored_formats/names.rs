@@ -17,7 +17,9 @@ use aspen_core::function::{
 };
 use aspen_core::ids::{CallerPrincipal, ComponentRef, RequestId, TxnId};
 use aspen_core::key::KeyRange;
-use aspen_core::placement::{PlacedNode, Placement, PlacementChange, Replicas, Routing, TagSource};
+use aspen_core::placement::{
+    PlacedNode, Placement, PlacementChange, Replicas, Routing, ShardLayout, ShardRouter, TagSource,
+};
 use aspen_core::refusal::{QuotaUnit, Refusal, Resource};
 use aspen_core::state::{
     Amount, Authority, CatalogChange, CatalogItem, ChangeLog, ChangeLogStatus, FirstRun, Header,
@@ -38,7 +40,7 @@ use aspen_protocol::{
     BudgetUsage, ChangesFrom, ChangesPage, ChangesRequest, ClientUsage, ClusterInfo, ComponentInfo,
     ComponentPart, Consistency, DiskUse, ErrorReply, LeaseInfo, LeasePage, NodeActivity,
     NodeMetrics, NodeStatus, Query, ReplayedCall, ReplicaStatus, Request, Response, ScanRequest,
-    ScanToken, ViewInfo, WatchToken,
+    ScanToken, TimingStatus, ViewInfo, WatchToken,
 };
 use aspen_tests::serialized::names;
 
@@ -58,6 +60,7 @@ fn lines() -> String {
         Prepare Vote FirstRun Header LastRun LeaseImage NewTimer Timer SessionImage
         StateHash UploadParts Verification ClusterInfo Command ComponentInfo Consistency
         DryRun Entry ErrorReply Item LeaseInfo NodeStatus Outcome Page Query QueryReply
+        TimingStatus
         ReplicaStatus Request Response ScanRequest ScanToken Upload UploadPart ViewInfo
         DiskUse Cause Change ChangeSet Image ChangesFrom ChangesPage ChangesRequest
         WatchToken ChangeLog ChangeLogStatus Retention CallScope At
@@ -66,6 +69,7 @@ fn lines() -> String {
         AuditEvent AuditKind CallerPrincipal NodeActivity BudgetUsage
         CatalogChange CatalogItem Policy Tenant PreviousKey Resource TimerRun PrincipalPolicy
         Authority KeyLimit TimerFilter TimerId TimerPage TimerState Claim Internal Routing TagSource
+        ShardLayout ShardRouter
     }
 }
 

@@ -70,10 +70,10 @@ impl ErrorKind {
                 Self::Unavailable
             }
             OutcomeUnknown => Self::OutcomeUnknown,
-            Malformed { .. } => Self::Internal,
+            Malformed { .. } | WrongShard { .. } => Self::Internal,
             Invalid { .. } | BadComponent { .. } | QueryWrites { .. } => Self::InvalidArgument,
             NotFound { .. } => Self::NotFound,
-            ViewLost => Self::FailedPrecondition,
+            ViewLost | WrongLayout { .. } => Self::FailedPrecondition,
             Compacted { .. } | ValueNotKept { .. } => Self::Compacted,
             Denied { .. } | NoPermission | Unsigned { .. } | JoinUsed => Self::PermissionDenied,
             OverBudget { .. } | TooManyLiveQueries => Self::ResourceExhausted,
@@ -123,7 +123,7 @@ impl ErrorKind {
             | TooManyQuotas
             | TooManyIdempotencyKeys
             | OverShare { .. } => Self::ResourceExhausted,
-            UploadIncomplete => Self::FailedPrecondition,
+            UploadIncomplete | WrongLayout { .. } => Self::FailedPrecondition,
             Locked { .. } | AttemptOver | ComponentChanged => Self::Unavailable,
             LeaseNotOwned { .. } | AuthorRevoked => Self::PermissionDenied,
         }

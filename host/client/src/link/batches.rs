@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::routing::Target;
-use super::{Attempt, Link, SentAttempt};
+use super::{Attempt, AttemptLimit, Link, SentAttempt};
 
 /// Maximum number of times that a batch's task yields before sending the batch. tokio polls up to
 /// 61 other tasks (`Builder::event_interval`) before resuming a task that yielded, so filling a
@@ -103,7 +103,7 @@ impl Link {
         let batch = shared.lock().expect("lock is not poisoned").take();
         let Batch { encoded, mut callers, .. } = batch.unwrap_or_default();
         callers.retain(|(caller, _)| !caller.is_closed());
-        let mut body = begin(self.latest_time());
+        let mut body = begin(self.latest_time(), self.layout());
         body.reserve(encoded.len());
         callers.iter().for_each(|(_, at)| body.extend_from_slice(&encoded[at.clone()]));
         let (target, count) = (Target::Leader(shard), callers.len());
@@ -113,11 +113,11 @@ impl Link {
                 caller.closed().await;
             }
         };
-        let deadline = self.attempt.min(self.timeout);
+        let limit = AttemptLimit { idle: self.attempt, total: self.timeout };
         let responses = tokio::select! {
             biased;
             () = all_canceled => return,
-            responses = self.round_trip(target, &node, body.into(), count, deadline) => responses,
+            responses = self.round_trip(target, &node, body.into(), count, limit) => responses,
         };
         let reply = |result| match result {
             Attempt::Done(response) => Ok(response),

@@ -90,11 +90,11 @@ impl Transaction {
             return Ok(vec![]);
         }
         let mut range: KeyRange = range.into();
-        let shards = self.shards_of(&range)?;
-        self.locked().shards.extend(&shards);
-
         let mut found = BTreeMap::new();
         loop {
+            // The rest of the range may lie within one tag, which the other shards do not serve.
+            let shards = self.shards_of(&range)?;
+            self.locked().shards.extend(&shards);
             // Each buffered delete may hide one entry.
             let deletes = self.locked().writes.len();
             let wanted = (limit - found.len()).saturating_add(deletes);

@@ -10,7 +10,7 @@ use crate::transaction::{Operation, Read, Transact, read_keys};
 #[derive(Clone, Copy, Debug)]
 pub struct Context {
     pub shard: ShardId,
-    /// The map from keys to shards.
+    /// The layout in the shard's header.
     pub router: ShardRouter,
     /// The entry time at which the command is applied.
     pub time: Timestamp,

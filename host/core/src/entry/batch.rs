@@ -3,7 +3,7 @@
 //! ```text
 //! | 0x80 | count u8 | entry | entry ...
 //! entry:  as `codec::encode` writes it, or
-//!         | 0x81 | seed | request | command |   with the previous entry's stamp, caller and tenant
+//!         | 0x81 | seed | request | command |   with the previous entry's other fields
 //!         | 0x82 | request | key | value |      a put that is otherwise like the previous entry
 //! ```
 //!
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use crate::access::Tenant;
 use crate::codec::{CodecError, FORMAT, append, decode_first, take};
 use crate::entry::command::{Command, Entry};
-use crate::ids::{Caller, RequestId, Timestamp};
+use crate::ids::{Caller, LayoutId, RequestId, Timestamp};
 use crate::key::{Key, Value};
 use crate::transaction::{Expiry, Operation, Transact, WriteOp};
 
@@ -35,13 +35,13 @@ const NEXT_PUT: u8 = 0x82;
 pub struct EntryBatch {
     encoded: Vec<u8>,
     count: usize,
-    previous: Option<(Timestamp, Caller, Option<Tenant>)>,
+    previous: Option<(Timestamp, Caller, Option<Tenant>, LayoutId)>,
     ends_with_put: bool,
 }
 
 impl EntryBatch {
     pub fn push(&mut self, entry: &Entry) {
-        let shared = Some((entry.stamp, entry.caller, entry.tenant.clone()));
+        let shared = Some((entry.stamp, entry.caller, entry.tenant.clone(), entry.layout));
         let put = as_put(entry);
         if self.previous != shared || entry.claim.is_some() {
             self.encoded.reserve(256);
@@ -171,6 +171,7 @@ mod tests {
     fn entry(seed: u64) -> Entry {
         let (stamp, caller) = (Timestamp::new(7), Caller::LOCAL);
         Entry {
+            layout: Default::default(),
             stamp,
             seed,
             caller,
@@ -196,9 +197,10 @@ mod tests {
     }
 
     #[test]
-    fn entries_keep_their_own_stamp_caller_and_tenant() {
+    fn entries_keep_their_own_stamp_caller_tenant_and_layout() {
         let others = [
             Entry { stamp: Timestamp::new(8), ..entry(2) },
+            Entry { layout: LayoutId::new(1), ..entry(2) },
             Entry { claim: Some(Box::default()), ..entry(2) },
             Entry { caller: Caller::new([9; 32]), ..entry(2) },
             Entry { tenant: Some(Owner::new(5).into()), ..entry(2) },

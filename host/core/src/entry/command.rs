@@ -14,7 +14,8 @@ use crate::entry::claim::Claim;
 use crate::entry::outcome::Outcome;
 use crate::function::Call;
 use crate::ids::{
-    Caller, ComponentHash, LeaseId, Name, Owner, ProfileId, RequestId, Revision, Timestamp, TxnId,
+    Caller, ComponentHash, LayoutId, LeaseId, Name, Owner, ProfileId, RequestId, Revision,
+    Timestamp, TxnId,
 };
 use crate::key::{Key, Pattern};
 use crate::limits::{BATCH_OPERATIONS_MAX, BATCH_READERS_MAX};
@@ -41,6 +42,8 @@ pub struct Entry {
     pub command: Command,
     /// The idempotency key of the request, if it has one.
     pub claim: Option<Box<Claim>>,
+    /// The layout by which the command was routed to this shard.
+    pub layout: LayoutId,
 }
 
 /// The operation that an entry performs.
@@ -177,6 +180,14 @@ impl Command {
             Command::Transact(it) if it.reads.is_empty() && !it.operations().any(is_get) => 1,
             _ => BATCH_OPERATIONS_MAX / BATCH_READERS_MAX,
         }
+    }
+
+    /// True if the command is valid under every shard layout. Such a command either concerns no
+    /// keys, or completes a transaction whose layout was checked when it was prepared.
+    pub fn ignores_layout(&self) -> bool {
+        use Command::{Decide, Finish, Forget, Noop, OpenSession, Resume, Tick, Verify};
+        matches!(self, OpenSession | Tick | Noop | Verify | Resume { .. })
+            || matches!(self, Decide(_) | Finish(_) | Forget(_))
     }
 
     /// True if the command assigns a component to an alias.

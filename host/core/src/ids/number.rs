@@ -116,6 +116,17 @@ number!(
     ViewId, u64, "w"
 );
 
+number!(
+    /// Identifies a shard layout, which maps keys to shards. A cluster numbers its layouts in
+    /// ascending order and never reuses a number, even for an earlier shard count.
+    LayoutId, u32, "layout "
+);
+
+impl LayoutId {
+    /// The layout of a new cluster, and the only layout of the system group.
+    pub const FIRST: LayoutId = LayoutId(0);
+}
+
 impl ShardId {
     /// The id of the system group, which stores the placement map rather than user keys.
     pub const SYSTEM: ShardId = ShardId(u16::MAX);

@@ -6,9 +6,10 @@
 //! from n to n+1 shards moves only 1/(n+1) of the tags, all to the new shard. Source: Lamping and
 //! Veach, "A Fast, Minimal Memory, Consistent Hash Algorithm", 2014.
 
+use serde::{Deserialize, Deserializer, Serialize};
 use snafu::{Snafu, ensure};
 
-use crate::ids::ShardId;
+use crate::ids::{LayoutId, ShardId};
 use crate::key::{KeyRange, is_internal};
 use crate::limits::SHARDS_MAX;
 
@@ -51,24 +52,48 @@ pub fn tag_hash(key: &[u8]) -> u64 {
     }
 }
 
-/// The map from keys to shards.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The map from keys to shards under one layout. The default is a first layout with one shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardRouter {
+    layout: LayoutId,
+    #[serde(deserialize_with = "shard_count")]
     shards: u16,
 }
 
+impl Default for ShardRouter {
+    fn default() -> Self {
+        Self { layout: LayoutId::FIRST, shards: 1 }
+    }
+}
+
+fn shard_count<'de, D: Deserializer<'de>>(from: D) -> Result<u16, D::Error> {
+    let router = ShardRouter::new(u16::deserialize(from)?).map_err(serde::de::Error::custom)?;
+    Ok(router.shards)
+}
+
 /// The error for an unsupported shard count.
-#[derive(Debug, Snafu)]
+#[derive(Clone, Debug, PartialEq, Eq, Snafu)]
 #[snafu(display("a cluster must have 1 to {SHARDS_MAX} shards, not {shards}"))]
 pub struct ShardCountError {
     shards: u16,
 }
 
 impl ShardRouter {
-    /// Creates a router for the given shard count.
+    /// Creates the router of a new cluster with the given shard count.
     pub fn new(shards: u16) -> Result<Self, ShardCountError> {
         ensure!((1..=SHARDS_MAX).contains(&shards), ShardCountSnafu { shards });
-        Ok(Self { shards })
+        Ok(Self { layout: LayoutId::FIRST, shards })
+    }
+
+    /// Returns a router with the same shard count and another layout number.
+    #[must_use]
+    pub const fn with_layout(self, layout: LayoutId) -> Self {
+        Self { layout, ..self }
+    }
+
+    /// Returns the number by which requests and entries name this layout.
+    pub const fn layout(&self) -> LayoutId {
+        self.layout
     }
 
     pub const fn shards(&self) -> u16 {
@@ -169,6 +194,9 @@ mod tests {
     #[test]
     fn shard_count_is_bounded() {
         assert!(ShardRouter::new(0).is_err());
+        let decode = crate::codec::decode::<ShardRouter>;
+        assert_eq!(decode(&[1, 0, 1]).unwrap(), ShardRouter::default());
+        assert!(decode(&[1, 0, 0]).is_err());
         assert_eq!(
             ShardRouter::new(257).unwrap_err().to_string(),
             "a cluster must have 1 to 256 shards, not 257"

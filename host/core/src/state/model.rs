@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::change::ChangeSet;
 use crate::ids::{ComponentHash, LeaseId, Name, Revision};
 use crate::key::{Key, KeyRange};
+use crate::placement::ShardRouter;
 use crate::state::resident::Resident;
 use crate::state::shard::{Header, State};
 use crate::view::{Alias, Components, HostError, Record, View};
@@ -30,6 +31,11 @@ impl Model {
     /// An empty shard.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// An empty shard of a cluster whose first layout is `router`.
+    pub fn with_router(router: ShardRouter) -> Self {
+        Self { header: Header { router, ..Header::default() }, ..Self::default() }
     }
 
     /// Returns the change sets after `revision` that are kept, oldest first.

@@ -12,6 +12,7 @@ use crate::change::{Change, ChangeSet};
 use crate::digest::Digest;
 use crate::ids::{ComponentHash, LeaseId, Name, ProfileId, Revision, SessionId, Timestamp};
 use crate::key::Key;
+use crate::placement::ShardRouter;
 use crate::state::catalog_log::{CatalogChange, CatalogItem};
 use crate::state::resident::Resident;
 use crate::view::{Alias, Components, HostError, Record, View};
@@ -42,6 +43,8 @@ pub struct Header {
     pub large_components: u64,
     /// True if no timer fires until [`crate::entry::Command::Unpause`].
     pub timers_paused: bool,
+    /// The shard layout, which determines the keys that this shard owns.
+    pub router: ShardRouter,
 }
 
 /// A shard's state, as modified by `apply`. A batch's changes become visible and durable atomically

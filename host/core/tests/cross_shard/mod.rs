@@ -46,7 +46,7 @@ pub struct World {
 
 impl World {
     pub fn new() -> Self {
-        let models = vec![Model::new(); usize::from(SHARDS)];
+        let models = vec![Model::with_router(router()); usize::from(SHARDS)];
         let mut world = Self { models, clock: 1_000, ahead: Default::default() };
         for shard in 0..SHARDS {
             world.apply(shard, None, Command::OpenSession);
@@ -57,6 +57,7 @@ impl World {
     pub fn apply(&mut self, shard: u16, request: Option<RequestId>, command: Command) -> Bytes {
         let stamp = Timestamp::new(self.clock + self.ahead[usize::from(shard)]);
         let entry = Entry {
+            layout: Default::default(),
             stamp,
             seed: 1,
             caller: Caller::LOCAL,
@@ -66,7 +67,7 @@ impl World {
             command,
         };
         let (model, shard) = (&mut self.models[usize::from(shard)], ShardId::new(shard));
-        let applied = apply(model, &NoFunctions, shard, router(), &entry).unwrap();
+        let applied = apply(model, &NoFunctions, shard, &entry).unwrap();
         model.check();
         let locks = &model.resident().locks;
         assert_eq!(model.header().prepared, locks.all_prepared().count() as u64);

@@ -97,6 +97,7 @@ pub fn read(text: &str, expected: Expectation) -> Read {
 /// A shard under test, with one session open.
 pub struct Shard {
     pub model: Model,
+    /// The layout that subsequent entries name.
     pub router: ShardRouter,
     pub clock: u64,
     pub sequence: u64,
@@ -114,7 +115,7 @@ impl Shard {
     pub fn of(shards: u16) -> Self {
         let router = ShardRouter::new(shards).unwrap();
         let mut shard = Self {
-            model: Model::new(),
+            model: Model::with_router(router),
             router,
             clock: 1_000,
             sequence: 0,
@@ -144,11 +145,12 @@ impl Shard {
             caller,
             tenant: self.tenant.clone(),
             claim: self.claim.clone(),
+            layout: self.router.layout(),
             request,
             command,
         };
         let before = (self.model.header().revision, self.records());
-        let applied = apply(&mut self.model, &Native, ShardId::new(0), self.router, &entry)?;
+        let applied = apply(&mut self.model, &Native, ShardId::new(0), &entry)?;
         self.model.check();
         self.check_changes(before);
         Ok(decode(&applied.outcome).unwrap())

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use aspen_core::access::{Grant, Ledger, Permission, Tenant};
 use aspen_core::entry::{Claim, Command};
-use aspen_core::ids::{Caller, Owner, RequestId, ShardId};
+use aspen_core::ids::{Caller, LayoutId, Owner, RequestId, ShardId};
 use aspen_core::key::Kind;
 use aspen_core::state::{Internal, Quota, Resident, TimerQueue};
 use aspen_core::view::View;
@@ -61,6 +61,8 @@ pub struct Sender<'a> {
     pub client: Option<&'a KnownClient>,
     /// The idempotency key of the request.
     pub claim: Option<Arc<Claim>>,
+    /// The layout by which the client routed the request.
+    pub layout: LayoutId,
 }
 
 impl<'a> Sender<'a> {
@@ -79,7 +81,8 @@ impl<'a> Sender<'a> {
     }
 
     pub fn requester(&self, request: RequestId) -> Requester {
-        Requester { caller: self.caller(), owner: self.owner(), request, claim: self.claim.clone() }
+        let (claim, layout) = (self.claim.clone(), self.layout);
+        Requester { caller: self.caller(), owner: self.owner(), request, claim, layout }
     }
 
     /// Returns the client's key if it is not an administrator and therefore needs an invitation to

@@ -55,7 +55,7 @@ pub struct Identity {
     pub cluster: u128,
     /// The node's id.
     pub node: NodeId,
-    /// Number of shards, fixed at creation.
+    /// The number of shards in the cluster's first layout.
     pub shards: u16,
     /// The initial replication factor. After bootstrap, the placement map is authoritative.
     pub factor: u8,

@@ -9,7 +9,9 @@ use std::time::Duration;
 use aspen_core::codec::encode;
 use aspen_core::cross_shard::{Action, Coordinator, CoordinatorReply, Event};
 use aspen_core::entry::{Claim, Command, Entry};
-use aspen_core::ids::{Caller, Owner, RequestId, ShardId, Timestamp, TxnId};
+use aspen_core::ids::{Caller, LayoutId, Owner, RequestId, ShardId, Timestamp, TxnId};
+use aspen_core::placement::ShardRouter;
+use aspen_core::refusal::Refusal;
 use aspen_core::two_phase::Decision;
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -28,14 +30,25 @@ pub struct Requester {
     pub owner: Owner,
     pub request: RequestId,
     pub claim: Option<Arc<Claim>>,
+    /// The layout by which the client routed the request.
+    pub layout: LayoutId,
 }
 
 impl Requester {
+    /// Returns the router that the client used. A refusal must pass through `conclude`, because an
+    /// earlier attempt may have committed.
+    pub fn router(&self, replica: &Replica) -> Result<ShardRouter, Refusal> {
+        let router = replica.reader.router();
+        let current = router.layout();
+        if current == self.layout { Ok(router) } else { Err(Refusal::WrongLayout { current }) }
+    }
+
     /// Encodes a step of the request for the coordinator's log.
     pub fn entry(&self, replica: &Replica, command: Command) -> Bytes {
         let (stamp, seed, request) = (replica.now(), rand::random(), Some(self.request));
         let claim = self.claim.as_deref().cloned().map(Box::new);
-        encode(&Entry { stamp, seed, caller: self.caller, tenant: None, request, command, claim })
+        let Self { caller, layout, .. } = *self;
+        encode(&Entry { stamp, seed, caller, tenant: None, request, command, claim, layout })
     }
 }
 

@@ -34,7 +34,8 @@ pub async fn transact(
     shard: ShardId,
     transact: &Transact,
 ) -> Result<Bytes, ErrorReply> {
-    let split = match Split::new(&node.router(), transact) {
+    let router = requester.router(&*local_replica(node, shard)?);
+    let split = match router.and_then(|router| Split::new(&router, transact)) {
         // The shard that stores an idempotency key's outcome need not own any of the keys.
         Ok(split) if requester.claim.is_some() => split.with(shard),
         Ok(split) => split,

@@ -65,7 +65,8 @@ async fn try_call(
 ) -> Result<Bytes, CallFailure> {
     let node = &runner.node;
     call.check()?;
-    let home_of = node.router().shard(call.key.as_bytes());
+    let router = requester.router(&*local_leader(node, shard)?)?;
+    let home_of = router.shard(call.key.as_bytes());
     // A call with an idempotency key is coordinated by the shard that stores the key's outcome.
     if home_of != shard && requester.claim.is_none() {
         return Err(Refusal::WrongShard { shard: home_of }.into());
@@ -74,7 +75,7 @@ async fn try_call(
     loop {
         let ran = run(runner, &*local_leader(node, shard)?, requester.caller, call, None).await?;
         let (answer, transact) = commitment(call, ran)?;
-        let split = Split::new(&node.router(), &transact)?.with(shard);
+        let split = Split::new(&router, &transact)?.with(shard);
         let outcome = commit(node, attempts, shard, requester, &split, Some(answer), until).await?;
         let what = match decode(&outcome) {
             // Retry conflicts on the function's reads, but not on the caller's preconditions.

@@ -112,7 +112,7 @@ async fn run_query(
     }
 }
 
-/// The inputs shared by all attempts. The timestamp and profile come from each view.
+/// The inputs shared by all attempts. The timestamp, layout and profile come from each view.
 #[derive(Clone)]
 struct QueryRun {
     functions: Arc<dyn Functions>,
@@ -199,7 +199,8 @@ impl QueryRun {
 
     fn on(&self, view: &dyn View, locks: &Locks, header: Header) -> Result<QueryReply, HostError> {
         let time = header.clock.max(self.context.time);
-        let context = Context { time, profile: header.profile, ..self.context };
+        let context =
+            Context { time, profile: header.profile, router: header.router, ..self.context };
         aspen_core::apply::query(view, locks, &header, &*self.functions, &context, &self.call)
     }
 }

@@ -42,7 +42,7 @@ pub async fn replay_call(
         return Err(ErrorReply::Invalid { reason });
     };
     let profile = view.header().profile;
-    let (router, seed) = (node.router(), revision.get());
+    let (router, seed) = (view.header().router, revision.get());
     let context = Context { shard, router, time, seed, caller, owner: Owner::ADMIN, profile };
     // The change log records only the caller's key, so use the caller's current roles.
     let client = runner.access.grants.find(PeerId::from_bytes(*caller.as_bytes()));

@@ -206,7 +206,8 @@ async fn fire(
         let (tenant, command) =
             ((!owner.is_admin()).then(|| owner.into()), Command::FireTimer(run));
         let (seed, caller) = (rand::random(), Caller::LOCAL);
-        entries.push(&Entry { stamp, seed, caller, tenant, request: None, command, claim: None });
+        let (request, claim, layout) = (None, None, replica.reader.router().layout());
+        entries.push(&Entry { stamp, seed, caller, tenant, request, command, claim, layout });
         paying.push(payers);
         queue.skip(&queued);
         if pass.is_some() || entries.bytes() > TIMER_BATCH_BYTES {

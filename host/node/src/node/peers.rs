@@ -7,18 +7,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use aspen_core::codec::{decode, encode};
-use aspen_core::ids::{Caller, ShardId};
+use aspen_core::ids::{LayoutId, ShardId};
 use aspen_net::PeerId;
-use aspen_protocol::{Consistency, ErrorReply, Incoming, Response};
+use aspen_protocol::{Consistency, ErrorReply, Incoming, Request, Response};
 use aspen_store::Raft;
 use bytes::Bytes;
-use openraft::raft::AppendEntriesResponse;
 use serde::Serialize;
 
 use crate::cross_shard::Attempts;
 use crate::functions::AdmissionControl;
 use crate::node::dispatch::Features;
-use crate::peer::{Envelope, LeaderReply, LeaderRequest, PeerError, PeerMessage};
+use crate::peer::{
+    Envelope, LeaderReply, LeaderRequest, PeerError, PeerMessage, SnapshotStep, ViewStep,
+};
 use crate::replica::{Replica, ReplicaError};
 use crate::replication::{LeaderServer, LocalNode, confirmed_shards, digests, local_replica};
 use crate::{access, cross_shard, functions, live, placement, reads};
@@ -39,28 +40,27 @@ async fn dispatch(features: &Features, from: PeerId, body: Bytes) -> Result<Byte
     let replica = node.replica(shard);
     let replica = replica.as_deref().ok_or(PeerError::NoShard { shard });
     Ok(match message {
-        PeerMessage::Append(request) => {
-            let replica = replica?;
-            let appended = replica.raft.append_entries(request).await;
-            if !matches!(appended, Err(_) | Ok(AppendEntriesResponse::HigherVote(_))) {
-                replica.record_leader_contact();
-            }
-            reply_or_stopped(appended)
-        }
+        PeerMessage::Append(request) => reply_or_stopped(replica?.append(request).await),
+        PeerMessage::AppendNext(request) => reply_or_stopped(replica?.append_next(request).await),
+        PeerMessage::ConfirmLeader(vote) => reply(replica?.confirms(vote).await),
         PeerMessage::Vote(request) => reply_or_stopped(voter(replica?)?.vote(request).await),
         PeerMessage::PreVote(request) => reply_or_stopped(voter(replica?)?.pre_vote(request).await),
         PeerMessage::TransferLeader(request) => {
-            reply_or_stopped(voter(replica?)?.handle_transfer_leader(request).await)
+            // openraft waits for the leader's last entries in the caller's task.
+            let handled = voter(replica?)?.handle_transfer_leader(request);
+            reply_or_stopped(node.timing().scale().scope(handled).await)
         }
         PeerMessage::Reverted { acknowledged } => {
             reply_or_stopped(replica?.handle_log_reversion(acknowledged).await)
         }
-        PeerMessage::ReadIndex => reply(replica?.leads().await.ok().map(|at| at.index)),
+        PeerMessage::ReadIndex => reply(replica?.read_index().await.ok()),
         PeerMessage::Digests(at) => reply(digests(replica?, at)?),
         PeerMessage::Compile { component, source } => {
             reply(Box::pin(functions::compile(node, replica?, component, source)).await)
         }
-        PeerMessage::Leader(request) => reply(node.serve_leader(replica?.id, request).await),
+        PeerMessage::Leader(layout, request) => {
+            reply(node.serve_leader(replica?.id, layout, request).await)
+        }
         PeerMessage::SnapshotPart(wanted) => reply_or_stopped(replica?.snapshot_part(wanted).await),
         PeerMessage::Snapshot(chunk) => reply_or_stopped(replica?.receive(chunk).await),
         PeerMessage::Map => reply(&*node.map()),
@@ -74,6 +74,7 @@ async fn dispatch(features: &Features, from: PeerId, body: Bytes) -> Result<Byte
             reply(placement::handle_address_change(node, from, &address))
         }
         PeerMessage::Protocol => reply(features.protocol.load(Ordering::Relaxed)),
+        PeerMessage::Ping => reply(node.timing().needed()),
         PeerMessage::Clock => reply(node.clock().machine_ms()),
         PeerMessage::Access { epoch } => {
             reply(Box::pin(access::is_settled(&features.access, epoch)).await)
@@ -107,8 +108,8 @@ fn reply_or_stopped<T: Serialize, E: std::fmt::Display>(result: Result<T, E>) ->
 
 /// Returns the handler for requests to a shard's leader. A follower redirects them.
 pub fn leader_server(attempts: Arc<Attempts>, admission: Arc<AdmissionControl>) -> LeaderServer {
-    Box::new(move |node, shard, request| {
-        Box::pin(serve_leader(node, attempts.clone(), admission.clone(), shard, request))
+    Box::new(move |node, shard, layout, request| {
+        Box::pin(serve_leader(node, attempts.clone(), admission.clone(), shard, layout, request))
     })
 }
 
@@ -117,6 +118,7 @@ async fn serve_leader(
     attempts: Arc<Attempts>,
     admission: Arc<AdmissionControl>,
     shard: ShardId,
+    layout: LayoutId,
     request: LeaderRequest,
 ) -> LeaderReply {
     let Ok(replica) = local_replica(node, shard) else { return LeaderReply::Unavailable };
@@ -133,18 +135,40 @@ async fn serve_leader(
     if is_client_work && shard != ShardId::SYSTEM {
         admission.record_other_work(shard);
     }
-    dispatch_leader(node, &attempts, &replica, request).await.unwrap_or_else(LeaderReply::from)
+    let (is_read, keys) = match &request {
+        LeaderRequest::Read(read) => (true, Some(read)),
+        LeaderRequest::Snapshot(SnapshotStep::Read { request, .. }) => (true, Some(&**request)),
+        LeaderRequest::Snapshot(_) | LeaderRequest::ChangedKeys { .. } => (true, None),
+        other => (matches!(other, LeaderRequest::View(ViewStep::Pin(..))), None),
+    };
+    // Either node may be the one with the outdated layout, so the sender retries.
+    let is_misrouted = |read: Option<&Request>| {
+        let check = |router| read.map_or(Ok(()), |read| reads::check_shard(&router, read));
+        is_read
+            && shard != ShardId::SYSTEM
+            && reads::check_layout(node, shard, layout).and_then(check).is_err()
+    };
+    if is_misrouted(keys) {
+        return LeaderReply::Unavailable;
+    }
+    let reply = dispatch_leader(node, &attempts, &replica, layout, request).await;
+    if is_misrouted(None) {
+        LeaderReply::Unavailable
+    } else {
+        reply.unwrap_or_else(LeaderReply::from)
+    }
 }
 
 async fn dispatch_leader(
     node: &LocalNode,
     attempts: &Attempts,
     replica: &Replica,
+    layout: LayoutId,
     request: LeaderRequest,
 ) -> Result<LeaderReply, ReplicaError> {
     Ok(match request {
         LeaderRequest::Propose(command) => {
-            let entry = replica.encoded_entry(Caller::LOCAL, None, command);
+            let entry = encode(&replica.entry(layout, command));
             let outcome = replica.propose(entry).await?;
             LeaderReply::Outcome(outcome, replica.reader.entry_time())
         }

@@ -20,11 +20,14 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::{append, encode};
 use aspen_core::entry::Command;
 use aspen_core::ids::{ShardId, Timestamp};
+use aspen_core::placement::ShardRouter;
 use aspen_net::Origin;
 use aspen_protocol::audited::change_of;
 use aspen_protocol::authorize::authorize;
 use aspen_protocol::redact::Redactor;
-use aspen_protocol::{ErrorReply, Request, RequestKind, Response, ScanRequest, Timed, batch, cost};
+use aspen_protocol::{
+    ErrorReply, Request, RequestKind, Response, ScanRequest, Timed, UNROUTED, batch, cost,
+};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 use tracing::{Instrument, Span};
@@ -38,6 +41,7 @@ use crate::monitoring::{
 };
 use crate::node::dispatch::{Features, dispatch};
 use crate::placement::with_current_addresses;
+use crate::reads::{check_layout, check_shard};
 use crate::replication::LocalNode;
 
 /// A batch that is being served.
@@ -48,6 +52,8 @@ struct Batch<'a> {
     time: Timestamp,
     shard: Option<ShardId>,
     is_mutation: bool,
+    /// True if apply checks the layout, which it does after looking the request up in its session.
+    has_session: bool,
     needs_list: bool,
     /// True if the batch has only one request, so that waiting cannot delay other requests.
     may_wait: bool,
@@ -71,10 +77,17 @@ type Results = Result<Vec<Result<Response, ErrorReply>>, ErrorReply>;
 
 /// Handles a batch of client requests.
 pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
-    let Timed { time, message: mut requests } = match batch::decode_requests(&body) {
+    let Timed { time, mut layout, message: mut requests } = match batch::decode_requests(&body) {
         Ok(batch) => batch,
         Err(error) => return Box::pin(malformed(features, origin, body.len(), error)).await,
     };
+    if let [(Request::Get { shard, keys, .. }, _)] = &mut requests[..]
+        && *shard == UNROUTED
+        && let Some(key) = keys.first()
+    {
+        let router = features.node.router();
+        (*shard, layout) = (router.shard(key.as_bytes()), router.layout());
+    }
     let (first, begun) = (&requests[0].0, Instant::now());
     let needs_list = !access::is_about_node(first);
     // Keep a reference to the client until the response is built; see `access/grants.rs`.
@@ -84,7 +97,7 @@ pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
             let took = begun.elapsed();
             requests.iter().for_each(|(it, _)| features.recorder.record(kind_of(it), None, took));
             record_denial(features, origin, &error);
-            return reject(error);
+            return reject(&features.node, error);
         }
     };
     let client = client.as_deref();
@@ -97,10 +110,11 @@ pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
     let first = &requests[0].0;
     let mut batch = Batch {
         features,
-        sender: Sender { origin, grant, client, claim },
+        sender: Sender { origin, grant, client, claim, layout },
         time,
         shard: first.shard(),
         is_mutation: first.is_mutation(),
+        has_session: has_session(first),
         needs_list,
         may_wait: requests.len() == 1,
         begun,
@@ -138,9 +152,13 @@ impl<'a> Batch<'a> {
     ) -> (Vec<Slot<'a>>, Vec<Request>) {
         let (mut slots, sender) = (Vec::with_capacity(requests.len()), &self.sender);
         let (mut since, mut deferred_bytes) = (Instant::now(), 0);
+        let router = self.check_layout();
         for &mut (ref mut request, bytes) in &mut requests {
             let (kind, is_first) = (kind_of(request), slots.is_empty());
-            let admitted = self.admit_one(request, bytes, is_first).await;
+            let admitted = self.admit_one(request, bytes, is_first).await.and_then(|meters| {
+                router.clone()?.map_or(Ok(()), |router| check_shard(&router, request))?;
+                Ok(meters)
+            });
             let function = self.features.recorder.logs_slow().then(|| function_of(request));
             let span = span_of(sender.origin.id, kind, self.shard, request);
             let redactor = Redactor::new(sender.grant, sender.caller(), sender.owner(), request);
@@ -160,6 +178,13 @@ impl<'a> Batch<'a> {
         let accepted = requests.into_iter().zip(&slots).filter(|(_, slot)| slot.admitted.is_ok());
         let accepted = accepted.map(|((request, _), _)| request).collect();
         (slots, accepted)
+    }
+
+    /// Checks the batch's layout and returns its router. Returns `None` if the batch is not for a
+    /// data shard, or if the check is left to apply.
+    fn check_layout(&self) -> Result<Option<ShardRouter>, ErrorReply> {
+        let shard = self.shard.filter(|shard| *shard != ShardId::SYSTEM && !self.has_session);
+        shard.map(|shard| check_layout(&self.features.node, shard, self.sender.layout)).transpose()
     }
 
     /// Checks a request's permissions and budgets. Returns the prefix meters that it is charged to.
@@ -237,9 +262,12 @@ impl<'a> Batch<'a> {
         results
     }
 
-    /// Rechecks permissions, which may have changed during a long request such as a watch, or while
-    /// the machine was stalled.
+    /// Rechecks the layout and the permissions, which may have changed during a long request such
+    /// as a watch, or while the machine was stalled.
     async fn recheck(&self, results: Results) -> Results {
+        if !self.is_mutation {
+            self.check_layout()?;
+        }
         let Some(client) = self.sender.client else { return results };
         // For a write, any other error would imply that it was not applied.
         let withheld = |error| if self.is_mutation { ErrorReply::OutcomeUnknown } else { error };
@@ -258,7 +286,8 @@ impl<'a> Batch<'a> {
         let shard = self.shard.filter(|shard| *shard != ShardId::SYSTEM);
         let replica = shard.and_then(|shard| node.replica(shard));
         let time = replica.map_or(Timestamp::default(), |replica| replica.reader.entry_time());
-        let (mut encoded, mut results) = (batch::begin(time), results.map(Vec::into_iter));
+        let mut encoded = batch::begin(time, node.router().layout());
+        let mut results = results.map(Vec::into_iter);
         for slot in &slots {
             let result = match (&slot.admitted, &mut results) {
                 (Err(error), _) => Err(error.clone()),
@@ -282,10 +311,10 @@ impl<'a> Batch<'a> {
         tenant.account.hold(encoded.into()).unwrap_or_else(|| {
             if self.is_mutation {
                 // The session stores a write's outcome, so the client can retry.
-                return reject(ErrorReply::OutcomeUnknown);
+                return reject(node, ErrorReply::OutcomeUnknown);
             }
             let reason = "this principal has too many unread responses".into();
-            reject(ErrorReply::Unavailable { reason })
+            reject(node, ErrorReply::Unavailable { reason })
         })
     }
 
@@ -311,15 +340,18 @@ impl<'a> Batch<'a> {
 }
 
 /// Encodes an error that applies to a whole batch. It must not contain any stored data.
-fn reject(error: ErrorReply) -> Bytes {
-    encode(&Timed { time: Timestamp::default(), message: Response::Error(error) })
+fn reject(node: &LocalNode, error: ErrorReply) -> Bytes {
+    let layout = node.router().layout();
+    encode(&Timed { time: Timestamp::default(), layout, message: Response::Error(error) })
 }
 
 /// Rejects a malformed batch. It still counts against the budget, to limit flooding.
 async fn malformed(features: &Features, origin: Origin, bytes: usize, error: ErrorReply) -> Bytes {
-    let Some(client) = features.access.grants.find(origin.id) else { return reject(error) };
+    let Some(client) = features.access.grants.find(origin.id) else {
+        return reject(&features.node, error);
+    };
     let admitted = client.account.meter.admit(1 + bytes as u64 / cost::UNIT_BYTES).await;
-    reject(admitted.err().unwrap_or(error))
+    reject(&features.node, admitted.err().unwrap_or(error))
 }
 
 /// Adds an audit event if the error is a permission denial.
@@ -350,12 +382,18 @@ async fn follow(node: &LocalNode, sender: &Sender<'_>, request: &Request, time: 
     }
 }
 
+/// Returns true for a write that opens a session or is deduplicated by one.
+fn has_session(request: &Request) -> bool {
+    use Request::{CrossShard, CrossShardCall, Write};
+    matches!(request, Write { .. } | CrossShard { .. } | CrossShardCall { .. })
+}
+
 /// Returns true if a request may append entries to its target shard.
 fn appends_entries(request: &Request) -> bool {
-    use Request::{CrossShard, CrossShardCall, OpenHistorical, QueryHistorical, Watermark, Write};
-    let writes = matches!(request, Write { .. } | CrossShard { .. } | CrossShardCall { .. });
+    use Request::{OpenHistorical, QueryHistorical, Watermark};
     // A historical read may append an entry to advance the shard's time past the read's timestamp.
-    writes || matches!(request, OpenHistorical { .. } | QueryHistorical { .. } | Watermark { .. })
+    has_session(request)
+        || matches!(request, OpenHistorical { .. } | QueryHistorical { .. } | Watermark { .. })
 }
 
 /// Returns the shard whose apply worker a request is about to need. Returns `None` for function

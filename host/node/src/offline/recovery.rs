@@ -150,7 +150,7 @@ async fn rebuild(
         dir: dir.into(),
         shard,
         router: match shard {
-            ShardId::SYSTEM => ShardRouter::new(1).map_err(io::Error::other)?,
+            ShardId::SYSTEM => ShardRouter::default(),
             _ => router,
         },
         identity: source.identity.store(),

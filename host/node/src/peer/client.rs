@@ -6,13 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::codec::{decode, encode};
-use aspen_core::ids::{ComponentHash, ProfileId, ShardId};
+use aspen_core::ids::{ComponentHash, LayoutId, ProfileId, ShardId};
 use aspen_net::{NetError, PeerAddr, Purpose, Transport};
+use aspen_store::Vote;
 use serde::de::DeserializeOwned;
 use snafu::Snafu;
 
 use crate::limits::{
-    CLOCK_WAIT, DIGEST_WAIT, FRESHNESS_INTERVAL, HOST_WAIT, PEER_QUERY_WAIT, SNAPSHOT_CHUNK_WAIT,
+    CLOCK_WAIT, DIGEST_WAIT, FRESHNESS_INTERVAL, HEARTBEAT_ROUND_TRIPS, HOST_WAIT, PEER_QUERY_WAIT,
+    PING_WAIT, SNAPSHOT_CHUNK_WAIT,
 };
 use crate::peer::leader_message::{LeaderReply, LeaderRequest};
 use crate::peer::message::{
@@ -20,6 +22,7 @@ use crate::peer::message::{
     PlacementMap,
 };
 use crate::peer::snapshot_message::{SnapshotPart, SnapshotPartRequest};
+use crate::peer::timing::NetworkTiming;
 
 /// Creates connections to a shard's remote replicas.
 #[derive(Clone)]
@@ -27,6 +30,7 @@ pub struct ShardNetwork {
     pub transport: Arc<dyn Transport>,
     pub cluster: u128,
     pub shard: ShardId,
+    pub timing: Arc<NetworkTiming>,
 }
 
 /// A connection to the replica of one shard on another node, or to that node.
@@ -50,14 +54,31 @@ impl ShardNetwork {
 }
 
 impl PeerReplica {
+    /// Returns this node's current timeouts.
+    pub fn timing(&self) -> &NetworkTiming {
+        &self.network.timing
+    }
+
+    /// Returns the round-trip time that the peer needs, or `None` if it does not respond.
+    pub async fn ping(&self) -> Option<Duration> {
+        self.send(Purpose::Raft, PeerMessage::Ping, PING_WAIT).await.ok()
+    }
+
     /// Requests the read index from this replica, which must be the leader.
     pub async fn read_index(&self, deadline: Duration) -> Option<u64> {
         self.send(Purpose::Raft, PeerMessage::ReadIndex, deadline).await.ok().flatten()
     }
 
+    /// Returns true if this replica responds and still follows the leader that holds `vote`.
+    pub async fn confirms(&self, vote: Vote) -> bool {
+        let (message, deadline) = (PeerMessage::ConfirmLeader(vote), self.timing().heartbeat());
+        self.send(Purpose::Raft, message, deadline).await.unwrap_or(false)
+    }
+
     /// Returns the replica's digests at these indexes, or `None` if it does not respond.
     pub async fn digests(&self, at: Vec<u64>) -> Option<DigestReply> {
-        self.send(Purpose::Raft, PeerMessage::Digests(at), DIGEST_WAIT).await.ok()
+        // This also opens the data connections between followers, which a failover will need.
+        self.send(Purpose::Data, PeerMessage::Digests(at), DIGEST_WAIT).await.ok()
     }
 
     /// Returns the peer's placement map, or `None` if it does not respond.
@@ -72,7 +93,8 @@ impl PeerReplica {
 
     /// Returns the freshness of the shards the peer leads, or `None` if it does not respond.
     pub async fn confirmed(&self) -> Option<Vec<ConfirmedShard>> {
-        self.send(Purpose::Raft, PeerMessage::Confirmed, FRESHNESS_INTERVAL).await.ok()
+        let wait = self.timing().allow(FRESHNESS_INTERVAL, HEARTBEAT_ROUND_TRIPS);
+        self.send(Purpose::Raft, PeerMessage::Confirmed, wait).await.ok()
     }
 
     /// Returns whether the peer has fully switched to the access list at `epoch`, or `None` if it
@@ -93,7 +115,8 @@ impl PeerReplica {
 
     /// Returns the peer's system time in Unix milliseconds, or `None` if it does not respond.
     pub async fn clock(&self) -> Option<u64> {
-        self.send(Purpose::Raft, PeerMessage::Clock, CLOCK_WAIT).await.ok()
+        let wait = self.timing().allow(CLOCK_WAIT, HEARTBEAT_ROUND_TRIPS);
+        self.send(Purpose::Raft, PeerMessage::Clock, wait).await.ok()
     }
 
     /// Asks the peer to compile a component. Returns `None` on timeout.
@@ -104,7 +127,7 @@ impl PeerReplica {
         deadline: Duration,
     ) -> Option<CompileReply> {
         let message = PeerMessage::Compile { component, source };
-        self.send(Purpose::Raft, message, deadline).await.ok()
+        self.send(Purpose::Data, message, deadline).await.ok()
     }
 
     /// Asks the peer to host the shard. Returns true if it does so and its placement map is at
@@ -115,8 +138,13 @@ impl PeerReplica {
     }
 
     /// Sends a leader request to this replica. Returns `None` on timeout.
-    pub async fn leader(&self, request: LeaderRequest, deadline: Duration) -> Option<LeaderReply> {
-        self.send(Purpose::Raft, PeerMessage::Leader(request), deadline).await.ok()
+    pub async fn leader(
+        &self,
+        layout: LayoutId,
+        request: LeaderRequest,
+        deadline: Duration,
+    ) -> Option<LeaderReply> {
+        self.send(Purpose::Data, PeerMessage::Leader(layout, request), deadline).await.ok()
     }
 
     /// Fetches a chunk of this replica's snapshot, or `None` if it has no snapshot yet.

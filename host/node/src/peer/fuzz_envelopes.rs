@@ -72,6 +72,8 @@ fn envelopes() -> Vec<Envelope> {
     let txn = TxnId { begun: Timestamp::new(300), coordinator: ShardId::new(2), nonce: 9 };
     let view = ViewId::new(300);
     let messages = [
+        PeerMessage::AppendNext(append.clone()),
+        PeerMessage::ConfirmLeader(vote),
         PeerMessage::Append(append),
         PeerMessage::Vote(ask()),
         PeerMessage::PreVote(ask()),
@@ -84,15 +86,14 @@ fn envelopes() -> Vec<Envelope> {
         PeerMessage::Confirmed,
         PeerMessage::Access { epoch: 300 },
         PeerMessage::Host { epoch: 300 },
-        PeerMessage::Leader(LeaderRequest::Members),
-        PeerMessage::Leader(LeaderRequest::Settle(txn)),
-        PeerMessage::Leader(LeaderRequest::Propose(Command::Forget(vec![txn]))),
-        PeerMessage::Leader(LeaderRequest::View(ViewStep::Pin(
-            view,
-            KeyRange::prefix("k"),
+        PeerMessage::Leader(Default::default(), LeaderRequest::Members),
+        PeerMessage::Leader(Default::default(), LeaderRequest::Settle(txn)),
+        PeerMessage::Leader(Default::default(), LeaderRequest::Propose(Command::Forget(vec![txn]))),
+        PeerMessage::Leader(
             Default::default(),
-        ))),
-        PeerMessage::Leader(LeaderRequest::View(ViewStep::Unlock(txn))),
+            LeaderRequest::View(ViewStep::Pin(view, KeyRange::prefix("k"), Default::default())),
+        ),
+        PeerMessage::Leader(Default::default(), LeaderRequest::View(ViewStep::Unlock(txn))),
     ];
     let envelope = |message| Envelope { cluster: 7, shard: ShardId::new(0), message };
     messages.into_iter().map(envelope).collect()
@@ -111,7 +112,7 @@ fn answers() -> Vec<Vec<u8>> {
             true,
         ))),
         encode(&Ok::<_, PeerError>(Some(300u64))),
-        encode(&Ok::<_, PeerError>(SnapshotProgress::More)),
+        encode(&Ok::<_, PeerError>(SnapshotProgress::More { received: 300 })),
         encode(&Ok::<_, PeerError>(DigestReply {
             window: Some((1, 300)),
             at: vec![None, Some(digest)],

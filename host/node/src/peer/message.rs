@@ -4,9 +4,9 @@
 //! (`leader_message.rs`) and snapshot payloads (`snapshot_message.rs`).
 
 use aspen_core::digest::Digest;
-use aspen_core::ids::{Caller, ComponentHash, NodeId, ShardId};
+use aspen_core::ids::{Caller, ComponentHash, LayoutId, NodeId, ShardId};
 use aspen_core::placement::Placement;
-use aspen_store::{LogId, TypeConfig};
+use aspen_store::{LogId, TypeConfig, Vote};
 use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use serde::{Deserialize, Serialize};
@@ -23,11 +23,22 @@ pub struct Envelope {
     pub message: PeerMessage,
 }
 
+/// Returns the shard if `body` requests a vote in an election that no leader asked for.
+#[cfg(madsim)]
+pub fn contested_shard(body: &Bytes) -> Option<ShardId> {
+    let Envelope { shard, message, .. } = aspen_core::codec::decode(body).ok()?;
+    matches!(message, PeerMessage::Vote(vote) if !vote.leadership_transfer).then_some(shard)
+}
+
 /// A peer message. Each response is a `Result<T, PeerError>`, where `T` depends on the message.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub enum PeerMessage {
     Append(AppendEntriesRequest<TypeConfig>),
+    /// An append that was sent before the previous one was acknowledged, and must wait for it.
+    AppendNext(AppendEntriesRequest<TypeConfig>),
+    /// Returns true if the replica still follows this leader.
+    ConfirmLeader(Vote),
     Vote(VoteRequest<TypeConfig>),
     PreVote(VoteRequest<TypeConfig>),
     TransferLeader(TransferLeaderRequest<TypeConfig>),
@@ -49,8 +60,8 @@ pub enum PeerMessage {
     },
     /// Requests the number of shards that the node leads.
     LeadCount,
-    /// Sends a request to the shard's leader. Returns a `LeaderReply`.
-    Leader(LeaderRequest),
+    /// Sends a request to the shard's leader, routed by this layout. Returns a `LeaderReply`.
+    Leader(LayoutId, LeaderRequest),
     /// Asks the node to compile a component. Returns a `CompileReply`.
     Compile {
         component: ComponentHash,
@@ -78,6 +89,8 @@ pub enum PeerMessage {
     Reverted {
         acknowledged: LogId,
     },
+    /// Measures the round-trip time. Returns the node's `NetworkTiming::needed`.
+    Ping,
 }
 
 /// The digests of a replica.

@@ -11,18 +11,23 @@
 //! task, because any caller may be canceled. Out of scope: batch encoding (`aspen_core::entry`).
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::EntryBatch;
 use aspen_core::ids::LogIndex;
 use aspen_core::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
+use aspen_net::limits::BULK_BYTES_MIN;
 use aspen_store::{Proposal, Raft};
 use bytes::Bytes;
+use openraft::Instant as _;
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
-use crate::limits::{BATCH_WAIT, WRITE_WAIT};
+use crate::limits::{BATCH_WAIT, BULK_WRITE_WAIT, WRITE_WAIT};
 use crate::replica::error::ReplicaError;
 
 /// A replica's proposal batches. Clones share the same queue.
@@ -131,7 +136,16 @@ impl Queue {
 ///
 /// Guarantees that any error other than [`ReplicaError::Unknown`] means nothing was proposed.
 pub async fn raft_write(raft: &Raft, bytes: Bytes) -> Result<(LogIndex, Vec<Bytes>), ReplicaError> {
-    match tokio::time::timeout(WRITE_WAIT, raft.client_write(Proposal(bytes))).await {
+    let (is_bulk, begun) = (bytes.len() >= BULK_BYTES_MIN, Instant::now());
+    let mut write = pin!(raft.client_write(Proposal(bytes)));
+    let written = loop {
+        match tokio::time::timeout(WRITE_WAIT, &mut write).await {
+            // The link to the followers is slow, and a retry would only add another copy.
+            Err(_) if is_bulk && begun.elapsed() < BULK_WRITE_WAIT && has_quorum(raft) => {}
+            written => break written,
+        }
+    };
+    match written {
         Ok(Ok(response)) => Ok((LogIndex::new(response.log_id.index), response.data.0)),
         Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
             Err(forward.into())
@@ -141,6 +155,12 @@ pub async fn raft_write(raft: &Raft, bytes: Bytes) -> Result<(LogIndex, Vec<Byte
         // still commit it.
         Ok(Err(RaftError::Fatal(_))) => Err(ReplicaError::Unknown),
     }
+}
+
+/// Returns true if a quorum acknowledged this leader in the second half of a [`WRITE_WAIT`].
+fn has_quorum(raft: &Raft) -> bool {
+    let acked = raft.metrics().borrow_watched().last_quorum_acked;
+    acked.is_some_and(|acked| acked.elapsed() < WRITE_WAIT / 2)
 }
 
 #[cfg(test)]
@@ -158,6 +178,7 @@ mod tests {
         let command = Command::Transact(Transact::writes([write]));
         let (stamp, caller, mut batch) = (Timestamp::new(1), Caller::LOCAL, EntryBatch::default());
         batch.push(&Entry {
+            layout: Default::default(),
             stamp,
             seed: 0,
             caller,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use aspen_core::codec::encode;
 use aspen_core::entry::{Command, Entry, EntryBatch};
-use aspen_core::ids::{Caller, LogIndex, RequestId, Timestamp};
+use aspen_core::ids::{Caller, LayoutId, LogIndex, RequestId, Timestamp};
 use bytes::Bytes;
 
 use crate::replica::batches::raft_write;
@@ -42,8 +42,13 @@ impl Replica {
         request: Option<RequestId>,
         command: Command,
     ) -> Bytes {
-        let (stamp, seed) = (self.now(), rand::random());
-        encode(&Entry { stamp, seed, caller, tenant: None, claim: None, request, command })
+        encode(&Entry { caller, request, ..self.entry(self.reader.router().layout(), command) })
+    }
+
+    /// Returns an entry for a command that a node has routed by `layout`.
+    pub fn entry(&self, layout: LayoutId, command: Command) -> Entry {
+        let (stamp, seed, caller) = (self.now(), rand::random(), Caller::LOCAL);
+        Entry { stamp, seed, caller, tenant: None, claim: None, request: None, command, layout }
     }
 
     /// Proposes an encoded entry and waits for its encoded outcome.

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
-use aspen_core::ids::{NodeId, ShardId};
+use aspen_core::ids::{LayoutId, NodeId, ShardId};
 use aspen_core::placement::ShardRouter;
 use aspen_functions::WasmFunctions;
 use aspen_protocol::ReplicaStatus;
@@ -16,15 +16,18 @@ use futures::future::BoxFuture;
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
-use crate::peer::{LeaderReply, LeaderRequest, Members, Membership, PlacementMap};
+use crate::peer::{LeaderReply, LeaderRequest, Members, Membership, NetworkTiming, PlacementMap};
 use crate::replica::{NodeClock, Replica};
 use crate::replication::opener::ReplicaOpener;
 use crate::replication::tasks::NodeTasks;
 
 /// Handles a request to a shard's leader locally, when the sending node is itself the leader. The
 /// handlers are in a higher layer (`node/peers.rs`).
-pub type LeaderServer =
-    Box<dyn Fn(&LocalNode, ShardId, LeaderRequest) -> BoxFuture<'_, LeaderReply> + Send + Sync>;
+pub type LeaderServer = Box<
+    dyn Fn(&LocalNode, ShardId, LayoutId, LeaderRequest) -> BoxFuture<'_, LeaderReply>
+        + Send
+        + Sync,
+>;
 
 /// This node's replicas, peers and configuration.
 pub struct LocalNode {
@@ -67,9 +70,10 @@ impl LocalNode {
         self.opener.identity.cluster
     }
 
-    /// Returns the router that maps keys to shards.
+    /// Returns the current layout according to the placement map, or the first until there is a
+    /// map. Each replica checks requests against the layout in its own state.
     pub fn router(&self) -> ShardRouter {
-        self.opener.router
+        self.map.borrow().placement.router().unwrap_or(self.opener.router)
     }
 
     /// Returns true if this node leads `shard`, as far as it knows.
@@ -180,9 +184,10 @@ impl LocalNode {
     pub fn serve_leader(
         &self,
         shard: ShardId,
+        layout: LayoutId,
         request: LeaderRequest,
     ) -> BoxFuture<'_, LeaderReply> {
-        (self.leader_server)(self, shard, request)
+        (self.leader_server)(self, shard, layout, request)
     }
 
     /// Returns true once the node starts transferring leadership for shutdown.
@@ -203,6 +208,11 @@ impl LocalNode {
     /// Refuses requests from now on.
     pub fn begin_stop(&self) {
         self.stopping.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns the node's current timeouts.
+    pub fn timing(&self) -> &NetworkTiming {
+        &self.opener.timing
     }
 
     /// Returns the node's clock.

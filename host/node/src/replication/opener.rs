@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 
 use crate::config::directory::{Identity, shard_directory};
 use crate::error::{NodeError, RaftSnafu};
-use crate::peer::{MemberTransport, RaftNetwork, ShardNetwork};
+use crate::peer::{MemberTransport, NetworkTiming, RaftNetwork, ShardNetwork};
 use crate::replica::{NodeClock, Replica, ShardClock};
 
 // Functions run on the apply threads.
@@ -31,6 +31,7 @@ type CallObserver = Arc<dyn Fn(ShardId, &Call, Duration, Option<Fuel>) + Send + 
 /// Opens and deletes replicas, and holds the resources they share.
 pub struct ReplicaOpener {
     pub identity: Identity,
+    /// The cluster's first layout.
     pub router: ShardRouter,
     /// The directory that holds each shard's state.
     pub states: PathBuf,
@@ -39,6 +40,7 @@ pub struct ReplicaOpener {
     /// The total log size limit for all shards, in addition to the allowance for state size.
     pub log_bytes_max: u64,
     pub raft: Arc<Config>,
+    pub timing: Arc<NetworkTiming>,
     /// A transport that resolves each member's current address from its key.
     pub transport: Arc<MemberTransport>,
     pub functions: Arc<WasmFunctions>,
@@ -58,7 +60,7 @@ impl ReplicaOpener {
     /// Returns the connections to a shard's other replicas.
     pub fn net(&self, shard: ShardId) -> ShardNetwork {
         let (transport, cluster) = (self.transport.clone(), self.identity.cluster);
-        ShardNetwork { transport, cluster, shard }
+        ShardNetwork { transport, cluster, shard, timing: self.timing.clone() }
     }
 
     /// Deletes the log and state of a stopped replica, but keeps its Raft vote.
@@ -79,7 +81,7 @@ impl ReplicaOpener {
             shard,
             // The system group has its own keyspace.
             router: match shard {
-                ShardId::SYSTEM => ShardRouter::new(1).expect("1 is a valid shard count"),
+                ShardId::SYSTEM => ShardRouter::default(),
                 _ => self.router,
             },
             identity: self.identity.store(),
@@ -105,6 +107,7 @@ impl ReplicaOpener {
         let (id, net) = (self.identity.node.get(), self.net(shard));
         let (network, metrics) = RaftNetwork::new(net.clone(), reader.clone());
         let made = openraft::Raft::new(id, self.raft.clone(), network, log, machine);
+        let made = self.timing.scale().scope(made);
         let raft = made.await.boxed().context(RaftSnafu { what: "cannot start Raft" })?;
         metrics.get_or_init(|| raft.metrics());
         raft.runtime_config().elect(self.log.shard(shard).promised().is_none());

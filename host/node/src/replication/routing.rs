@@ -8,12 +8,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aspen_core::ids::ShardId;
+use aspen_core::ids::{LayoutId, ShardId};
 use aspen_protocol::{Consistency, ErrorReply};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::limits::{LEADER_ATTEMPT_WAIT, LEADER_RETRY};
+use crate::limits::{LEADER_ATTEMPT_WAIT, LEADER_RETRY, REQUEST_ROUND_TRIPS};
 use crate::peer::{LeaderReply, LeaderRequest, parse_address};
 use crate::replica::Replica;
 use crate::replication::local_node::LocalNode;
@@ -26,6 +26,7 @@ pub fn send_to_leader(
     request: LeaderRequest,
     limit: Duration,
 ) -> BoxFuture<'_, Option<LeaderReply>> {
+    let limit = node.timing().allow(limit, REQUEST_ROUND_TRIPS);
     Box::pin(send_until(node, shard, request, Instant::now() + limit))
 }
 
@@ -36,6 +37,7 @@ async fn send_until(
     until: Instant,
 ) -> Option<LeaderReply> {
     let mut hint = None;
+    let layout = if shard == ShardId::SYSTEM { LayoutId::FIRST } else { node.router().layout() };
     for turn in 0.. {
         let address = hint.take().or_else(|| next_address(node, shard, turn));
         let is_own = |address: &String| {
@@ -43,12 +45,13 @@ async fn send_until(
         };
         let reply = match address {
             Some(address) if is_own(&address) => {
-                Some(node.serve_leader(shard, request.clone()).await)
+                Some(node.serve_leader(shard, layout, request.clone()).await)
             }
             Some(address) => {
-                let left = until.saturating_duration_since(Instant::now()).min(LEADER_ATTEMPT_WAIT);
+                let wait = node.timing().allow(LEADER_ATTEMPT_WAIT, REQUEST_ROUND_TRIPS);
+                let left = until.saturating_duration_since(Instant::now()).min(wait);
                 let peer = node.opener().net(shard).peer(&address);
-                peer.leader(request.clone(), left).await
+                peer.leader(layout, request.clone(), left).await
             }
             None => None,
         };

@@ -4,7 +4,8 @@ use aspen_core::change::{Cause, Change, ChangeSet, Image};
 use aspen_core::entry::{Command, Outcome, QueryReply};
 use aspen_core::function::Call;
 use aspen_core::ids::{
-    Caller, ComponentHash, ComponentRef, LeaseId, Name, Revision, ShardId, Timestamp, Version,
+    Caller, ComponentHash, ComponentRef, LayoutId, LeaseId, Name, Revision, ShardId, Timestamp,
+    Version,
 };
 use aspen_core::key::{KeyRange, Value};
 use aspen_core::state::{ChangeLogStatus, Retention};
@@ -48,7 +49,13 @@ fn changes_are_pinned() {
     let component = ComponentHash::new([7; 32]);
     let part = Request::Component { component, offset: 300 };
     check(part, &format!("011d{}ac02", "07".repeat(32)));
-    check(Timed { time: Timestamp::new(300), message: Request::Cluster }, "01ac0200");
+    check(
+        Timed { layout: LayoutId::new(7), time: Timestamp::new(300), message: Request::Cluster },
+        "01ac020700",
+    );
+    let current = LayoutId::new(7);
+    check(ErrorReply::WrongLayout { current }, "011407");
+    check(ErrorReply::WrongShard { shard: ShardId::new(2) }, "011502");
 }
 
 #[test]
@@ -134,7 +141,7 @@ fn change_sets_are_pinned() {
     check(
         entry(Command::Retain(Retention { ms: 300, bytes: 301 })),
         "01ac0205000000000000000000000000000000000000000000000000000000000000000000010102\
-         0114ac02ad0200",
+         0114ac02ad020000",
     );
     check(Outcome::Retained, "0112");
 }

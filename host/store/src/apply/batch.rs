@@ -112,7 +112,7 @@ impl ApplyWorker {
                     outcomes.push(buffer.split().freeze());
                 }
             };
-        apply_entry(&mut self.state, &*self.functions, shard, self.router, entry, each)?;
+        apply_entry(&mut self.state, &*self.functions, shard, entry, each)?;
         self.shared.batched.fetch_add(count as u64 - 1, Ordering::Relaxed);
         Ok((EncodedOutcomes(outcomes), verify))
     }

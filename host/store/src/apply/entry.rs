@@ -9,7 +9,6 @@ use aspen_core::apply::AppliedEntry;
 use aspen_core::entry::{Command, Entry, EntryReader};
 use aspen_core::function::Functions;
 use aspen_core::ids::ShardId;
-use aspen_core::placement::ShardRouter;
 use aspen_core::view::HostError;
 use openraft::EntryPayload;
 
@@ -22,7 +21,6 @@ pub fn apply_entry(
     state: &mut BufferedState,
     functions: &dyn Functions,
     shard: ShardId,
-    router: ShardRouter,
     entry: RaftEntry,
     mut each: impl FnMut(&BufferedState, &Entry, AppliedEntry, Duration),
 ) -> Result<(), HostError> {
@@ -43,7 +41,7 @@ pub fn apply_entry(
             while let Some(entry) = entries.read().map_err(malformed)? {
                 let is_call = matches!(entry.command, Command::Call(_) | Command::FireTimer(_));
                 let begun = is_call.then(Instant::now);
-                let applied = aspen_core::apply::apply(state, functions, shard, router, entry)?;
+                let applied = aspen_core::apply::apply(state, functions, shard, entry)?;
                 state.count_outcome(applied.outcome.len());
                 each(state, entry, applied, begun.map_or(Duration::ZERO, |it| it.elapsed()));
                 prefetched = prefetched.saturating_sub(1);

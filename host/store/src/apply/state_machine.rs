@@ -46,7 +46,8 @@ pub struct StateConfig {
     pub dir: PathBuf,
     /// The shard that owns this state.
     pub shard: ShardId,
-    /// The router that maps keys to shards.
+    /// The cluster's first layout, with which an empty state begins. An existing state or a
+    /// snapshot has its own.
     pub router: ShardRouter,
     /// The node and its cluster.
     pub identity: Identity,
@@ -86,7 +87,7 @@ impl StateMachine {
         crate::files::sync_directory(&dir)?;
         let owner = Owner { identity, shard };
         let snapshots = Snapshots::open(&dir)?;
-        let mut file = recover(&dir, &owner, purged, &snapshots, true)?;
+        let mut file = recover(&dir, &owner, router, purged, &snapshots, true)?;
         let live = Arc::new(Mutex::new(LiveState::new(&file, snapshots.last(), &cache)));
         let state = BufferedState::new(&mut file, live.clone())?;
         let what = "starting a worker for";
@@ -106,7 +107,6 @@ impl StateMachine {
             vacuum_waiter: None,
             copying: None,
             functions,
-            router,
             requests,
             alive,
         };

@@ -13,7 +13,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use aspen_core::function::Functions;
-use aspen_core::placement::ShardRouter;
+use aspen_core::state::State;
 use futures::future::{Either, select};
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
@@ -45,7 +45,6 @@ pub struct ApplyWorker {
     /// A lock that is held while the flusher reclaims space.
     pub copying: Option<OwnedMutexGuard<()>>,
     pub functions: Arc<dyn Functions>,
-    pub router: ShardRouter,
     pub requests: mpsc::Receiver<ApplyRequest>,
     /// This receiver is dropped after the state file is closed. Dropping it wakes
     /// [`crate::StateReader::closed`].
@@ -282,7 +281,7 @@ impl ApplyWorker {
         self.copying = None;
         let bytes = self.flusher.bytes();
         lock(&self.shared.live).bytes = bytes;
-        self.state.scale_to(bytes.pages, self.router.shards());
+        self.state.scale_to(bytes.pages, self.state.header().router.shards());
         if let Err(error) = &result {
             self.shared.fail(error);
         }

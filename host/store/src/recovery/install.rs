@@ -5,6 +5,7 @@
 
 use std::path::Path;
 
+use aspen_core::placement::ShardRouter;
 use snafu::ensure;
 
 use crate::error::{SnapshotCorruptSnafu, StoreError, state_error};
@@ -60,9 +61,13 @@ fn unpack(snapshot: &Snapshot, owner: &Owner, file: &StateFile) -> Result<(), St
 }
 
 /// Creates an empty state.
-pub fn create(file: StateFile, owner: &Owner) -> Result<SqliteState, StoreError> {
+pub fn create(
+    file: StateFile,
+    owner: &Owner,
+    router: ShardRouter,
+) -> Result<SqliteState, StoreError> {
     let new = file.temporary()?;
-    state::create(&new.path, owner).map_err(state_error("creating", &new.path))?;
+    state::create(&new.path, owner, router).map_err(state_error("creating", &new.path))?;
     publish(file, &new.path)
 }
 

@@ -19,6 +19,7 @@
 use std::fs;
 use std::path::Path;
 
+use aspen_core::placement::ShardRouter;
 use snafu::{ResultExt, ensure};
 
 use super::divergence;
@@ -35,10 +36,12 @@ use crate::types::LogId;
 const OPEN_MARKER: &str = "state.open";
 
 /// Opens or rebuilds the state in directory `dir`. `purged` is the last deleted entry of the log.
-/// The change log may be corrupt unless `needs_changes` is true.
+/// The change log may be corrupt unless `needs_changes` is true. An empty state begins with the
+/// layout `first`.
 pub fn recover(
     dir: &Path,
     owner: &Owner,
+    first: ShardRouter,
     purged: Option<LogId>,
     snapshots: &Snapshots,
     needs_changes: bool,
@@ -79,7 +82,7 @@ pub fn recover(
         tracing::info!("restoring {} from its snapshot", owner.shard);
         install(&snapshot, owner, &file)?
     } else {
-        opened.map_or_else(|| create(file.next(), owner), Ok)?
+        opened.map_or_else(|| create(file.next(), owner, first), Ok)?
     };
     let applied = state.progress.applied;
     if let Some(purged) = purged {

@@ -11,7 +11,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use aspen_core::ids::Revision;
-use aspen_core::state::ChangeLog;
+use aspen_core::placement::ShardRouter;
+use aspen_core::state::{ChangeLog, Header};
 use rusqlite::{Connection, OpenFlags};
 
 use super::error::StateFileError;
@@ -59,14 +60,18 @@ const TABLES: &str = "
     CREATE TABLE catalog (id BLOB PRIMARY KEY, row BLOB NOT NULL, sum INTEGER NOT NULL) STRICT;";
 
 /// Creates an empty state at `path`, which must not exist.
-pub fn create(path: &Path, owner: &Owner) -> Result<(), StateFileError> {
+pub fn create(path: &Path, owner: &Owner, router: ShardRouter) -> Result<(), StateFileError> {
     let db = connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE)?;
     db.execute_batch("BEGIN")?;
     db.execute_batch(TABLES)?;
     db.pragma_update(None, "application_id", APPLICATION_ID)?;
     db.pragma_update(None, "user_version", stored_format(FORMAT))?;
     put(&db, OWNER, owner)?;
-    put(&db, PROGRESS, &Progress::default())?;
+    put(
+        &db,
+        PROGRESS,
+        &Progress { header: Header { router, ..Header::default() }, applied: None },
+    )?;
     put(&db, MEMBERSHIP, &StoredMembership::default())?;
     put(&db, HORIZON, &Revision::default())?;
     put(&db, CHANGE_LOG, &ChangeLog::default())?;
@@ -157,7 +162,7 @@ pub mod tests {
     fn storage_state_from_a_newer_binary_is_not_reported_as_corrupt() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.db");
-        create(&path, &OWNER).unwrap();
+        create(&path, &OWNER, Default::default()).unwrap();
         let db = open(&path).unwrap();
         assert_eq!(get::<Owner>(&db, super::OWNER).unwrap(), OWNER);
         let stored = |format: i32| db.pragma_update(None, "user_version", format).unwrap();

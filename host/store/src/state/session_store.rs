@@ -187,7 +187,7 @@ mod tests {
     fn storage_sessions_round_trip_and_discarded_outcomes_are_cleaned_up() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.db");
-        schema::create(&path, &schema::tests::OWNER).unwrap();
+        schema::create(&path, &schema::tests::OWNER, Default::default()).unwrap();
         let db = schema::open(&path).unwrap();
         let (mut store, mut sessions) = SessionStore::load(&db).unwrap();
         for id in 1..=3 {
@@ -222,7 +222,7 @@ mod tests {
     fn storage_reclaims_large_outcomes_discarded_above_the_floor() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.db");
-        schema::create(&path, &schema::tests::OWNER).unwrap();
+        schema::create(&path, &schema::tests::OWNER, Default::default()).unwrap();
         let db = schema::open(&path).unwrap();
         let (mut store, mut sessions) = SessionStore::load(&db).unwrap();
         let (session, now) = (SessionId::new(1), Timestamp::new(1));

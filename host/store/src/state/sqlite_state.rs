@@ -396,7 +396,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = StateFile::new(dir.path(), 1);
         let path = file.path.clone();
-        schema::create(&path, &schema::tests::OWNER).unwrap();
+        schema::create(&path, &schema::tests::OWNER, Default::default()).unwrap();
         let mut state = SqliteState::open(&file, false).unwrap();
         let large = ["a", "b", "c", "d", "e"].map(|key| (key, Some(record(1 << 20))));
         state.write(&flush(&large), &IoThrottle::new()).unwrap();
@@ -422,7 +422,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = StateFile::new(dir.path(), 1);
         let path = file.path.clone();
-        schema::create(&path, &schema::tests::OWNER).unwrap();
+        schema::create(&path, &schema::tests::OWNER, Default::default()).unwrap();
         let mut state = SqliteState::open(&file, false).unwrap();
         state.write(&flush(&[("first", Some(record(10)))]), &IoThrottle::new()).unwrap();
         state.db.pragma_update(None, "max_page_count", 20).unwrap();

@@ -95,7 +95,7 @@ struct Parts {
 fn open() -> Parts {
     let dir = tempfile::tempdir().unwrap();
     let path = StateFile::new(dir.path(), 1);
-    state::create(&path.path, &schema_tests::OWNER).unwrap();
+    state::create(&path.path, &schema_tests::OWNER, Default::default()).unwrap();
     let mut file = SqliteState::open(&path, false).unwrap();
     let owner = file.owner;
     let live = Arc::new(Mutex::new(LiveState::new(&file, None, &Default::default())));

@@ -11,7 +11,6 @@ use aspen_core::ids::{
     ComponentHash, ComponentRef, LeaseId, Name, RequestId, Revision, SessionId, Version,
 };
 use aspen_core::key::{Key, KeyRange, Value};
-use aspen_core::placement::ShardRouter;
 use aspen_core::state::{
     FirstRun, Header, Model, NewTimer, QuotaLimit, Resident, Retention, State, TimerId, TimerQueue,
     Verification, hash_state,
@@ -356,8 +355,7 @@ proptest! {
                         panic!("expected a command")
                     };
                     let decoded: Entry = decode(&proposal.0).unwrap();
-                    let router = ShardRouter::new(1).unwrap();
-                    aspen_core::apply::apply(&mut model, &NoFunctions, SHARD, router, &decoded)
+                    aspen_core::apply::apply(&mut model, &NoFunctions, SHARD, &decoded)
                         .unwrap();
                     if is_verify {
                         let (resident, header) = (model.resident(), model.header());

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex};
 
 use aspen_core::function::NoFunctions;
 use aspen_core::key::Key;
-use aspen_core::placement::ShardRouter;
 use futures::FutureExt;
 use openraft::storage::RaftStateMachine;
 use rusqlite::Connection;
@@ -135,7 +134,7 @@ fn storage_apply_waits_when_the_flusher_is_behind() {
     const BUFFER_BYTES: usize = 40 * crate::limits::RECORD_OVERHEAD_BYTES;
     let dir = tempfile::tempdir().unwrap();
     let snapshots = Snapshots::open(dir.path()).unwrap();
-    let mut file = recover(dir.path(), &OWNER, None, &snapshots, true).unwrap();
+    let mut file = recover(dir.path(), &OWNER, Default::default(), None, &snapshots, true).unwrap();
     let live = Arc::new(Mutex::new(LiveState::new(&file, None, &Default::default())));
     let state = BufferedState::new(&mut file, live.clone()).unwrap();
     let throttle = IoThrottle::new();
@@ -154,7 +153,6 @@ fn storage_apply_waits_when_the_flusher_is_behind() {
         vacuum_waiter: None,
         copying: None,
         functions: Arc::new(NoFunctions),
-        router: ShardRouter::new(1).unwrap(),
         requests,
         alive: mpsc::channel(1).1,
     };

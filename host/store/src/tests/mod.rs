@@ -94,6 +94,7 @@ pub fn put(index: u64, sequence: Option<u64>, key: &str, value: &str) -> RaftEnt
 pub fn proposal(index: u64, request: Option<RequestId>, command: Command) -> RaftEntry {
     let (stamp, caller) = (Timestamp::new(index * 10), Caller::LOCAL);
     let entry = aspen_core::entry::Entry {
+        layout: Default::default(),
         stamp,
         seed: index,
         caller,

@@ -1,11 +1,17 @@
 //! Tests that snapshots are built concurrently with apply, sent in chunks and installed atomically.
 
 use std::fs;
+use std::sync::Arc;
 
+use aspen_core::placement::ShardRouter;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 
-use super::{apply, close_state, log_id, open_state, put, run, value, without_changes};
-use crate::{SnapshotFile, SnapshotReceiver, StateReader, StoreError};
+use super::{
+    NoFunctions, apply, close_state, config, log_id, open_state, put, run, value, without_changes,
+};
+use crate::{
+    IoThrottle, SnapshotFile, SnapshotReceiver, StateConfig, StateMachine, StateReader, StoreError,
+};
 
 fn puts(range: std::ops::RangeInclusive<u64>) -> Vec<crate::types::RaftEntry> {
     range.map(|index| put(index, None, &format!("k{index:04}"), &index.to_string())).collect()
@@ -189,5 +195,29 @@ fn storage_snapshot_is_oversized_only_if_the_state_is_much_smaller() {
         apply(&mut machine, fill(20, "v")).await.unwrap();
         reader.vacuum().await;
         assert!(reader.has_outgrown_snapshot());
+    });
+}
+
+#[test]
+fn storage_layout_comes_from_the_snapshot_and_not_from_the_configuration() {
+    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    run(async {
+        let router = ShardRouter::new(4).unwrap();
+        let config = StateConfig { router, ..config(from.path(), None) };
+        let (mut leader, leader_reader) =
+            StateMachine::open(config, Arc::new(NoFunctions), IoThrottle::new()).unwrap();
+        apply(&mut leader, puts(1..=20)).await.unwrap();
+        let built = leader.get_snapshot_builder().await.build_snapshot().await.unwrap();
+        let (mut follower, reader) = open_state(to.path());
+        assert_eq!(reader.router().shards(), 1);
+        let file = send(&built.snapshot, &reader, |_, _| {}).unwrap().finish().await.unwrap();
+        follower.install_snapshot(&built.meta, file).await.unwrap();
+        assert_eq!(reader.router(), router);
+        close_state(follower, reader).await;
+        let (mut follower, reader) = open_state(to.path());
+        apply(&mut leader, puts(21..=40)).await.unwrap();
+        apply(&mut follower, puts(21..=40)).await.unwrap();
+        assert_eq!(reader.status().header, leader_reader.status().header);
+        assert!(reader.status().header.keys < 20, "most keys belong to other shards");
     });
 }

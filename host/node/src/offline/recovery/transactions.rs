@@ -104,8 +104,9 @@ pub(super) async fn resolve(
         let finish = known.unwrap_or_else(|| Decision::Abort.finish(txn, shard, prepare_id));
         let (stamp, command) = (shards[at].time, Command::Finish(finish));
         let (seed, caller) = (Default::default(), Caller::LOCAL);
+        let (request, layout) = (None, shards[at].state.header().router.layout());
         let entry =
-            Entry { stamp, seed, caller, tenant: None, claim: None, request: None, command };
+            Entry { stamp, seed, caller, tenant: None, claim: None, request, command, layout };
         shards[at].state.apply_own(functions, &entry)?;
     }
     Ok(evidence.doubts.into_iter().collect())
