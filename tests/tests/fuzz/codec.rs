@@ -152,15 +152,9 @@ fn request_id() -> RequestId {
 
 pub fn entries() -> Vec<Entry> {
     let (stamp, caller, request) = (Timestamp::new(300), Caller::LOCAL, Some(request_id()));
-    let entry = |command| Entry {
-        layout: Default::default(),
-        stamp,
-        seed: 5,
-        caller,
-        tenant: None,
-        claim: None,
-        request,
-        command,
+    let entry = |command| {
+        let (tenant, claim, layout) = Default::default();
+        Entry { stamp, seed: 5, caller, tenant, claim, request, command, layout }
     };
     commands().into_iter().map(entry).collect()
 }

@@ -59,16 +59,9 @@ fn key(text: &str) -> Key {
 }
 
 fn entry(command: Command) -> Entry {
-    Entry {
-        layout: Default::default(),
-        stamp: Timestamp::new(300),
-        seed: 5,
-        caller: Caller::LOCAL,
-        tenant: None,
-        claim: None,
-        request: Some(RequestId { session: SessionId::new(1), sequence: 2, acknowledged: 1 }),
-        command,
-    }
+    let (stamp, (tenant, claim, layout)) = (Timestamp::new(300), Default::default());
+    let request = Some(RequestId { session: SessionId::new(1), sequence: 2, acknowledged: 1 });
+    Entry { stamp, seed: 5, caller: Caller::LOCAL, tenant, claim, request, command, layout }
 }
 
 fn txn() -> TxnId {
@@ -375,7 +368,8 @@ fn status_is_pinned() {
     let bytes = encode(&status);
     assert_eq!(
         hex(&bytes),
-        "010201010203010101050403020607000101770201010200ac0209010102ac02010809010200030104050601010107"
+        "010201010203010101050403020607000101770201010200ac0209010102\
+         ac02010809010200030104050601010107"
     );
     assert_eq!(decode::<Response>(&bytes).unwrap(), status);
 }
@@ -394,9 +388,7 @@ fn map_is_pinned() {
     let nodes = [(NodeId::new(1), "a".to_string()), (NodeId::new(2), "b".into())];
     let mut placement = Placement::initial(nodes, 1, 1).unwrap();
     placement.shards[0].target = vec![NodeId::new(2)];
-    let bytes = encode(&placement);
-    assert_eq!(hex(&bytes), "0101020201016100000201620000010101010200000100010000");
-    assert_eq!(decode::<Placement>(&bytes).unwrap(), placement);
+    check(placement, "0101020201016100000201620000010101010200000100010000");
 }
 
 #[test]
