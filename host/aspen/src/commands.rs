@@ -38,6 +38,7 @@ pub mod leases;
 pub mod logs;
 pub mod metrics;
 pub mod node;
+mod paths;
 pub mod reload;
 pub mod replay_call;
 pub mod replay;

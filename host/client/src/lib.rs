@@ -21,6 +21,7 @@
 //! - `error`: the errors that applications see
 //! - `arguments`: validation of keys, values and names
 //! - `options`: timeouts, read modes and scan options
+//! - `forwarding`: reaching a node through another node
 //! - `link`, `session`: request routing and request ids
 //! - `feeds`: the results that identical subscriptions share
 //! - `client`: connecting, and requests to one shard or to every shard
@@ -48,6 +49,7 @@ mod error;
 
 mod arguments;
 mod options;
+mod forwarding;
 mod link;
 mod session;
 mod feeds;
@@ -110,10 +112,11 @@ pub use aspen_core::transaction::{
 pub use aspen_core::val::Val;
 pub use aspen_core::view::Item;
 pub use aspen_core::view::{Alias, AliasTarget, Canary, Record};
-pub use aspen_net::{PeerAddr, PeerId, Secret, Ticket, TicketError, Transport};
+pub use aspen_net::{PeerAddr, PeerId, Relay, RelayError, Secret, Ticket, TicketError, Transport};
 pub use aspen_protocol::{
     BudgetUsage, ClientUsage, ClusterInfo, ComponentInfo, DiskUse, ErrorReply, Holdings, LeaseInfo,
-    NodeMetrics, NodeStatus, ReplicaStatus, ScanToken, TokenError, WatchToken,
+    NodeMetrics, NodePaths, NodeStatus, ReplicaStatus, ScanToken, TimingStatus, TokenError,
+    WatchToken,
 };
 pub use bytes::Bytes;
 pub use client::Client;

@@ -177,6 +177,10 @@ pub enum Bug {
     IgnoreArguments,
     /// Idempotency records are deleted before they expire.
     EarlyKeyExpiry,
+    /// A forwarded request runs with the identity of the node that forwarded it.
+    ForwardAsNode,
+    /// A forwarder reports a request whose reply was lost as not delivered.
+    ForwardHidesLoss,
     /// A leader purges the entries that a follower needs after the snapshot that it is receiving.
     OutrunFollower,
     /// Replicas are placed without regard to zones.
@@ -192,7 +196,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 85] = [
+    pub const ALL: [Bug; 87] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -272,6 +276,8 @@ impl Bug {
         Bug::UncheckedDecision,
         Bug::IgnoreArguments,
         Bug::EarlyKeyExpiry,
+        Bug::ForwardAsNode,
+        Bug::ForwardHidesLoss,
         Bug::OutrunFollower,
         Bug::IgnoreZones,
         Bug::SystemIgnoresZones,

@@ -29,6 +29,9 @@ use crate::limits::{
 /// After the last heartbeat, a voter honors the leader's lease for twice `election`, then waits
 /// another one to two times `election` before campaigning. By default, a killed leader is replaced
 /// in 0.6 to 1 s, and two consecutive heartbeats may be lost.
+///
+/// These timeouts are minimums. They grow in proportion if the round-trip time between nodes
+/// exceeds half of `heartbeat`.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
     /// The interval between a leader's heartbeats.

@@ -65,6 +65,7 @@ pub use aspen_functions::WasmFunctions;
 pub use config::directory::{Directory, Identity, SCHEMA, replace as replace_file, secret_file};
 pub use config::{Clock, NodeConfig, Timing};
 pub use error::{DirectoryError, NodeError};
+pub use limits::ROUND_TRIP_MAX;
 pub use node::{Embedded, open, open_sharded};
 pub use node::{NodeHandler, ShardedRaftNode};
 pub use offline::examination::{ReplicaReport, examine_directory};
@@ -73,6 +74,8 @@ pub use offline::recovery::{
 };
 pub use offline::replay::{ReplayError, ReplayReport, replay};
 pub use peer::PlacementMap;
+#[cfg(madsim)]
+pub use peer::contested_shard;
 pub use peer::removal_notice;
 pub use placement::{WAITS_FOR_SNAPSHOT, is_running};
 pub use replica::HeldResources;

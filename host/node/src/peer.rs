@@ -4,6 +4,7 @@
 //! before it reaches a log. [`ShardNetwork`] creates [`PeerReplica`] connections. Out of scope: the
 //! handlers (`node/peers.rs`).
 
+mod append;
 mod client;
 #[cfg(all(test, not(madsim)))]
 mod fuzz_envelopes;
@@ -12,8 +13,10 @@ mod membership;
 mod message;
 #[cfg(all(test, not(madsim)))]
 mod names;
+mod pipeline;
 mod raft_network;
 mod snapshot_message;
+mod timing;
 
 pub use client::{PeerReplica, SendError, ShardNetwork, parse_address};
 pub use leader_message::{
@@ -21,9 +24,14 @@ pub use leader_message::{
     Viewer,
 };
 pub use membership::{MemberTransport, Members, Membership, Operators, removal_notice};
+#[cfg(madsim)]
+pub use message::contested_shard;
 pub use message::{
     CompileReply, ComponentSource, ConfirmedShard, DigestReply, Envelope, PeerError, PeerMessage,
     PlacementMap,
 };
 pub use raft_network::RaftNetwork;
-pub use snapshot_message::{SnapshotChunk, SnapshotPart, SnapshotPartRequest, SnapshotProgress};
+pub use snapshot_message::{
+    SnapshotChunk, SnapshotPart, SnapshotPartRequest, SnapshotProgress, chunk_offsets,
+};
+pub use timing::{Measurement, NetworkTiming};

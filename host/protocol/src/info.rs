@@ -100,6 +100,35 @@ pub struct NodeStatus {
     pub clock_ahead_ms: i64,
     /// True if the Raft logs exceed their size limit.
     pub is_log_full: bool,
+    /// How the node reaches the other members.
+    pub paths: NodePaths,
+    pub timing: Box<TimingStatus>,
+}
+
+/// A node's Raft timeouts, and the round-trip times from which they are derived.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimingStatus {
+    /// The round-trip time that the timeouts allow for, in milliseconds.
+    pub round_trip_ms: u64,
+    /// How long a leader waits for the response to a heartbeat, in milliseconds.
+    pub heartbeat_ms: u64,
+    /// The longest that a follower waits for a silent leader before campaigning, in milliseconds.
+    pub election_ms: u64,
+    /// True if the round-trip time is configured instead of measured.
+    pub is_fixed: bool,
+    /// The measured round-trip time to each peer that responds, in milliseconds.
+    pub peers: Vec<(NodeId, u64)>,
+}
+
+/// The network paths from a node to the members that it is connected to.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodePaths {
+    /// The members reached over UDP, possibly after hole punching.
+    pub direct: Vec<NodeId>,
+    /// The members reached through the relay.
+    pub relayed: Vec<NodeId>,
+    /// The failure, if the node has a relay but is not connected to it.
+    pub relay_error: Option<String>,
 }
 
 /// The current state of a replica.

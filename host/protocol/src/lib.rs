@@ -13,6 +13,7 @@
 //! - `redact`: the filter for responses and errors
 //! - `cost`: the cost of a request in budget units
 //! - `batch`: several requests in one message
+//! - `forward`: a batch that one node forwards to another
 //! - `audited`: the requests that the audit log records
 
 mod timed;
@@ -29,17 +30,19 @@ pub mod authorize;
 pub mod redact;
 pub mod cost;
 pub mod batch;
+pub mod forward;
 pub mod audited;
 
 pub use error::ErrorReply;
 pub use info::{
     BudgetUsage, ChangesPage, ClientUsage, ClusterInfo, ComponentInfo, ComponentPart, DiskUse,
-    Holdings, LeaseInfo, LeasePage, NodeStatus, ReplayedCall, ReplicaStatus, ViewInfo,
+    Holdings, LeaseInfo, LeasePage, NodePaths, NodeStatus, ReplayedCall, ReplicaStatus,
+    TimingStatus, ViewInfo,
 };
 pub use metrics::{NodeActivity, NodeMetrics, RequestKind, RequestMetrics};
 pub use parameters::{
     ChangesFrom, ChangesRequest, Consistency, JoinProof, LiveCursor, LiveUpdate, PROTOCOL_VERSION,
-    Query, ScanRequest,
+    Query, ScanRequest, UNROUTED,
 };
 pub use request::{Incoming, Request, Response, TypedRequest, Validated};
 pub use scan_token::ScanToken;

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::info::{ClientUsage, DiskUse, ReplicaStatus};
+use crate::info::{ClientUsage, DiskUse, ReplicaStatus, TimingStatus};
 use aspen_core::function::{FunctionStatistics, Histogram};
 use aspen_core::ids::{ComponentHash, Name, NodeId};
 use aspen_core::key::Key;
@@ -21,6 +21,7 @@ pub struct NodeMetrics {
     /// The offset of the node's clock from the cluster median, in milliseconds; positive if it is
     /// ahead, and 0 if it is within the tolerated skew.
     pub clock_ahead_ms: i64,
+    pub timing: TimingStatus,
     pub disk: DiskUse,
     /// The node's replicas, including its system group replica.
     pub replicas: Vec<ReplicaStatus>,

@@ -13,7 +13,7 @@ use aspen_node::{Directory, Identity, ShardedRaftNode, Timing, secret_file};
 use aspen_protocol::ClusterInfo;
 use snafu::ensure;
 
-use crate::listen_config::ListenConfig;
+use crate::listen_config::{ListenConfig, RelayChoice};
 use crate::member::{STARTUP_PROBE_TIMEOUT, removed, update_ticket, was_removed};
 use crate::server::{
     BoundServer, MismatchSnafu, Server, ServerError, check_layout, random_cluster, same_shards,
@@ -82,7 +82,7 @@ fn become_bootstrap_node(bound: &BoundServer, shards: u16, factor: u8) -> Result
     identity.clients.push(client.public());
     bound.directory().create(&identity)?;
     let ticket = Ticket::new(identity.cluster, vec![bound.address()], Some(client))?;
-    write_ticket(&dir.join("ticket"), &ticket)
+    write_ticket(&dir.join("ticket"), &ticket.with_relay(identity.relay))
 }
 
 /// Returns the bound server if the preceding setup step succeeded. Otherwise closes its socket.
@@ -103,7 +103,7 @@ async fn unless_failed(
 /// member. Replicas are copied to the node later; see [`wait_for_replicas`].
 pub async fn join(
     dir: &Path,
-    listen_config: ListenConfig,
+    mut listen_config: ListenConfig,
     ticket: &Ticket,
     options: Options,
 ) -> Result<Server, ServerError> {
@@ -119,6 +119,10 @@ pub async fn join(
         return resume(directory, listen_config).await;
     }
     directory.ensure_unused()?;
+    if let (RelayChoice::Unchanged, Some(relay)) = (&listen_config.relay, ticket.relay()) {
+        listen_config.relay = RelayChoice::Use(relay.clone());
+    }
+    let ticket = &ticket.clone().with_relay(listen_config.choose_relay(None));
     let client = Client::connect_with(ticket, options).await?;
     let enter = async {
         let bound = BoundServer::bind(directory, listen_config).await?;
@@ -157,7 +161,8 @@ async fn become_member(
     let others = identity.peers.iter().copied().filter(|peer| peer.id != bound.address().id);
     let nodes = [bound.address()].into_iter().chain(others);
     let nodes = nodes.take(aspen_net::limits::TICKET_NODES_MAX).collect();
-    let own = Ticket::new(ticket.cluster(), nodes, Some(operator))?;
+    let own =
+        Ticket::new(ticket.cluster(), nodes, Some(operator))?.with_relay(identity.relay.clone());
     write_ticket(&bound.directory().path().join("ticket"), &own)?;
     bound.directory().create(&identity)?;
     Ok(())

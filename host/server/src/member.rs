@@ -29,7 +29,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Timeout for asking the members whether this node was removed. When the entire cluster starts
 /// together, no member responds and every node waits this long.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const STARTUP_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Timeout for the same question from a running node. It allows for a handshake with distant
+/// members, whose round-trip time a removed node cannot measure.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Tracks membership until the node must stop, and returns the reason. `hints` are member addresses
 /// that may be newer than those the node knows.
@@ -64,7 +68,7 @@ pub async fn follow(server: &Server, hints: &[PeerAddr]) -> ServerError {
         let _ = timeout(POLL_INTERVAL, node.map_after(map.epoch)).await;
         let identity = server.directory().identity().ok().filter(|_| !node.is_led());
         is_removed = match identity {
-            Some(identity) => was_removed(dir, &identity).await,
+            Some(identity) => was_removed(dir, &identity, PROBE_TIMEOUT).await,
             None => false,
         };
     }
@@ -78,7 +82,7 @@ pub fn removed(node: NodeId) -> ServerError {
 
 /// Asks the members whether the node that owns this directory has been removed. Returns false if no
 /// member responds.
-pub async fn was_removed(dir: &Path, identity: &Identity) -> bool {
+pub async fn was_removed(dir: &Path, identity: &Identity, limit: Duration) -> bool {
     let Some(ticket) = ticket_of(dir) else { return false };
     let others = ticket.nodes().iter().chain(&identity.peers);
     let others = others.filter(|node| node.id != identity.address.id);
@@ -88,7 +92,8 @@ pub async fn was_removed(dir: &Path, identity: &Identity) -> bool {
     others.truncate(TICKET_NODES_MAX);
     let asked = Ticket::new(identity.cluster, others, ticket.secret().cloned());
     let Ok(asked) = asked else { return false };
-    let options = Options::default().timeout(PROBE_TIMEOUT).attempt_timeout(PROBE_TIMEOUT);
+    let asked = asked.with_relay(identity.relay.clone());
+    let options = Options::default().timeout(limit).attempt_timeout(limit);
     let client = match Client::connect_with(&asked, options).await {
         Ok(client) => client,
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
@@ -115,10 +120,11 @@ pub fn update_ticket(server: &Server) {
     let members = if members.is_empty() { ticket.nodes() } else { &members };
     let others = members.iter().copied().filter(|member| member.id != own.id);
     let nodes: Vec<PeerAddr> = [own].into_iter().chain(others).take(TICKET_NODES_MAX).collect();
-    if ticket.nodes() == nodes {
+    if ticket.nodes() == nodes && ticket.relay() == server.relay() {
         return;
     }
     let kept = Ticket::new(ticket.cluster(), nodes, ticket.secret().cloned());
+    let kept = kept.map(|ticket| ticket.with_relay(server.relay().cloned()));
     if let Err(error) =
         kept.map_err(ServerError::from).and_then(|it| write_ticket(&dir.join("ticket"), &it))
     {

@@ -181,6 +181,13 @@ impl Nodes {
         let help = "Clock offset from the majority of nodes; 0 if within one second.";
         let ahead = self.each(|node| node.clock_ahead_ms as f64 / 1e3);
         gauges(out, "clock_ahead_seconds", help, ahead)?;
+        let help = "Round-trip time to the most distant peer that responds.";
+        let longest = |node: &NodeMetrics| node.timing.peers.iter().map(|(_, ms)| *ms).max();
+        let round_trips = self.each(move |node| longest(node).unwrap_or(0) as f64 / 1e3);
+        gauges(out, "peer_round_trip_seconds", help, round_trips)?;
+        let help = "Longest wait for a silent leader before an election.";
+        let timeouts = self.each(|node| node.timing.election_ms as f64 / 1e3);
+        gauges(out, "election_timeout_seconds", help, timeouts)?;
         let help = "Log commit latency, including fsync.";
         let commits = self.0.iter().map(|node| (of(node), &node.log_commits));
         histograms(out, "log_commit_duration_seconds", help, commits)

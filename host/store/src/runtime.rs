@@ -6,6 +6,7 @@
 //!
 //! Out of scope: the work itself. Start reading at `worker.rs`.
 
+mod scaled;
 #[cfg(madsim)]
 pub mod sim_cost;
 #[cfg(madsim)]
@@ -16,14 +17,7 @@ mod sim_watch;
 mod threads;
 mod worker;
 
+pub use scaled::{Runtime, TimeScale};
 #[cfg(madsim)]
 pub use sim_runtime::Delay;
 pub use worker::{Pool, Worker, spawn_worker, worker_timeout};
-
-/// The runtime that openraft uses in production, which is based on tokio.
-#[cfg(not(madsim))]
-pub type Runtime = openraft_rt_tokio::TokioRuntime;
-
-/// The runtime that openraft uses in the simulator.
-#[cfg(madsim)]
-pub type Runtime = sim_runtime::SimRuntime;

@@ -317,6 +317,7 @@ fn responses() -> Vec<Response> {
             system: Some(Box::new(shard_status())),
             clock_ahead_ms: -300,
             is_log_full: true,
+            paths: Default::default(),
             timing: Box::default(),
         }),
         Response::Placed { epoch: 300, node: Some(NodeId::new(1)) },

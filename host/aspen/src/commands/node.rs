@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use aspen_core::ids::{Name, NodeId};
 use aspen_core::limits::{REPLICATION_FACTOR_DEFAULT, SHARDS_DEFAULT};
-use aspen_net::{Address, Ticket};
+use aspen_net::{Address, Relay, Ticket};
 use clap::Args;
 
 use crate::commands::connect::{limits, read_ticket};
@@ -17,7 +17,7 @@ use crate::commands::serving::{compile_in_subprocess, keep_files_private, ready,
 use crate::commands::timing::round_trip;
 use crate::commands::values::{bytes, duration, name, node_number};
 use crate::failure::Failure;
-use aspen_server::listen_config::{ListenConfig, advertised};
+use aspen_server::listen_config::{ListenConfig, RelayChoice, advertised};
 use aspen_server::server::Server;
 use aspen_server::{join, member};
 
@@ -50,6 +50,13 @@ pub struct Node {
     /// are spread across zones [default: the current zone; for a new node, none]
     #[arg(long, value_name = "NAME", value_parser = name)]
     pub zone: Option<Name>,
+    /// URL of your own iroh-relay server, for nodes behind NAT, or `none`. With a relay, a new node
+    /// listens on all interfaces [default: the current relay; for a joining node, the ticket's]
+    #[arg(long, value_name = "URL")]
+    pub relay: Option<String>,
+    /// Trust only this PEM certificate for the relay, instead of the public certificate authorities
+    #[arg(long, value_name = "FILE", requires = "relay")]
+    pub relay_ca: Option<PathBuf>,
     /// Write the node's metrics to this file for node_exporter's textfile collector, such as
     /// `/var/lib/prometheus/node-exporter/aspen.prom`. The file is removed when the node stops
     #[arg(long, value_name = "FILE")]
@@ -87,7 +94,8 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
     if let Some(file) = &options.metrics_file {
         check_metrics_file(file)?;
     }
-    let listen_config = ListenConfig { listen: *listen, advertise: *advertise };
+    let listen_config =
+        ListenConfig { listen: *listen, advertise: *advertise, relay: relay(options)? };
     let ticket = join.as_deref().map(read_ticket).transpose()?;
     if let (Some(node), Some(ticket)) = (options.replace.map(NodeId::new), &ticket)
         && !data.join("node.json").exists()
@@ -104,6 +112,19 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
         (false, None) => join::restart(data, listen_config, *shards).await,
     };
     serve_until_stopped(started?, options, ticket.as_ref()).await
+}
+
+/// Reads `--relay` and `--relay-ca`.
+fn relay(options: &Node) -> Result<RelayChoice, Failure> {
+    let relay: Relay = match options.relay.as_deref() {
+        None => return Ok(RelayChoice::Unchanged),
+        Some("none") => return Ok(RelayChoice::Disabled),
+        Some(url) => url.parse().map_err(|error| Failure::usage(format!("--relay: {error}")))?,
+    };
+    let Some(file) = &options.relay_ca else { return Ok(RelayChoice::Use(relay)) };
+    let invalid = |error| Failure::usage(format!("--relay-ca {}: {error}", file.display()));
+    let pem = std::fs::read_to_string(file).map_err(|error| invalid(error.to_string()))?;
+    relay.with_ca(&pem).map(RelayChoice::Use).map_err(|error| invalid(error.to_string()))
 }
 
 async fn serve_until_stopped(

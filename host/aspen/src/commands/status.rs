@@ -34,6 +34,7 @@ use tokio_real::time::{sleep, timeout};
 use crate::commands::connect::{answers, poll_once};
 use crate::commands::disk_use;
 use crate::commands::metrics::check_metrics_file;
+use crate::commands::paths;
 use crate::commands::timing;
 use crate::commands::values::interval;
 use crate::commands::zones;
@@ -113,11 +114,13 @@ async fn sample(client: &Client, options: &Status) -> Result<(), Failure> {
         for row in &mut rows {
             let node = row["node"].as_u64().map(NodeId::new);
             row["zone"] = json!(node.and_then(|node| info.placement.zone(node)));
+            paths::add_to_json(client, &observation, row);
         }
         print_json(&json!(rows))?;
         diagnosis.problems().iter().for_each(|problem| eprintln!("aspen: {problem}"));
     } else {
         print(&diagnosis, options.shards)?;
+        paths::print(client, &observation)?;
         if !logs.is_empty() {
             print_horizon(&logs)?;
         }

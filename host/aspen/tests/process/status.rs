@@ -21,6 +21,7 @@ fn process_status_lists_problems_and_remedies_first() {
     let (code, text, errors) = run(first, &["status"]);
     assert_eq!((code, &errors[..]), (0, ""), "{text}");
     assert!(text.starts_with("cluster is healthy: nodes 3, shards 2\n"), "{text}");
+    assert!(text.contains("\nround trips: "), "{text}");
     each_log_has_its_bound(first, &text);
 
     third.kill();

@@ -21,7 +21,9 @@ use tokio::time::{Instant, sleep};
 use crate::access::budgets::BUDGETS_KEY;
 use crate::access::control::AccessControl;
 use crate::access::list_cache::{is_settled, reload_list};
-use crate::limits::{ACCESS_AGE_MARGIN, ACCESS_AGE_MAX, LEADER_RETRY, PEER_QUERY_WAIT};
+use crate::limits::{
+    ACCESS_AGE_MARGIN, ACCESS_AGE_MAX, LEADER_RETRY, PEER_QUERY_WAIT, REQUEST_ROUND_TRIPS,
+};
 use crate::placement::reload_map;
 use crate::replication::{LocalNode, system};
 
@@ -120,7 +122,7 @@ fn initial_admins(node: &LocalNode, from: PeerId) -> BTreeSet<Caller> {
 /// not confirm.
 async fn wait_for_nodes(access: &AccessControl, epoch: u64, limit: Duration) -> Vec<NodeId> {
     let node = &access.node;
-    let until = Instant::now() + limit;
+    let until = Instant::now() + node.timing().allow(limit, REQUEST_ROUND_TRIPS);
     // After this wait, the placement map is at least as recent as the access list, so it includes
     // every node that might still believe there is no list.
     while !is_settled(access, epoch).await {

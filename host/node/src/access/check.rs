@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 use crate::access::control::AccessControl;
 use crate::access::list_cache::{reload_list, write_marker};
 use crate::access::usage::KnownClient;
-use crate::limits::{ACCESS_AGE_MAX, ACCESS_TRY_WAIT};
+use crate::limits::{ACCESS_AGE_MAX, ACCESS_TRY_WAIT, REQUEST_ROUND_TRIPS};
 use crate::replication::LocalNode;
 
 /// Returns the client with this key, if it currently has permissions.
@@ -54,7 +54,8 @@ pub async fn ensure_current(access: &AccessControl) -> Result<(), ErrorReply> {
 /// Refreshes the local copy if that can be done quickly. Operators need a node's status to diagnose
 /// failures even when there is no quorum.
 pub async fn try_refresh(access: &AccessControl) {
-    let _ = timeout(ACCESS_TRY_WAIT, ensure_current(access)).await;
+    let wait = access.node.timing().allow(ACCESS_TRY_WAIT, REQUEST_ROUND_TRIPS);
+    let _ = timeout(wait, ensure_current(access)).await;
 }
 
 async fn renew(access: &AccessControl) -> Result<(), ErrorReply> {

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use crate::cross_shard::attempts::Attempts;
-use crate::limits::{FINISH_WAIT, LOCK_RESOLVE_DELAY, LOCKED_WAIT};
+use crate::limits::{FINISH_WAIT, LOCK_RESOLVE_DELAY, LOCKED_WAIT, OPERATION_ROUND_TRIPS};
 use crate::peer::{LeaderReply, LeaderRequest};
 use crate::replica::{Replica, ReplicaError, failed};
 use crate::replication::{LocalNode, send_to_leader};
@@ -70,7 +70,7 @@ pub async fn wait_for_writers(
 /// Waits for a transaction to release its locks on this replica, with `until` as the deadline.
 /// Resolves the locks if the wait is too long.
 pub async fn unlocked(node: &LocalNode, replica: &Replica, txn: TxnId, until: Instant) {
-    let patient = Instant::now() + LOCK_RESOLVE_DELAY;
+    let patient = Instant::now() + node.timing().allow(LOCK_RESOLVE_DELAY, OPERATION_ROUND_TRIPS);
     let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
     loop {
         let inspect = move |locks: &aspen_core::two_phase::Locks| {

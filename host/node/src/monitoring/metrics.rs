@@ -15,7 +15,7 @@ use aspen_protocol::{
 use tokio::time::{Instant, sleep};
 
 use crate::access::Grants;
-use crate::limits::{CLIENTS_MEASURED_MAX, RATE_INTERVAL};
+use crate::limits::{CLIENTS_MEASURED_MAX, GATE_MAX, RATE_INTERVAL, REQUEST_ROUND_TRIPS};
 use crate::monitoring::recorder::RequestRecorder;
 use crate::monitoring::status::disk_use;
 use crate::reads::WatchLag;
@@ -33,6 +33,7 @@ pub fn metrics(
         version: env!("CARGO_PKG_VERSION").into(),
         up_ms: u64::try_from(recorder.up().as_millis()).unwrap_or(u64::MAX),
         clock_ahead_ms: node.clock().off_ms().unwrap_or(0),
+        timing: node.timing().status(),
         disk: disk_use(node),
         replicas: node.replicas().map(|replica| replica.status()).collect(),
         requests: recorder.all(),
@@ -141,7 +142,7 @@ pub async fn sample_rates(node: Weak<LocalNode>) {
         sleep(RATE_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
         for replica in node.replicas() {
-            replica.views.expire();
+            replica.views.expire(node.timing().allow(GATE_MAX, REQUEST_ROUND_TRIPS));
             replica.rate.record(Instant::now(), replica.reader.applied_entries());
         }
     }

@@ -4,8 +4,10 @@
 //! status (`replica/status.rs`).
 
 use aspen_core::ids::ShardId;
-use aspen_protocol::{ClusterInfo, DiskUse, ErrorReply, NodeStatus};
+use aspen_net::NetworkPath;
+use aspen_protocol::{ClusterInfo, DiskUse, ErrorReply, NodePaths, NodeStatus};
 
+use crate::peer::parse_address;
 use crate::replica::LogBytes;
 use crate::replication::LocalNode;
 
@@ -39,7 +41,23 @@ pub fn status(node: &LocalNode) -> NodeStatus {
         system: node.shard_status(ShardId::SYSTEM).map(Box::new),
         clock_ahead_ms: node.clock().off_ms().unwrap_or(0),
         is_log_full: disk.log > disk.log_max,
+        paths: paths(node),
+        timing: Box::new(node.timing().status()),
     }
+}
+
+/// Returns how this node reaches the other members.
+fn paths(node: &LocalNode) -> NodePaths {
+    let wire = &node.opener().transport.wire;
+    let mut paths = NodePaths { relay_error: wire.relay_error(), ..NodePaths::default() };
+    for (id, member) in &node.map().placement.nodes {
+        match parse_address(&member.address).and_then(|address| wire.path(address.id)) {
+            Some(NetworkPath::Direct) => paths.direct.push(*id),
+            Some(NetworkPath::Relayed) => paths.relayed.push(*id),
+            None => {}
+        }
+    }
+    paths
 }
 
 /// Returns this node's disk usage, including the system group's replica.

@@ -14,8 +14,8 @@ use aspen_core::entry::{Command, Outcome, RestoredPart};
 use aspen_core::ids::{Caller, Name, NodeId, Owner, ShardId};
 use aspen_core::placement::{Placement, ShardRouter};
 use aspen_functions::WasmFunctions;
-use aspen_net::{BoxFuture, Handler, Origin, PeerAddr, PeerId, Purpose, Transport};
-use aspen_protocol::{ErrorReply, NodeMetrics, PROTOCOL_VERSION, ReplicaStatus};
+use aspen_net::{BoxFuture, Handler, Origin, PeerAddr, PeerId, Purpose, SharedPool, Transport};
+use aspen_protocol::{ErrorReply, NodeMetrics, PROTOCOL_VERSION, ReplicaStatus, forward};
 use aspen_store::{Log, is_disk_full};
 use bytes::Bytes;
 use futures::future::join_all;
@@ -29,9 +29,10 @@ use crate::config::{NodeConfig, Timing, raft_config};
 use crate::cross_shard::Attempts;
 use crate::error::{NodeError, PlacementSnafu, ShardsSnafu};
 use crate::functions::{AdmissionControl, Executor, FunctionRunner};
-use crate::limits::{BOOTSTRAP_WAIT, CONCURRENT_OPENS_MAX, HANDOVER_WAIT};
+use crate::limits::{BOOTSTRAP_WAIT, CONCURRENT_OPENS_MAX, FORWARDED_REQUESTS_MAX, HANDOVER_WAIT};
 use crate::monitoring::RequestRecorder;
 use crate::node::dispatch::Features;
+use crate::node::forward::serve_hop;
 use crate::node::peers::{leader_server, refuse_non_member, serve_peer};
 use crate::node::serve::serve;
 use crate::peer::{MemberTransport, Membership, NetworkTiming, PlacementMap};
@@ -115,6 +116,7 @@ impl ShardedRaftNode {
             live: Arc::default(),
             watch_lag: WatchLag::default(),
             recorder: RequestRecorder::new(),
+            forwarded: SharedPool::new(FORWARDED_REQUESTS_MAX),
             protocol: AtomicU32::new(PROTOCOL_VERSION),
         });
         let node = Arc::new(ShardedRaftNode { features, own_client: OnceCell::new() });
@@ -377,7 +379,12 @@ pub(crate) fn handle(
         Purpose::Raft | Purpose::Data | Purpose::Snapshot => {
             Box::pin(async move { serve_peer(&features, from.id, body).await })
         }
-        Purpose::Client => Box::pin(async move { serve(&features, from, body).await }),
+        Purpose::Client => match forward::decode_request(&body) {
+            None => Box::pin(async move { serve(&features, from, body).await }),
+            Some((hop, batch)) => {
+                Box::pin(async move { serve_hop(&features, from, hop, batch).await })
+            }
+        },
     }
 }
 

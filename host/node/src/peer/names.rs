@@ -13,8 +13,9 @@ fn peer_message_variants_keep_their_order() {
     check(names::<Envelope>(), "cluster shard message");
     check(
         names::<PeerMessage>(),
-        "Append Vote PreVote TransferLeader Snapshot SnapshotPart ReadIndex Digests Map Host \
-         LeadCount Leader Compile Profiles Moved Clock Confirmed Access Protocol Reverted",
+        "Append AppendNext ConfirmLeader \
+         Vote PreVote TransferLeader Snapshot SnapshotPart ReadIndex Digests Map Host \
+         LeadCount Leader Compile Profiles Moved Clock Confirmed Access Protocol Reverted Ping",
     );
     check(names::<PeerError>(), "OtherCluster NoShard Malformed Stopped Promised NotMember");
     check(names::<LeaderRequest>(), "Propose Settle Read Members View Snapshot ChangedKeys");

@@ -4,6 +4,7 @@
 //! Hold      stop starting cross-shard transactions; finish those in flight
 //! Pin       confirm leadership, pin the applied state, and close the gate to pause apply
 //! Confirm   all shards are pinned: open the gate; valid if still the leader in the same term
+//! Unpin     a lock was in the way: discard the view, but keep the hold for the next attempt
 //! Close     discard the view at any stage
 //! ```
 //!
@@ -16,7 +17,7 @@ use aspen_core::key::KeyRange;
 use tokio::time::Instant;
 
 use crate::cross_shard::{Attempts, unlocked};
-use crate::limits::{HOLD_MAX, HOLD_TIMEOUT, LOCKED_WAIT};
+use crate::limits::{HOLD_MAX, HOLD_TIMEOUT, LOCKED_WAIT, OPERATION_ROUND_TRIPS};
 use crate::peer::{ViewReply, ViewStep, Viewer};
 use crate::replica::{Replica, ReplicaError};
 use crate::replication::LocalNode;
@@ -29,10 +30,14 @@ pub async fn run_view_step(
     step: ViewStep,
 ) -> Result<ViewReply, ReplicaError> {
     match step {
+        // Nothing would release the hold of a delayed duplicate.
+        ViewStep::Hold(view) if replica.views.is_known(view) => Ok(ViewReply::Done),
         ViewStep::Hold(view) => {
-            let now = Instant::now();
-            let hold = attempts.hold(replica.id, view, now + HOLD_MAX, now + HOLD_TIMEOUT);
-            hold.await;
+            let after = |wait, round_trips| Instant::now() + node.timing().allow(wait, round_trips);
+            // The hold covers the transactions in flight, and then the remaining steps.
+            let drained = after(HOLD_TIMEOUT, OPERATION_ROUND_TRIPS);
+            let expires = after(HOLD_MAX, 2 * OPERATION_ROUND_TRIPS);
+            attempts.hold(replica.id, view, expires, drained).await;
             Ok(ViewReply::Done)
         }
         ViewStep::Pin(view, range, viewer) => pin(replica, view, range, viewer, true).await,
@@ -41,13 +46,19 @@ pub async fn run_view_step(
             attempts.release(replica.id, view);
             confirmed
         }
+        ViewStep::Unpin(view) => {
+            replica.views.refuse(view);
+            replica.views.close(view);
+            Ok(ViewReply::Done)
+        }
         ViewStep::Close(view) => {
             replica.views.refuse(view);
             close(attempts, replica, view);
             Ok(ViewReply::Done)
         }
         ViewStep::Unlock(txn) => {
-            unlocked(node, replica, txn, Instant::now() + LOCKED_WAIT / 4).await;
+            let wait = node.timing().allow(LOCKED_WAIT / 4, OPERATION_ROUND_TRIPS);
+            unlocked(node, replica, txn, Instant::now() + wait).await;
             Ok(ViewReply::Done)
         }
     }

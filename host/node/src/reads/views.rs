@@ -43,7 +43,9 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
 use crate::cross_shard::wait_for;
-use crate::limits::{CROSS_SHARD_WAIT, LOCKED_WAIT, VIEW_STEP_PAUSES, VIEW_STEP_WAIT};
+use crate::limits::{
+    CROSS_SHARD_WAIT, LOCKED_WAIT, REQUEST_ROUND_TRIPS, VIEW_STEP_PAUSES, VIEW_STEP_WAIT,
+};
 use crate::peer::{LeaderReply, LeaderRequest, ViewReply, ViewStep, Viewer};
 use crate::reads::view_steps::pin;
 use crate::replica::Replica;
@@ -134,8 +136,13 @@ async fn open_all_shards(
             Ok(parts) => return Ok(ViewInfo { view, parts }),
             Err(failure) => failure,
         };
+        // Keep the hold while locks drain. If new transactions could start between attempts, then
+        // on a slow or lossy network every attempt would find new locks.
+        let is_last = Instant::now() >= until;
+        let keeps_hold = matches!(failure, ViewFailure::Locked(..)) && !is_last;
+        let end = if keeps_hold { ViewStep::Unpin(view) } else { ViewStep::Close(view) };
         // A leader that misses this message closes the view after a timeout.
-        let _: Result<_, ViewFailure> = all(node, ViewStep::Close(view)).await;
+        let _: Result<_, ViewFailure> = all(node, end).await;
         let reason = match failure {
             ViewFailure::Full => return Err(too_many_views()),
             ViewFailure::Silent(shards) => {
@@ -150,7 +157,7 @@ async fn open_all_shards(
                 format!("transaction {by} is in progress on {shard}")
             }
         };
-        if Instant::now() >= until {
+        if is_last {
             return Err(unavailable(reason));
         }
         // Add jitter, since another node that believes it is the leader may be competing.
@@ -192,8 +199,9 @@ async fn all(node: &LocalNode, step: ViewStep) -> Result<Vec<(ShardId, String)>,
 /// Sends a step to a shard's leader, retrying if there is no response. A view needs a response from
 /// every shard, and with many shards it is common for a response to be lost.
 async fn send_step(node: &LocalNode, shard: ShardId, step: &LeaderRequest) -> Option<LeaderReply> {
-    let ask_after = async |pause| {
-        sleep(pause).await;
+    let ask_after = async |pause: Duration| {
+        let round_trips = if pause.is_zero() { 0 } else { REQUEST_ROUND_TRIPS };
+        sleep(node.timing().allow(pause, round_trips)).await;
         send_to_leader(node, shard, step.clone(), VIEW_STEP_WAIT - pause).await
     };
     let mut answers: FuturesUnordered<_> = VIEW_STEP_PAUSES.map(ask_after).into_iter().collect();

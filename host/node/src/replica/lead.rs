@@ -14,12 +14,11 @@ use std::time::Duration;
 use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, NodeId};
 use aspen_store::{Proposal, TypeConfig};
-#[cfg(not(madsim))]
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{LogIdOptionExt, RaftMetrics};
 
-use crate::limits::BALANCING_LAG_MAX;
+use crate::limits::{BALANCING_LAG_MAX, OPERATION_ROUND_TRIPS, REQUEST_ROUND_TRIPS};
 use crate::replica::parts::Replica;
 
 impl Replica {
@@ -53,7 +52,8 @@ impl Replica {
             { voters }.find(has_it)
         };
         let has_one = |metrics: &RaftMetrics<TypeConfig>| successor(metrics).is_some();
-        let reported = self.raft.wait(Some(limit)).metrics(has_one, "successor caught up").await;
+        let wait = self.raft.wait(Some(self.net.timing.allow(limit, REQUEST_ROUND_TRIPS)));
+        let reported = wait.metrics(has_one, "successor caught up").await;
         if let Some(to) = reported.ok().as_ref().and_then(successor) {
             let _ = self.transfer_leadership(NodeId::new(to), limit).await;
         }
@@ -85,14 +85,16 @@ impl Replica {
         others.filter(|id| is_settled && heard.contains(id) && is_close(id)).collect()
     }
 
-    /// Transfers leadership to voter `to`. Returns true if it takes over within `limit`.
+    /// Transfers leadership to voter `to`. Returns true if it takes over within `limit` plus the
+    /// necessary round trips.
     pub async fn transfer_leadership(&self, to: NodeId, limit: Duration) -> bool {
         let (me, to) = (*self.raft.node_id(), to.get());
         if self.raft.trigger().transfer_leader(to).await.is_err() {
             return false;
         }
         let reported = |m: &RaftMetrics<TypeConfig>| m.current_leader.is_some_and(|id| id != me);
-        let reported = self.raft.wait(Some(limit)).metrics(reported, "leader changed").await;
+        let wait = self.raft.wait(Some(self.net.timing.allow(limit, OPERATION_ROUND_TRIPS)));
+        let reported = wait.metrics(reported, "leader changed").await;
         reported.is_ok_and(|metrics| metrics.current_leader == Some(to))
     }
 }

@@ -10,7 +10,6 @@ use std::time::Duration;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::NodeId;
 use aspen_store::LogId;
-#[cfg(not(madsim))]
 use openraft::Instant as _;
 use openraft::LogIdOptionExt;
 use openraft::async_runtime::WatchReceiver;
@@ -21,9 +20,9 @@ use crate::replica::error::ReplicaError;
 use crate::replica::parts::Replica;
 
 impl Replica {
-    /// Returns the heartbeat interval.
+    /// Returns the heartbeat timeout, which is also the longest interval between heartbeats.
     pub fn heartbeat(&self) -> Duration {
-        Duration::from_millis(self.raft.config().heartbeat_interval)
+        self.net.timing.heartbeat()
     }
 
     /// Records contact from the leader.

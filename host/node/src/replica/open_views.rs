@@ -1,12 +1,13 @@
 //! A replica's open views, used for consistent cross-shard scans.
 //!
 //! Guarantees that views are limited in number and lifetime, and that apply is not paused for much
-//! longer than [`GATE_MAX`], even if the requesting node fails. Views are read-only and not
+//! longer than `GATE_MAX`, even if the requesting node fails. Views are read-only and not
 //! replicated; they are dropped when the node stops or the state is closed. Out of scope: opening a
 //! view (`reads/views.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use aspen_core::access::Ledger;
 use aspen_core::bug::{Bug, is_injected};
@@ -15,7 +16,7 @@ use aspen_net::{PoolSlot, SharedPool};
 use aspen_store::{Gate, LogId, PinnedView};
 use tokio::time::Instant;
 
-use crate::limits::{GATE_MAX, VIEW_AGE_MAX, VIEW_IDLE_MAX, VIEW_UNREAD_MAX, VIEWS_MAX};
+use crate::limits::{VIEW_AGE_MAX, VIEW_IDLE_MAX, VIEW_UNREAD_MAX, VIEWS_MAX};
 use crate::peer::Viewer;
 
 /// The views of one shard that this node holds.
@@ -50,9 +51,9 @@ struct ShardView {
 }
 
 impl ShardView {
-    fn is_over(&self, now: Instant) -> bool {
+    fn is_over(&self, now: Instant, gate_max: Duration) -> bool {
         let allowed = match self.used {
-            _ if self.gate.is_some() => GATE_MAX,
+            _ if self.gate.is_some() => gate_max,
             Some(used) => (used - self.opened + VIEW_IDLE_MAX).min(VIEW_AGE_MAX),
             None => VIEW_UNREAD_MAX,
         };
@@ -115,12 +116,13 @@ impl OpenViews {
         self.inner().over.insert(view, Instant::now());
     }
 
-    /// Closes expired views.
-    pub fn expire(&self) {
+    /// Closes expired views, including those that have paused apply for `gate_max`.
+    pub fn expire(&self, gate_max: Duration) {
         let now = Instant::now();
         let mut inner = self.inner();
         inner.over.retain(|_, since| now < *since + VIEW_UNREAD_MAX);
-        let over: Vec<_> = inner.views.extract_if(.., |_, open| open.is_over(now)).collect();
+        let over: Vec<_> =
+            inner.views.extract_if(.., |_, open| open.is_over(now, gate_max)).collect();
         inner.over.extend(over.iter().map(|(view, _)| (*view, now)));
         drop(inner);
         drop(over);
@@ -163,6 +165,12 @@ impl OpenViews {
                 used,
             });
         }
+    }
+
+    /// Returns true if a view has been pinned or was closed recently.
+    pub fn is_known(&self, view: ViewId) -> bool {
+        let inner = self.inner();
+        inner.views.contains_key(&view) || inner.over.contains_key(&view)
     }
 
     /// Returns true if a view is pinned and awaiting confirmation.

@@ -12,12 +12,11 @@ use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, NodeId, ShardId};
 use aspen_core::limits::LEASE_RESUME_MS;
 use aspen_store::Proposal;
-#[cfg(not(madsim))]
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use crate::limits::{RESUME_WAIT, SERVICE_GAP_MIN};
+use crate::limits::{REQUEST_ROUND_TRIPS, RESUME_WAIT, SERVICE_GAP_MIN};
 use crate::replica::error::ReplicaError;
 use crate::replica::parts::Replica;
 
@@ -49,10 +48,11 @@ impl Replica {
         if self.gap().is_none() {
             return Ok(());
         }
+        let wait = self.net.timing.allow(RESUME_WAIT, REQUEST_ROUND_TRIPS);
         // Raft accepts no entries without a quorum, so the gap continues.
-        let leads = tokio::time::timeout(RESUME_WAIT, Box::pin(self.leads())).await;
+        let leads = tokio::time::timeout(wait, Box::pin(self.leads())).await;
         leads.unwrap_or(Err(ReplicaError::NoQuorum))?;
-        let has_all = tokio::time::timeout(RESUME_WAIT, Box::pin(self.linearize())).await;
+        let has_all = tokio::time::timeout(wait, Box::pin(self.linearize())).await;
         let soon = self.now().after(LEASE_RESUME_MS);
         let is_idle = || self.reader.next_due().is_none_or(|due| due >= soon);
         let Some(gap) = self.gap() else { return Ok(()) };

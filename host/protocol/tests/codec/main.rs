@@ -357,6 +357,7 @@ fn status_is_pinned() {
         system: None,
         clock_ahead_ms: -2,
         is_log_full: true,
+        paths: Default::default(),
         timing: Box::new(aspen_protocol::TimingStatus {
             round_trip_ms: 4,
             heartbeat_ms: 5,
@@ -369,7 +370,7 @@ fn status_is_pinned() {
     assert_eq!(
         hex(&bytes),
         "010201010203010101050403020607000101770201010200ac0209010102\
-         ac02010809010200030104050601010107"
+         ac02010809010200030100000004050601010107"
     );
     assert_eq!(decode::<Response>(&bytes).unwrap(), status);
 }

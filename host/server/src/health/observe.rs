@@ -15,7 +15,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::diagnosis::Diagnosis;
 
 /// How long to wait for a shard to elect a leader or for a lagging replica to advance. Elections
-/// can take this long in a cluster with many shards.
+/// can take this long in a cluster with many shards. The wait is longer if the nodes report longer
+/// election timeouts.
 const SETTLE_WAIT: Duration = Duration::from_secs(4);
 
 /// The time between two samples.
@@ -41,12 +42,29 @@ impl Observation {
     /// # Errors
     /// Fails if no node returns the placement map.
     pub async fn of(client: &Client) -> Result<Observation, Error> {
-        let until = Instant::now() + SETTLE_WAIT;
+        let (settled, consumers) =
+            prefetch(Self::settled(client), client.admin().consumers()).await;
+        let mut observation = settled?;
+        // A client that may only observe cannot list consumers. No other check depends on them.
+        if observation.diagnosis().without_leader().is_empty()
+            && let Ok(Ok(consumers)) = timeout(SETTLE_WAIT, consumers).await
+        {
+            observation.consumers = consumers;
+        }
+        Ok(observation)
+    }
+
+    /// Collects everything but the consumers.
+    async fn settled(client: &Client) -> Result<Observation, Error> {
+        let begun = Instant::now();
         let mut lagging: Option<BTreeMap<(NodeId, ShardId), Position>> = None;
         loop {
             let (info, answers) = (client.admin().cluster().await?, client.admin().status().await);
             let nodes = answers.iter().filter_map(|(_, it)| it.as_ref().ok()).collect();
             let diagnosis = Diagnosis::new(&info, nodes);
+            let election_ms = diagnosis.nodes.iter().map(|node| node.timing.election_ms).max();
+            let election = Duration::from_millis(election_ms.unwrap_or(0));
+            let until = begun + SETTLE_WAIT.max(election * 3 / 2);
             let found = diagnosis.lagging().map(|(node, it, _)| ((node, it.shard), position(it)));
             let mut found: BTreeMap<_, _> = found.collect();
             // One sample can take seconds if a node is unresponsive, so allow a second sample even
@@ -57,12 +75,10 @@ impl Observation {
             }
             let is_changing = diagnosis.may_elect() || diagnosis.needs_system_voters();
             if is_over || found.is_empty() && (!is_changing || Instant::now() >= until) {
-                let is_led = diagnosis.without_leader().is_empty();
-                let consumers = if is_led { consumers(client).await } else { vec![] };
                 let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
                 let now = Timestamp::new(since.as_millis() as u64);
                 let stalled = found.into_keys().collect();
-                return Ok(Observation { info, answers, stalled, consumers, now });
+                return Ok(Observation { info, answers, stalled, consumers: vec![], now });
             }
             lagging = Some(found);
             sleep(SAMPLE_INTERVAL).await;
@@ -81,12 +97,17 @@ fn position(replica: &ReplicaStatus) -> Position {
     (replica.last, replica.applied, replica.receiving)
 }
 
-/// Lists the consumers. The list is empty if the client only has permission to observe; the other
-/// checks do not depend on it.
-async fn consumers(client: &Client) -> Vec<(String, ConsumerProgress)> {
-    timeout(SETTLE_WAIT, client.admin().consumers())
-        .await
-        .ok()
-        .and_then(Result::ok)
-        .unwrap_or_default()
+/// Runs `first`, and meanwhile starts `next` so that their round trips overlap. Returns the output
+/// of `first` and the remainder of `next`, which the caller may drop.
+pub async fn prefetch<A: Future, B: Future>(
+    first: A,
+    next: B,
+) -> (A::Output, impl Future<Output = B::Output>) {
+    let (mut first, mut next) = (Box::pin(first), Box::pin(next));
+    let (output, ready) = tokio::select! {
+        biased;
+        output = &mut first => (output, None),
+        ready = &mut next => (first.await, Some(ready)),
+    };
+    (output, async { if let Some(ready) = ready { ready } else { next.await } })
 }

@@ -177,7 +177,15 @@ fn status(node: &NodeMetrics) -> NodeStatus {
         .position(|it| it.shard == ShardId::SYSTEM)
         .map(|at| Box::new(shards.remove(at)));
     let (clock_ahead_ms, is_log_full) = (node.clock_ahead_ms, node.disk.log > node.disk.log_max);
-    NodeStatus { node: node.node, shards, profiles: vec![], system, clock_ahead_ms, is_log_full }
+    NodeStatus {
+        node: node.node,
+        timing: Box::new(node.timing.clone()),
+        shards,
+        system,
+        clock_ahead_ms,
+        is_log_full,
+        ..NodeStatus::default()
+    }
 }
 
 fn headline(diagnosis: &Diagnosis<'_>) -> String {

@@ -1,0 +1,85 @@
+//! Round-trip times and Raft timeouts in `aspen status` and `aspen cluster doctor`.
+//!
+//! ```text
+//! round trips: 2 ms (n1 to n2) to 200 ms (n2 to n3); election timeout: 3000 ms
+//! ```
+//!
+//! Out of scope: measuring them (`aspen-node`).
+
+use std::time::Duration;
+
+use aspen_core::ids::NodeId;
+use aspen_node::ROUND_TRIP_MAX;
+use aspen_protocol::{NodeStatus, TimingStatus};
+use serde_json::{Value as Json, json};
+
+use crate::commands::values::duration;
+
+/// Parses the value of `--round-trip`.
+pub fn round_trip(text: &str) -> Result<Duration, String> {
+    let time = Some(duration(text)?).filter(|time| *time <= ROUND_TRIP_MAX);
+    time.ok_or_else(|| format!("expected a duration of at most {ROUND_TRIP_MAX:?}, such as 200ms"))
+}
+
+/// Describes the shortest and longest round trips and the election timeout, if any node has a peer.
+pub fn summary(nodes: &[&NodeStatus]) -> Option<String> {
+    let all = || nodes.iter().copied().flat_map(links);
+    let [shortest, longest] =
+        [all().min()?, all().max()?].map(|(ms, from, to)| format!("{ms} ms ({from} to {to})"));
+    let election_ms = nodes.iter().map(|node| node.timing.election_ms).max()?;
+    Some(format!("round trips: {shortest} to {longest}; election timeout: {election_ms} ms"))
+}
+
+/// Returns advice if a node's timeouts are too short for its measured round trips.
+pub fn advice(node: &NodeStatus) -> Option<String> {
+    let (ms, from, to) = links(node).max()?;
+    let TimingStatus { heartbeat_ms, is_fixed, .. } = *node.timing;
+    let remedy = if is_fixed {
+        format!("restart {from} without --round-trip")
+    } else {
+        "check the network and the load on both nodes".into()
+    };
+    (ms > heartbeat_ms * 3 / 4).then(|| {
+        format!(
+            "a round trip from {from} to {to} takes {ms} ms, and heartbeats time out after \
+             {heartbeat_ms} ms: {remedy}"
+        )
+    })
+}
+
+/// Returns a node's timeouts and measurements as JSON.
+pub fn to_json(timing: &TimingStatus) -> Json {
+    let peer = |(node, ms): &(NodeId, u64)| json!({ "node": node.get(), "round_trip_ms": ms });
+    json!({
+        "round_trip_ms": timing.round_trip_ms, "fixed": timing.is_fixed,
+        "heartbeat_ms": timing.heartbeat_ms, "election_ms": timing.election_ms,
+        "peers": timing.peers.iter().map(peer).collect::<Vec<_>>(),
+    })
+}
+
+fn links(node: &NodeStatus) -> impl Iterator<Item = (u64, NodeId, NodeId)> {
+    node.timing.peers.iter().map(|(peer, ms)| (*ms, node.node, *peer))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn round_trips_are_reported_with_advice_if_timeouts_are_too_short() {
+        let mut node = NodeStatus { node: NodeId::new(1), ..NodeStatus::default() };
+        assert_eq!((summary(&[&node]), advice(&node)), (None, None));
+        node.timing.peers = vec![(NodeId::new(2), 200), (NodeId::new(3), 2)];
+        (node.timing.heartbeat_ms, node.timing.election_ms) = (450, 3000);
+        let line = "round trips: 2 ms (n1 to n3) to 200 ms (n1 to n2); election timeout: 3000 ms";
+        assert_eq!((summary(&[&node]), advice(&node)), (Some(line.into()), None));
+        (node.timing.heartbeat_ms, node.timing.is_fixed) = (150, true);
+        assert!(advice(&node).unwrap().ends_with("150 ms: restart n1 without --round-trip"));
+    }
+
+    #[test]
+    fn round_trip_above_the_limit_is_rejected() {
+        assert_eq!(round_trip("200ms"), Ok(Duration::from_millis(200)));
+        assert!(round_trip("200").unwrap_err().contains("at most 1s"));
+    }
+}

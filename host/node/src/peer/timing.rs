@@ -1,0 +1,161 @@
+//! [`NetworkTiming`]: the round-trip time that this node allows for, and the resulting timeouts.
+//!
+//! Unless the operator has fixed it, this is the larger of the cluster's replicated value and the
+//! node's own longest measurement. The latter lets a cluster without a leader elect one.
+//!
+//! Guarantees that timeouts are never shorter than configured. Safety does not depend on them. Out
+//! of scope: measuring and replicating (`replication/round_trips.rs`).
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::ids::NodeId;
+use aspen_protocol::TimingStatus;
+use aspen_store::TimeScale;
+
+use crate::limits::{HEARTBEAT_ROUND_TRIPS, ROUND_TRIP_MAX};
+
+/// A node's current timeouts.
+pub struct NetworkTiming {
+    heartbeat_min: Duration,
+    election_min: Duration,
+    scale: TimeScale,
+    round_trips: Mutex<RoundTrips>,
+}
+
+/// The round-trip times that a node knows.
+#[derive(Default)]
+pub struct RoundTrips {
+    /// The operator's value, which overrides the others.
+    pub fixed: Option<Duration>,
+    /// The value in the system group.
+    pub replicated: Duration,
+    /// The latest measurement of each peer that responds.
+    pub peers: BTreeMap<NodeId, Measurement>,
+}
+
+/// The result of pinging a peer.
+#[derive(Clone, Copy, Debug)]
+pub struct Measurement {
+    pub round_trip: Duration,
+    /// The peer's [`NetworkTiming::needed`].
+    pub needed: Duration,
+}
+
+impl RoundTrips {
+    fn needed(&self) -> Duration {
+        let longest = self.peers.values().map(|peer| peer.round_trip).max();
+        self.fixed.or(longest).unwrap_or_default()
+    }
+
+    fn allowed(&self) -> Duration {
+        self.fixed.unwrap_or(self.needed().max(self.replicated)).min(ROUND_TRIP_MAX)
+    }
+}
+
+impl NetworkTiming {
+    /// Starts with the timeouts in `config`.
+    pub fn new(config: &openraft::Config) -> NetworkTiming {
+        NetworkTiming {
+            heartbeat_min: Duration::from_millis(config.heartbeat_interval),
+            election_min: Duration::from_millis(config.election_timeout_min),
+            scale: TimeScale::default(),
+            round_trips: Mutex::default(),
+        }
+    }
+
+    /// Changes the known round-trip times and adjusts the timeouts of all Raft groups.
+    pub fn update(&self, change: impl FnOnce(&mut RoundTrips)) {
+        let mut round_trips = self.lock();
+        change(&mut round_trips);
+        if !is_injected(Bug::FixedTiming) {
+            self.scale.set(self.heartbeat_min, round_trips.allowed() * HEARTBEAT_ROUND_TRIPS);
+        }
+    }
+
+    /// Returns the round-trip time that the timeouts allow for.
+    pub fn round_trip(&self) -> Duration {
+        self.lock().allowed()
+    }
+
+    /// Returns the measured round-trip time to `peer`, if it responds.
+    pub fn round_trip_to(&self, peer: NodeId) -> Option<Duration> {
+        self.lock().peers.get(&peer).map(|peer| peer.round_trip)
+    }
+
+    /// Returns the round-trip time that this node asks the cluster to allow for. This ignores the
+    /// replicated value, which could otherwise never decrease.
+    pub fn needed(&self) -> Duration {
+        self.lock().needed()
+    }
+
+    /// Returns the largest [`Self::needed`] of this node and the peers that respond.
+    pub fn needed_by_cluster(&self) -> Duration {
+        let known = self.lock();
+        let reported = known.peers.values().map(|peer| peer.needed);
+        reported.fold(known.needed(), Duration::max).min(ROUND_TRIP_MAX)
+    }
+
+    /// Extends a wait that suits a local network by `round_trips`.
+    pub fn allow(&self, wait: Duration, round_trips: u32) -> Duration {
+        wait + self.round_trip() * round_trips
+    }
+
+    /// Returns the timeout for a heartbeat.
+    pub fn heartbeat(&self) -> Duration {
+        self.scale.apply(self.heartbeat_min)
+    }
+
+    /// Returns the timeout for a vote. A leader's lease is twice as long.
+    pub fn election(&self) -> Duration {
+        self.scale.apply(self.election_min)
+    }
+
+    /// Returns the scale at which Raft must run.
+    pub fn scale(&self) -> TimeScale {
+        self.scale.clone()
+    }
+
+    /// Returns the timeouts and measurements.
+    pub fn status(&self) -> TimingStatus {
+        let (known, ms) = (self.lock(), |duration: Duration| duration.as_millis() as u64);
+        TimingStatus {
+            round_trip_ms: ms(known.allowed()),
+            heartbeat_ms: ms(self.heartbeat()),
+            // The lease, followed by the longest randomized timeout.
+            election_ms: ms(4 * self.election()),
+            is_fixed: known.fixed.is_some(),
+            peers: known.peers.iter().map(|(id, peer)| (*id, ms(peer.round_trip))).collect(),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, RoundTrips> {
+        self.round_trips.lock().expect("lock poisoned")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Timing, raft_config};
+
+    #[test]
+    fn timeouts_follow_the_longest_round_trip_unless_it_is_fixed() {
+        let ms = Duration::from_millis;
+        let timing = NetworkTiming::new(&raft_config(&Timing::default(), 8, 1).unwrap());
+        let timeouts = |measured, replicated, fixed: Option<u64>| {
+            let peer = Measurement { round_trip: ms(measured), needed: ms(0) };
+            let (peers, replicated) = ([(NodeId::new(2), peer)].into(), ms(replicated));
+            timing.update(|known| *known = RoundTrips { fixed: fixed.map(ms), replicated, peers });
+            (timing.status().heartbeat_ms, timing.status().election_ms)
+        };
+        assert_eq!(timeouts(300, 0, None), (600, 4000));
+        assert_eq!(timeouts(1, 300, None), (600, 4000));
+        assert_eq!(timing.needed_by_cluster(), ms(1));
+        assert_eq!(timeouts(70, 0, None), (150, 1000));
+        assert_eq!(timeouts(300, 300, Some(150)), (300, 2000));
+        assert_eq!(timeouts(2900, 0, None), timeouts(1000, 0, None));
+    }
+}
