@@ -9,6 +9,12 @@
 //! with the same id, in any order. While a request is unanswered, the accepting peer also sends
 //! `KeepAlive` frames.
 //!
+//! Requests may follow the `Hello` immediately. They are executed only if the peer is admitted.
+//!
+//! A request or response above `SMALL_BODY_BYTES_MAX` travels on its sender's bulk stream, and all
+//! other frames on the main stream. `Receiving` and `Replying` let the requester distinguish a slow
+//! transfer from a stalled one.
+//!
 //! Multiple frames share a single write ([`encode_frames`]) or read ([`FrameDecoder`]). A body is a
 //! slice of its read buffer. The decoder accepts chunks of any size and never allocates much more
 //! than it has received, regardless of the length that a header declares.
@@ -50,6 +56,10 @@ pub enum FrameKind {
     Failure = 5,
     /// Shows that the accepting peer is still handling requests; it has no body.
     KeepAlive = 6,
+    /// More bytes of this request have arrived; the frame has no body.
+    Receiving = 7,
+    /// The reply to this request is queued on the bulk stream; the frame has no body.
+    Replying = 8,
 }
 
 /// A malformed frame. The stream is unusable afterward.
@@ -164,6 +174,11 @@ impl FrameDecoder {
         Ok(Some(Frame { id, kind, body }))
     }
 
+    /// Returns the ID of the next frame, once that field has arrived.
+    pub fn next_id(&self) -> Option<u64> {
+        self.buffer.get(LENGTH_BYTES..)?.first_chunk().copied().map(u64::from_be_bytes)
+    }
+
     /// Returns the size of the next frame, including the length field, once that field has arrived.
     fn length(&self) -> Option<usize> {
         let word = self.buffer.first_chunk::<LENGTH_BYTES>()?;
@@ -173,13 +188,15 @@ impl FrameDecoder {
 
 impl FrameKind {
     fn from_byte(byte: u8) -> Option<Self> {
-        const KINDS: [FrameKind; 6] = [
+        const KINDS: [FrameKind; 8] = [
             FrameKind::Hello,
             FrameKind::Welcome,
             FrameKind::Request,
             FrameKind::Response,
             FrameKind::Failure,
             FrameKind::KeepAlive,
+            FrameKind::Receiving,
+            FrameKind::Replying,
         ];
         KINDS.into_iter().find(|kind| *kind as u8 == byte)
     }

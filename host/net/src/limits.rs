@@ -23,6 +23,10 @@ pub const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - FRAME_HEADER_BYTES;
 /// result. A larger reply is reported to the caller as `Unanswered`.
 pub const REPLY_BYTES_MAX: usize = (BATCH_READERS_MAX + 2) * RESULTS_BYTES_MAX;
 
+/// Maximum size of a body on a connection's main stream. Larger bodies use the bulk stream, so that
+/// they do not delay small ones. This much takes 13 ms at 10 Mbit/s.
+pub const SMALL_BODY_BYTES_MAX: usize = 16 << 10;
+
 /// Maximum frame size before a peer is admitted: a header and one purpose byte.
 pub const HELLO_BYTES_MAX: usize = FRAME_HEADER_BYTES + 1;
 
@@ -34,8 +38,15 @@ pub const REASON_BYTES_MAX: usize = 256;
 pub const TICKET_NODES_MAX: usize = 16;
 
 /// Maximum ticket length in characters. The largest valid ticket (16 nodes with 253-character
-/// names, plus a secret) has about 7,500 characters.
-pub const TICKET_BYTES_MAX: usize = 8 << 10;
+/// names, plus a secret and a relay) has about 11,600 characters.
+pub const TICKET_BYTES_MAX: usize = 12 << 10;
+
+/// Maximum length of a relay's URL, including its access token. Tickets carry the URL.
+pub const RELAY_URL_BYTES_MAX: usize = 512;
+
+/// Maximum size of a relay's CA certificate in DER format, enough for a 4,096-bit RSA key. Tickets
+/// carry the certificate.
+pub const RELAY_CA_BYTES_MAX: usize = 2 << 10;
 
 // Per-process limits.
 
@@ -61,13 +72,28 @@ pub const COALESCE_BYTES_MAX: usize = 4 << 10;
 /// bytes.
 pub const UNADMITTED_WINDOW_BYTES: u32 = 16 << 10;
 
-/// Receive window for an admitted peer: 2 MiB sustains 20 MB/s at a 100 ms round trip.
+/// Receive window of each stream: 2 MiB sustains 20 MB/s at a 100 ms round trip.
 ///
 /// QUIC closes a connection if its stream has more than 1,024 gaps in the received data. With a
 /// larger window, a burst of packet loss can create that many gaps (observed at 16 MiB). The worst
 /// case is the loss of every other packet, with packets of at least 1,200 bytes.
 pub const RECEIVE_WINDOW_BYTES: u32 = 2 << 20;
 const _: () = assert!(RECEIVE_WINDOW_BYTES / 1_200 / 2 < 1_024);
+
+/// Receive window of an admitted peer's connection. Neither of its two streams can exhaust it.
+pub const CONNECTION_WINDOW_BYTES: u32 = 2 * RECEIVE_WINDOW_BYTES;
+
+/// Minimum interval between reports that a frame is still arriving. Each report restarts the
+/// deadlines of the requests that wait for that frame.
+pub const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Shortest round-trip time at which BBR is used. On a shorter path, CUBIC recovers from a loss
+/// within milliseconds and needs less CPU time.
+pub const BBR_ROUND_TRIP_MIN: Duration = Duration::from_millis(5);
+
+/// How long a connection keeps its BBR model after the last backlog. A model that sees only light
+/// traffic underestimates the path's bandwidth.
+pub const BBR_IDLE_MAX: Duration = Duration::from_secs(2);
 
 /// Maximum number of bytes that QUIC buffers for retransmission per connection. Writers block when
 /// the buffer is full.
@@ -76,7 +102,7 @@ pub const SEND_WINDOW_BYTES: u64 = 4 << 20;
 /// Maximum number of concurrent handshakes. Further connections are refused, and the peers retry.
 pub const HANDSHAKES_MAX: usize = 256;
 
-/// Maximum number of admitted connections from other nodes (Raft, Snapshot). They are counted
+/// Maximum number of admitted connections from other nodes, three per node. They are counted
 /// separately from client connections, so that clients cannot lock nodes out.
 pub const NODE_CONNECTIONS_MAX: usize = 256;
 
@@ -94,10 +120,14 @@ pub const TENANT_BYTES_MAX: usize = FRAME_BYTES_MAX;
 /// closed as `Busy`.
 pub const CLIENT_CONNECTIONS_MAX: usize = 1_024;
 
+/// Minimum size of a bulk request. Clients and leaders wait longer for such a request, because on a
+/// slow link a retry would only queue behind the first copy.
+pub const BULK_BYTES_MIN: usize = 32 << 10;
+
 /// Maximum request deadline. Longer deadlines are clamped.
 pub const DEADLINE_MAX: Duration = Duration::from_secs(3_600);
 
-/// Time allowed to connect, send the hello and be admitted. The timeout is short because
+/// Time allowed to connect and send the hello. The timeout is short because
 /// retransmissions back off: if the peer has just started, a fresh attempt reaches it sooner than
 /// an old attempt would.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(3);

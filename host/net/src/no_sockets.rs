@@ -9,7 +9,9 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use snafu::IntoError;
 
-use crate::{BoxFuture, Cause, NetError, PeerAddr, Purpose, Secret, Transport, error::BindSnafu};
+use crate::{
+    BoxFuture, Cause, NetError, PeerAddr, Purpose, Relay, Secret, Transport, error::BindSnafu,
+};
 
 /// The identity and the address of a socket.
 #[derive(Clone, Debug)]
@@ -25,9 +27,22 @@ pub enum IrohTransport {}
 
 impl IrohTransport {
     /// Fails: there are no sockets in the simulation.
-    pub async fn bind_client(config: IrohConfig) -> Result<Arc<Self>, NetError> {
+    pub async fn bind_client_with_relay(
+        config: IrohConfig,
+        _relay: Option<Relay>,
+    ) -> Result<Arc<Self>, NetError> {
         let none: Cause = Arc::new(io::Error::from(io::ErrorKind::Unsupported));
         Err(BindSnafu { addr: config.bind }.into_error(none))
+    }
+
+    /// Never called.
+    pub fn relay(&self) -> Option<&Relay> {
+        match *self {}
+    }
+
+    /// Never called.
+    pub async fn close_for_exit(&self) {
+        match *self {}
     }
 
     /// Never called.

@@ -20,6 +20,7 @@ pub struct SharedPool {
 pub struct PoolSlot {
     pool: SharedPool,
     owner: Owner,
+    units: usize,
 }
 
 impl SharedPool {
@@ -29,12 +30,17 @@ impl SharedPool {
 
     /// Acquires a slot, unless `owner` has used up its share or only reserved slots are left.
     pub fn take(&self, owner: Owner) -> Option<PoolSlot> {
-        self.take_if(owner, |held| held.admits(owner, 1, self.capacity))
+        self.take_many(owner, 1)
+    }
+
+    /// Like [`Self::take`], for work that counts as `units` slots.
+    pub fn take_many(&self, owner: Owner, units: usize) -> Option<PoolSlot> {
+        self.take_if(owner, units, |held| held.admits(owner, units, self.capacity))
     }
 
     /// Like [`Self::take`], but a tenant that is within its share may also use reserved slots.
     pub fn take_reserved(&self, owner: Owner) -> Option<PoolSlot> {
-        self.take_if(owner, |held| {
+        self.take_if(owner, 1, |held| {
             held.total() < self.capacity
                 && (owner.is_admin() || held.held(owner) < share_of(self.capacity))
         })
@@ -45,11 +51,16 @@ impl SharedPool {
         self.lock().clone()
     }
 
-    fn take_if(&self, owner: Owner, admits: impl FnOnce(&Ledger) -> bool) -> Option<PoolSlot> {
+    fn take_if(
+        &self,
+        owner: Owner,
+        units: usize,
+        admits: impl FnOnce(&Ledger) -> bool,
+    ) -> Option<PoolSlot> {
         let mut held = self.lock();
         admits(&held).then(|| {
-            held.add(owner, 1);
-            PoolSlot { pool: self.clone(), owner }
+            held.add(owner, units);
+            PoolSlot { pool: self.clone(), owner, units }
         })
     }
 
@@ -66,6 +77,6 @@ impl PoolSlot {
 
 impl Drop for PoolSlot {
     fn drop(&mut self) {
-        self.pool.lock().remove(self.owner, 1);
+        self.pool.lock().remove(self.owner, self.units);
     }
 }

@@ -7,13 +7,15 @@
 //! ```
 //!
 //! Provides the guarantees of [`Transport`]. `close` leaves no task, socket or connection behind.
-//! Relays, discovery, hole punching and port mapping are disabled, so packets are sent only to
-//! explicitly named peers. Every task belongs to a set that terminates with its owner.
+//! Discovery and port mapping are disabled, so packets are sent only to explicitly named peers and
+//! to the relay, if there is one. Every task belongs to a set that terminates with its owner.
 //!
 //! `dial` and `link` implement the client side, `accept` and `serve` the server side, and
 //! `endpoint` the configuration. The transport runs only on real tokio, never in the simulator.
 
 mod close;
+mod traversal;
+mod congestion;
 mod endpoint;
 mod lock;
 
@@ -47,14 +49,17 @@ use tokio_real::{
 
 use accept::Server;
 pub use close::CloseCode;
+pub use congestion::CongestionControl;
 pub use endpoint::IrohConfig;
 use links::{LinkEntry, Links};
 use lock::lock;
+use traversal::Traversal;
 
 use crate::error::{NetError, TooLargeSnafu};
 use crate::limits::{BODY_BYTES_MAX, CLOSE_GRACE, DEADLINE_MAX, SOCKET_POLL_INTERVAL};
-use crate::peer::PeerAddr;
-use crate::transport::{BoxFuture, Handler, Purpose, Transport};
+use crate::peer::{PeerAddr, PeerId};
+use crate::relay::Relay;
+use crate::transport::{BoxFuture, Handler, NetworkPath, Purpose, Transport};
 
 /// Aspen's transport on UDP sockets.
 pub struct IrohTransport {
@@ -69,6 +74,7 @@ pub struct IrohTransport {
 struct Core {
     links: Arc<Links>,
     dial_config: QuicTransportConfig,
+    traversal: Arc<Traversal>,
     running: Mutex<Option<LiveSocket>>,
 }
 
@@ -84,21 +90,54 @@ impl IrohTransport {
     ///
     /// Must be called within a tokio runtime; all tasks of the transport run there.
     pub fn bind(config: IrohConfig) -> BoxFuture<Result<Arc<Self>, NetError>> {
+        Self::bind_with_relay(config, None)
+    }
+
+    /// Like [`bind`](Self::bind), but also dials and accepts peers through `relay`.
+    pub fn bind_with_relay(
+        config: IrohConfig,
+        relay: Option<Relay>,
+    ) -> BoxFuture<Result<Arc<Self>, NetError>> {
+        Self::bind_node(config, relay, CongestionControl::default())
+    }
+
+    /// Like [`bind_with_relay`](Self::bind_with_relay), with a choice of congestion control.
+    pub fn bind_node(
+        config: IrohConfig,
+        relay: Option<Relay>,
+        congestion: CongestionControl,
+    ) -> BoxFuture<Result<Arc<Self>, NetError>> {
+        let dial_config = endpoint::node_dial_config(congestion);
+        let traversal = Traversal { relay, ..Traversal::default() };
         // Box the future so that it is compiled once in this crate, not in every binary.
-        Box::pin(Self::bind_endpoint(config, endpoint::node_dial_config()))
+        Box::pin(Self::bind_endpoint(config, traversal, congestion, dial_config))
     }
 
     /// Like [`bind`](Self::bind), but idle connections send fewer keep-alive packets, so that a
     /// node can serve many such peers.
     pub fn bind_client(config: IrohConfig) -> BoxFuture<Result<Arc<Self>, NetError>> {
-        Box::pin(Self::bind_endpoint(config, endpoint::client_dial_config()))
+        Self::bind_client_with_relay(config, None)
+    }
+
+    /// Like [`bind_client`](Self::bind_client), but also dials peers through `relay`. Any number of
+    /// processes may do so with the same key.
+    pub fn bind_client_with_relay(
+        mut config: IrohConfig,
+        relay: Option<Relay>,
+    ) -> BoxFuture<Result<Arc<Self>, NetError>> {
+        let traversal = Traversal::of_client(&mut config.secret, relay);
+        let congestion = CongestionControl::default();
+        let dial_config = endpoint::client_dial_config(congestion);
+        Box::pin(Self::bind_endpoint(config, traversal, congestion, dial_config))
     }
 
     async fn bind_endpoint(
         config: IrohConfig,
+        traversal: Traversal,
+        congestion: CongestionControl,
         dial_config: QuicTransportConfig,
     ) -> Result<Arc<Self>, NetError> {
-        let endpoint = endpoint::open(&config).await?;
+        let endpoint = endpoint::open(&config, &traversal, congestion).await?;
         let mut sockets = endpoint.bound_sockets();
         let is_asked = |addr: &&SocketAddr| addr.is_ipv4() == config.bind.is_ipv4();
         let bound = sockets.iter().find(is_asked).copied().unwrap_or(config.bind);
@@ -109,8 +148,22 @@ impl IrohTransport {
         let mut tasks = JoinSet::new();
         tasks.spawn(accept::run(endpoint.clone(), server.clone()));
         let running = Mutex::new(Some(LiveSocket { endpoint, tasks, runtime: Handle::current() }));
-        let core = Arc::new(Core { links, dial_config, running });
+        let core = Arc::new(Core { links, dial_config, traversal: traversal.into(), running });
         Ok(Arc::new(Self { local, sockets, server, core }))
+    }
+
+    /// Returns the relay that this transport uses.
+    pub fn relay(&self) -> Option<&Relay> {
+        self.core.traversal.relay.as_ref()
+    }
+
+    /// Waits up to `limit` for the connection to the relay. Returns immediately without a relay.
+    pub async fn wait_for_relay(&self, limit: Duration) {
+        let endpoint = lock(&self.core.running).as_ref().map(|it| it.endpoint.clone());
+        if let Some(endpoint) = endpoint.filter(|_| self.core.traversal.relay.is_some()) {
+            // `relay_error` reports a failure.
+            let _ = timeout(limit, endpoint.online()).await;
+        }
     }
 
     /// Accepts peers and passes their requests to `handler`. Does nothing if the transport is
@@ -130,6 +183,16 @@ impl IrohTransport {
     /// In-flight requests fail with `ConnectionLost`, and later requests fail with `Closed`.
     pub fn close(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(self.close_endpoint())
+    }
+
+    /// Like [`close`](Self::close), but returns once the peers that this process dialed have been
+    /// sent a close frame. The socket may stay bound, so the process should exit.
+    pub async fn close_for_exit(&self) {
+        let links = self.core.links.established();
+        let mut closed = self.close();
+        while timeout(SOCKET_POLL_INTERVAL, &mut closed).await.is_err()
+            && !links.iter().all(|link| link.has_sent_close())
+        {}
     }
 
     async fn close_endpoint(&self) {
@@ -176,6 +239,19 @@ impl Transport for IrohTransport {
         })
     }
 
+    fn connect(&self, to: &PeerAddr, purpose: Purpose) -> BoxFuture<Result<(), NetError>> {
+        let (core, key) = (self.core.clone(), (*to, purpose));
+        Box::pin(async move { core.links.get(key, |entry| core.dial(entry)).await.map(drop) })
+    }
+
+    fn path(&self, peer: PeerId) -> Option<NetworkPath> {
+        self.core.links.path(peer)
+    }
+
+    fn relay_error(&self) -> Option<String> {
+        self.core.traversal.error(&lock(&self.core.running).as_ref()?.endpoint)
+    }
+
     fn left(&self) -> Vec<PeerAddr> {
         self.core.links.take_departed()
     }
@@ -200,7 +276,10 @@ impl Core {
     fn dial(&self, entry: LinkEntry) {
         if let Some(LiveSocket { endpoint, tasks, runtime }) = &mut *lock(&self.running) {
             while tasks.try_join_next().is_some() {}
-            tasks.spawn_on(entry.run(endpoint.clone(), self.dial_config.clone()), runtime);
+            tasks.spawn_on(
+                entry.run(endpoint.clone(), self.traversal.clone(), self.dial_config.clone()),
+                runtime,
+            );
         }
     }
 }

@@ -1,7 +1,7 @@
 //! A ticket: one line of text with a cluster's addresses and, optionally, a credential.
 //!
 //! ```text
-//! aspen1 + base32( version u8 | postcard(cluster, nodes, secret) | checksum u32 )
+//! aspen1 + base32( version u8 | postcard(cluster, nodes, secret, relay) | checksum u32 )
 //! ```
 //!
 //! The encoding is unpadded base32 (RFC 4648), written in lowercase and parsed in either case. The
@@ -20,6 +20,7 @@ use snafu::{OptionExt, ResultExt, Snafu, ensure};
 
 use crate::limits::{TICKET_BYTES_MAX, TICKET_NODES_MAX};
 use crate::peer::PeerAddr;
+use crate::relay::Relay;
 use crate::secret::Secret;
 
 const PREFIX: &str = "aspen1";
@@ -33,6 +34,7 @@ pub struct Ticket {
     cluster: u128,
     nodes: Vec<PeerAddr>,
     secret: Option<Secret>,
+    relay: Option<Relay>,
 }
 
 /// An error in parsing or creating a ticket.
@@ -82,6 +84,7 @@ struct Content {
     cluster: u128,
     nodes: Vec<PeerAddr>,
     secret: Option<[u8; 32]>,
+    relay: Option<Relay>,
 }
 
 impl Ticket {
@@ -93,7 +96,18 @@ impl Ticket {
     ) -> Result<Self, TicketError> {
         let count = nodes.len();
         ensure!((1..=TICKET_NODES_MAX).contains(&count), NodesSnafu { count });
-        Ok(Self { cluster, nodes, secret })
+        Ok(Self { cluster, nodes, secret, relay: None })
+    }
+
+    /// Sets the relay through which the nodes can be reached.
+    #[must_use]
+    pub fn with_relay(self, relay: Option<Relay>) -> Self {
+        Self { relay, ..self }
+    }
+
+    /// Returns the cluster's relay, if it has one.
+    pub fn relay(&self) -> Option<&Relay> {
+        self.relay.as_ref()
     }
 
     /// Returns the identity of the cluster.
@@ -119,6 +133,7 @@ impl fmt::Display for Ticket {
             cluster: self.cluster,
             nodes: self.nodes.clone(),
             secret: self.secret.as_ref().map(Secret::to_bytes),
+            relay: self.relay.clone(),
         };
         let content = postcard::to_stdvec(&content).map_err(|_| fmt::Error)?;
         f.write_str(&text_of(VERSION, &content))
@@ -145,7 +160,8 @@ impl FromStr for Ticket {
         if !rest.is_empty() {
             return Err(postcard::Error::DeserializeBadEncoding).context(ContentSnafu);
         }
-        Self::new(content.cluster, content.nodes, content.secret.map(Secret::from_bytes))
+        let Content { cluster, nodes, secret, relay } = content;
+        Ok(Self::new(cluster, nodes, secret.map(Secret::from_bytes))?.with_relay(relay))
     }
 }
 
@@ -170,10 +186,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::limits::{RELAY_CA_BYTES_MAX, RELAY_URL_BYTES_MAX};
     use crate::peer::PeerId;
 
     const GOLDEN: &str = "aspen1ahxzxl6n7cwndeibaedqobyha4dqobyha4dqobyha4dqobyha4dqobyha4dqobyha4d\
-        qoad7aaaadia7aeeqscijbeeqscijbeeqscijbeeqscijbeeqscijbeeqscijbeeqt3qylsfa";
+        qoad7aaaadia7aeeqscijbeeqscijbeeqscijbeeqscijbeeqscijbeeqscijbeeqsackaywma";
 
     fn golden() -> Ticket {
         let addr = "127.0.0.1:4000".parse().unwrap();
@@ -216,13 +233,17 @@ mod tests {
 
     #[test]
     fn content_is_validated_despite_a_valid_checksum() {
-        let none = Content { cluster: 1, nodes: vec![], secret: None };
+        let none = Content { cluster: 1, nodes: vec![], secret: None, relay: None };
         let none = postcard::to_stdvec(&none).unwrap();
         assert_eq!(text_of(1, &none).parse::<Ticket>(), Err(TicketError::Nodes { count: 0 }));
         let many = vec![golden().nodes()[0]; TICKET_NODES_MAX + 1];
         assert_eq!(Ticket::new(1, many, None), Err(TicketError::Nodes { count: 17 }));
-        let mut longer =
-            postcard::to_stdvec(&Content { cluster: 1, nodes: golden().nodes, secret: None });
+        let mut longer = postcard::to_stdvec(&Content {
+            cluster: 1,
+            nodes: golden().nodes,
+            secret: None,
+            relay: None,
+        });
         longer.as_mut().unwrap().push(0);
         let longer = text_of(1, &longer.unwrap()).parse::<Ticket>();
         assert!(matches!(longer, Err(TicketError::Content { .. })));
@@ -234,6 +255,8 @@ mod tests {
         let addr = format!("{name}.a:65535").parse().unwrap();
         let nodes = vec![PeerAddr { id: PeerId::from_bytes([255; 32]), addr }; TICKET_NODES_MAX];
         let largest = Ticket::new(u128::MAX, nodes, Some(Secret::generate())).unwrap();
+        let (url, ca) = ("u".repeat(RELAY_URL_BYTES_MAX), Some(vec![255; RELAY_CA_BYTES_MAX]));
+        let largest = largest.with_relay(Some(Relay { url, token: None, ca }));
         assert_eq!(largest.to_string().parse(), Ok(largest));
     }
 

@@ -4,7 +4,7 @@
 //! sockets, an in-process transport for the embedded node, and a simulated transport in the tests
 //! package. The node's `MemberTransport` wraps one of them and looks up member addresses. All
 //! provide the same guarantees. A request is delivered at most once, and only to the holder of the
-//! destination key. Replies may arrive in any order. No caller waits past its deadline.
+//! destination key. Requests and replies may arrive in any order.
 //! [`NetError::is_ambiguous`](crate::NetError::is_ambiguous) is false only if the request was
 //! definitely not executed.
 
@@ -26,6 +26,9 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Sends a request to `to` and waits for the reply, connecting first if necessary.
     ///
+    /// `deadline` limits the time without progress. It restarts while the peer is receiving this
+    /// request or an earlier one on the same connection, and while a large reply is arriving.
+    ///
     /// Dropping the future cancels the request, but the peer may still execute it. The reply is a
     /// slice of a larger buffer, so copy a small reply before retaining it.
     fn request(
@@ -35,6 +38,22 @@ pub trait Transport: Send + Sync + 'static {
         body: Bytes,
         deadline: Duration,
     ) -> BoxFuture<Result<Bytes, NetError>>;
+
+    /// Waits until there is a connection to a peer, without sending a request. Dropping the future
+    /// does not cancel the dial. A connectionless transport succeeds immediately.
+    fn connect(&self, _to: &PeerAddr, _purpose: Purpose) -> BoxFuture<Result<(), NetError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// Returns the path of this process's connections to a peer, or `None` if it has opened none.
+    fn path(&self, _peer: PeerId) -> Option<NetworkPath> {
+        None
+    }
+
+    /// Describes the failure if this transport has a relay but is not connected to it.
+    fn relay_error(&self) -> Option<String> {
+        None
+    }
 
     /// Returns the peers that have closed a connection gracefully since the last call. They are
     /// shutting down, so requests to them would time out. The list is empty for a connectionless
@@ -59,12 +78,21 @@ pub trait Transport: Send + Sync + 'static {
     }
 }
 
+/// The way that packets travel to a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NetworkPath {
+    /// Over UDP, possibly after hole punching.
+    Direct,
+    /// Through the relay server.
+    Relayed,
+}
+
 /// The other end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin {
     /// The peer's authenticated public key.
     pub id: PeerId,
-    /// The connection's initial source address, or `None` if the transport does not use sockets.
+    /// The connection's initial source address, or `None` if it is relayed or has no socket.
     pub ip: Option<IpAddr>,
 }
 
@@ -77,7 +105,7 @@ impl From<PeerId> for Origin {
 /// Handles requests from peers.
 pub trait Handler: Send + Sync + 'static {
     /// Decides whether `from` may send requests for this purpose. Called immediately after the
-    /// handshake. A peer that opens a snapshot connection must first pass the admission check for
+    /// handshake. A peer that opens a data or snapshot connection must first pass the check for
     /// Raft. On rejection, the error message is sent to the peer.
     fn admit(&self, from: Origin, purpose: Purpose) -> Result<(), String>;
 
@@ -101,24 +129,26 @@ pub trait Handler: Send + Sync + 'static {
     fn handle(&self, from: Origin, purpose: Purpose, body: Bytes) -> BoxFuture<Bytes>;
 }
 
-/// The purpose of a stream. Each combination of peer and purpose has its own connection with one
-/// stream, so bulk traffic never delays other traffic.
+/// The purpose of a connection. Each combination of peer and purpose has its own connection, with
+/// its own queues and congestion window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Purpose {
-    /// Raft messages between nodes, which are small and latency-sensitive.
+    /// Heartbeats, votes and other small, latency-sensitive messages between nodes.
     Raft = 1,
     /// Bulk snapshot transfers between nodes.
     Snapshot = 2,
     /// Client requests, sent directly or forwarded by another node.
     Client = 3,
+    /// Log entries and other messages between nodes that may be large.
+    Data = 4,
 }
 
 impl Purpose {
     /// Returns the protocol that carries this purpose, as negotiated in the handshake.
     pub const fn alpn(self) -> &'static [u8] {
         match self {
-            Self::Raft | Self::Snapshot => b"aspen/raft/1",
+            Self::Raft | Self::Data | Self::Snapshot => b"aspen/raft/1",
             Self::Client => b"aspen/client/1",
         }
     }
@@ -134,6 +164,7 @@ impl Purpose {
             1 => Some(Self::Raft),
             2 => Some(Self::Snapshot),
             3 => Some(Self::Client),
+            4 => Some(Self::Data),
             _ => None,
         }
     }

@@ -55,6 +55,26 @@ async fn silent_unknown_peer_holds_no_slot() {
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
+async fn delegation_is_valid_only_for_its_key_and_for_client_requests() {
+    let (server, principal) = (server(&Script::new(None)).await, Secret::generate());
+    let (delegate, thief) = (raw(b"none").await, raw(b"none").await);
+    let alpn = b"aspen/delegated-client/1";
+    let signature = principal.sign(&[&alpn[..], delegate.id().as_bytes()].concat());
+    let rejection = async |from: &Endpoint, purpose: Purpose| {
+        let connection = from.connect(iroh_addr(server.local()), alpn).await.unwrap();
+        let (mut send, mut recv) = connection.open_bi().await.unwrap();
+        let hello = Frame { id: 0, kind: FrameKind::Hello, body: vec![purpose.to_byte()].into() };
+        let (key, hello) = (principal.public(), encode_frames([hello]).concat());
+        send.write_all(&[&key.as_bytes()[..], &signature, &hello].concat()).await.unwrap();
+        recv.read_exact(&mut [0; 13]).await.err()?;
+        Some(CloseCode::of(&connection.closed().await).unwrap().0)
+    };
+    assert_eq!(rejection(&delegate, Purpose::Client).await, None);
+    assert_eq!(rejection(&delegate, Purpose::Raft).await, Some(CloseCode::Malformed));
+    assert_eq!(rejection(&thief, Purpose::Client).await, Some(CloseCode::Refused));
+}
+
+#[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
 async fn long_reason_is_truncated_at_a_character_boundary() {
     let script = Script::new(Some((Purpose::Client, &"éa".repeat(1_000))));
     let (server, client) = (server(&script).await, client().await);
@@ -238,7 +258,7 @@ async fn invalid_frames_close_only_their_connection() {
         (false, &[0xff_u8; 64][..], too_long(4_294_967_299, 14)),
         (false, wrong_purpose, "hello frame has an unknown connection purpose".to_owned()),
         (false, b"\0\0\0\x09\0\0\0\0\0\0\0\0\x03", "unexpected Request frame".to_owned()),
-        (true, &[0xff; 64], too_long(4_294_967_299, 8 << 20)),
+        (true, &[0xff; 64], too_long(4_294_967_299, (16 << 10) + 13)),
         (true, b"\0\0\0\x09\0\0\0\0\0\0\0\0\x04", "unexpected Response frame".to_owned()),
         (true, &[0; 64], "frame is 4 bytes, shorter than its header".to_owned()),
     ] {
@@ -263,10 +283,11 @@ async fn garbage_response_fails_the_request_as_malformed() {
         let (mut send, mut recv) = connection.accept_bi().await.unwrap();
         let mut hello = [0; 14];
         recv.read_exact(&mut hello).await.unwrap();
-        let welcome = Frame { id: 0, kind: FrameKind::Welcome, body: Bytes::new() };
-        send.write_all_chunks(&mut encode_frames([welcome])).await.unwrap();
+        // The first request does not wait for the welcome.
         let mut request = [0; 14];
         recv.read_exact(&mut request).await.unwrap();
+        let welcome = Frame { id: 0, kind: FrameKind::Welcome, body: Bytes::new() };
+        send.write_all_chunks(&mut encode_frames([welcome])).await.unwrap();
         send.write_all(&[0xff; 64]).await.unwrap();
         CloseCode::of(&connection.closed().await).unwrap().0
     });
@@ -274,6 +295,57 @@ async fn garbage_response_fails_the_request_as_malformed() {
     let error = ask(&client, to, Purpose::Client, b"x").await.unwrap_err();
     assert!(matches!(error, NetError::Malformed { sent: true, .. }), "{error:?}");
     assert_eq!(server.await.unwrap(), CloseCode::Malformed);
+}
+
+/// A deadline that is shorter than the transfer of 96 KiB through [`slow_proxy`].
+const STALL: Duration = Duration::from_secs(1);
+
+/// Returns the address of a proxy for `to` that passes on the main stream at once, and the first
+/// `reads` KiB of each bulk stream at 50 KiB/s.
+async fn slow_proxy(to: PeerAddr, reads: usize) -> PeerAddr {
+    let raw = raw(Purpose::Client.alpn()).await;
+    let (id, addr) = (PeerId::from_bytes(*raw.id().as_bytes()), raw.bound_sockets()[0].into());
+    let trickle = move |from: Connection, to: Connection| async move {
+        let (mut recv, mut send) = (from.accept_uni().await.ok()?, to.open_uni().await.ok()?);
+        let (mut ticks, mut buffer) = (tokio_real::time::interval(STALL / 50), [0; 1024]);
+        for _ in 0..reads {
+            ticks.tick().await;
+            let bytes = recv.read(&mut buffer).await.ok()??;
+            send.write_all(&buffer[..bytes]).await.ok()?;
+        }
+        Some(from.closed().await)
+    };
+    tokio_real::spawn(async move {
+        let near: Connection = raw.accept().await.unwrap().await.unwrap();
+        let far = raw.connect(iroh_addr(to), Purpose::Client.alpn()).await.unwrap();
+        let (mut near_send, mut near_recv) = near.accept_bi().await.unwrap();
+        let (mut far_send, mut far_recv) = far.open_bi().await.unwrap();
+        let _ = tokio_real::join!(
+            tokio_real::io::copy(&mut near_recv, &mut far_send),
+            tokio_real::io::copy(&mut far_recv, &mut near_send),
+            trickle(near.clone(), far.clone()),
+            trickle(far, near),
+        );
+    });
+    PeerAddr { id, addr }
+}
+
+#[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
+async fn transfer_outlasts_its_deadline_while_bytes_move() {
+    let (server, client) = (server(&Script::new(None)).await, client().await);
+    let (to, body) = (slow_proxy(server.local(), usize::MAX).await, Bytes::from(garbage(96 << 10)));
+    echoes(&client, to).await;
+    assert!(client.request(&to, Purpose::Client, body.clone(), STALL).await.unwrap() == body);
+}
+
+#[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
+async fn stalled_transfer_times_out_and_blocks_no_small_request() {
+    let (server, client) = (server(&Script::new(None)).await, client().await);
+    let (to, body) = (slow_proxy(server.local(), 8).await, Bytes::from(vec![0; 6 << 20]));
+    echoes(&client, to).await;
+    let error = client.request(&to, Purpose::Client, body, STALL / 2).await.unwrap_err();
+    assert!(matches!(error, NetError::Deadline { sent: true, .. }), "{error:?}");
+    echoes(&client, to).await;
 }
 
 /// Returns pseudorandom bytes (xorshift) that are the same in every run.

@@ -26,8 +26,8 @@ const SOON: Duration = Duration::from_millis(300);
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
 async fn bodies_of_every_size_round_trip_for_every_purpose() {
     let (server, client) = (server(&Script::new(None)).await, client().await);
-    for purpose in [Purpose::Raft, Purpose::Snapshot, Purpose::Client] {
-        for bytes in [0, 1, 4_096, 4_097, 100_000, BODY_BYTES_MAX] {
+    for purpose in [Purpose::Raft, Purpose::Data, Purpose::Snapshot, Purpose::Client] {
+        for bytes in [0, 1, 4_096, 4_097, 16_384, 16_385, 100_000, BODY_BYTES_MAX] {
             let body: Vec<u8> = (0..bytes).map(|at| at as u8).collect();
             let reply = ask(&client, server.local(), purpose, &body).await.unwrap();
             assert!(reply == body, "{purpose:?} {bytes}");

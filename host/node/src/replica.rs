@@ -6,6 +6,7 @@
 //! service gaps (`service.rs`), log size (`log_bytes.rs`) and digest comparison
 //! (`digest_check.rs`). Out of scope: opening a replica (`replication/opener.rs`).
 
+mod append;
 mod batches;
 mod clock;
 mod digest_check;
@@ -21,6 +22,7 @@ mod range_union;
 mod rate;
 mod read;
 mod read_rounds;
+mod reorder;
 mod service;
 mod snapshots;
 mod status;

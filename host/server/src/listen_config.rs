@@ -1,4 +1,4 @@
-//! Where a node listens, and where others reach it: `--listen` and `--advertise`.
+//! Where a node listens, and where others reach it: `--listen`, `--advertise` and `--relay`.
 //!
 //! Guarantees that each given option is honored or rejected, that omitted options keep their
 //! previous values, and that a new node never gets an address that peers cannot connect to.
@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::Range;
 use std::time::Duration;
 
-use aspen_net::{Address, HostName};
+use aspen_net::{Address, CongestionControl, HostName, Relay};
 use aspen_node::Identity;
 
 /// The range from which a node picks a port if none is configured. A node keeps its port across
@@ -30,12 +30,25 @@ pub fn candidate_ports(now: Duration) -> impl Iterator<Item = u16> {
 }
 
 /// The addresses that the user chose for a node.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct ListenConfig {
     /// The socket address. Port 0 picks a free port and reuses it on later starts.
     pub listen: Option<SocketAddr>,
     /// The advertised address; port 0 means the socket's port.
     pub advertise: Option<Address>,
+    pub relay: RelayChoice,
+    /// Applies to this run only.
+    pub congestion: CongestionControl,
+}
+
+/// The relay that the user chose for a node.
+#[derive(Clone, Debug, Default)]
+pub enum RelayChoice {
+    /// The node's previous relay. A joining node uses the relay of its ticket.
+    #[default]
+    Unchanged,
+    Disabled,
+    Use(Relay),
 }
 
 /// The addresses selected for a node.
@@ -49,7 +62,7 @@ pub struct NodeAddresses {
 
 impl<T: Into<SocketAddr>> From<T> for ListenConfig {
     fn from(listen: T) -> Self {
-        Self { listen: Some(listen.into()), advertise: None }
+        Self { listen: Some(listen.into()), ..Self::default() }
     }
 }
 
@@ -70,18 +83,29 @@ pub fn advertised(text: &str) -> Result<Address, String> {
 }
 
 impl ListenConfig {
+    /// Chooses a node's relay, given its existing identity, if any.
+    pub fn choose_relay(&self, known: Option<&Identity>) -> Option<Relay> {
+        match &self.relay {
+            RelayChoice::Unchanged => known?.relay.clone(),
+            RelayChoice::Disabled => None,
+            RelayChoice::Use(relay) => Some(relay.clone()),
+        }
+    }
+
     /// Chooses a node's addresses, given its existing identity, if any.
     pub fn choose(&self, known: Option<&Identity>) -> Result<NodeAddresses, String> {
         let had = known.and_then(|known| known.listen.or(known.address.addr.socket()));
+        let has_relay = self.choose_relay(known).is_some();
         let bind = match (self.listen, had) {
             // Any port is acceptable, so keep the current one.
             (Some(listen), Some(had)) if listen.port() == 0 && listen.ip() == had.ip() => had,
             (Some(listen), _) => listen,
+            (None, None) if has_relay => (Ipv4Addr::UNSPECIFIED, 0).into(),
             (None, had) => had.unwrap_or((Ipv4Addr::LOCALHOST, 0).into()),
         };
         let had_advertised = known.filter(|it| it.listen.is_some()).map(|it| it.address.addr);
         let advertise = self.advertise.or(had_advertised);
-        if bind.ip().is_unspecified() && advertise.is_none() {
+        if bind.ip().is_unspecified() && advertise.is_none() && !has_relay {
             return Err(format!(
                 "--listen {bind} is a wildcard address: use --advertise to specify this machine's \
                  host name or IP address"
@@ -113,7 +137,11 @@ mod tests {
     use super::*;
 
     fn listen_config(listen: &str, advertise: &str) -> ListenConfig {
-        ListenConfig { listen: listen.parse().ok(), advertise: advertised(advertise).ok() }
+        ListenConfig {
+            listen: listen.parse().ok(),
+            advertise: advertised(advertise).ok(),
+            ..ListenConfig::default()
+        }
     }
 
     /// Checks the socket and advertised addresses chosen for a node whose previous addresses were

@@ -8,14 +8,15 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use aspen_core::ids::NodeId;
 use aspen_core::limits::REPLICATION_FACTORS;
 use aspen_core::placement::ShardRouter;
 use aspen_functions::{CodeCache, CompileCheck};
 use aspen_net::{
-    BoxFuture, IrohConfig, IrohTransport, NetError, PeerAddr, Secret, Ticket, Transport,
+    BoxFuture, CongestionControl, IrohConfig, IrohTransport, NetError, PeerAddr, Relay, Secret,
+    Ticket, Transport,
 };
 use aspen_node::{Clock, Timing, WasmFunctions};
 use aspen_node::{
@@ -27,6 +28,12 @@ use crate::listen_config::{ListenConfig, candidate_ports};
 
 /// Number of free ports that a new node tries before it lets the kernel choose.
 const BIND_ATTEMPTS_MAX: usize = 8;
+
+/// How long a starting node waits for a new relay before it fails.
+const RELAY_WAIT: Duration = Duration::from_secs(10);
+
+/// How long the probe for a duplicate waits for the relay. A node must restart without its relay.
+const PROBE_RELAY_WAIT: Duration = Duration::from_secs(4);
 
 /// The check that test-compiles uploads in a child process. Shared by all servers in this process.
 static COMPILE_CHECK: OnceLock<CompileCheck> = OnceLock::new();
@@ -106,7 +113,21 @@ impl BoundServer {
         let chosen = listen_config.choose(known.as_ref());
         let chosen = chosen.or_else(|reason| MismatchSnafu { reason }.fail())?;
         let secret = directory.secret()?;
-        let transport = bind_socket(secret, chosen.bind).await?;
+        let relay = listen_config.choose_relay(known.as_ref());
+        // With a relay, two machines can have the same address. Probe before connecting to the
+        // relay, because a second connection with the node's key displaces the first.
+        if let Some(known) = known.as_ref().filter(|known| known.relay.is_some()) {
+            ensure_not_running(known.node, known.address, known.relay.clone()).await?;
+        }
+        let is_new_relay = relay.as_ref() != known.as_ref().and_then(|it| it.relay.as_ref());
+        let transport = bind_socket(secret, chosen.bind, relay, listen_config.congestion).await?;
+        if is_new_relay {
+            transport.wait_for_relay(RELAY_WAIT).await;
+            if let Some(reason) = transport.relay_error() {
+                transport.close().await;
+                return MismatchSnafu { reason }.fail();
+            }
+        }
         let PeerAddr { id, addr: bound } = transport.local();
         let address = PeerAddr { id, addr: chosen.address(bound) };
         let listen = bound.socket().filter(|_| chosen.advertise.is_some());
@@ -119,7 +140,8 @@ impl BoundServer {
     /// Creates the identity of `node` at this server's address.
     pub fn identity(&self, cluster: u128, node: NodeId, shards: u16) -> Identity {
         let identity = Identity::new(cluster, node, shards, self.address);
-        Identity { listen: self.listen, is_restoring: self.is_restoring, ..identity }
+        let relay = self.transport.relay().cloned();
+        Identity { listen: self.listen, relay, is_restoring: self.is_restoring, ..identity }
     }
 
     pub fn directory(&self) -> &Directory {
@@ -167,7 +189,8 @@ impl BoundServer {
         let log =
             if is_restoring { directory.open_log_to_restore()? } else { directory.open_log()? };
         let known = directory.identity()?;
-        let identity = Identity { address, listen, ..known.clone() };
+        let relay = transport.relay().cloned();
+        let identity = Identity { address, listen, relay, ..known.clone() };
         // The `rescuer` key is valid only for this run, not after a restart.
         let rescued = Identity { rescuer: None, ..identity.clone() };
         let path = directory.path().to_path_buf();
@@ -219,6 +242,11 @@ impl Server {
         self.silent
     }
 
+    /// Returns the relay that the node uses.
+    pub fn relay(&self) -> Option<&Relay> {
+        self.transport.relay()
+    }
+
     /// Stops gracefully.
     pub fn stop(self) -> BoxFuture<()> {
         Box::pin(async move {
@@ -229,21 +257,28 @@ impl Server {
 }
 
 /// Binds a node's socket. Port 0 selects the first free port in [`candidate_ports`].
-async fn bind_socket(secret: Secret, bind: SocketAddr) -> Result<Arc<IrohTransport>, NetError> {
+async fn bind_socket(
+    secret: Secret,
+    bind: SocketAddr,
+    relay: Option<Relay>,
+    congestion: CongestionControl,
+) -> Result<Arc<IrohTransport>, NetError> {
+    let open = |bind| {
+        let config = IrohConfig { secret: secret.clone(), bind };
+        IrohTransport::bind_node(config, relay.clone(), congestion)
+    };
     let is_taken = |bind| UdpSocket::bind(bind).is_err_and(|it| it.kind() == ErrorKind::AddrInUse);
     if bind.port() == 0 {
         let ports = candidate_ports(UNIX_EPOCH.elapsed().unwrap_or_default());
         let free = ports.map(|port| SocketAddr::new(bind.ip(), port)).filter(|it| !is_taken(*it));
         for bind in free.take(BIND_ATTEMPTS_MAX) {
             // Another process may have taken the port in the meantime.
-            if let Ok(bound) =
-                IrohTransport::bind(IrohConfig { secret: secret.clone(), bind }).await
-            {
+            if let Ok(bound) = open(bind).await {
                 return Ok(bound);
             }
         }
     }
-    IrohTransport::bind(IrohConfig { secret, bind }).await
+    open(bind).await
 }
 
 /// Checks that no other process is running as the same node, which would be unsafe. Two processes
@@ -266,9 +301,21 @@ pub(crate) async fn ensure_no_duplicate(
     if silent == Some(known) {
         return Ok(silent);
     }
+    // A probe through the relay would reach this process.
+    ensure_not_running(id, known, None).await?;
+    Ok(Some(known))
+}
+
+/// Fails if a process with the node's key responds at `known` or through `relay`.
+async fn ensure_not_running(
+    id: NodeId,
+    known: PeerAddr,
+    relay: Option<Relay>,
+) -> Result<(), ServerError> {
     let secret = Secret::generate();
     let bind = SocketAddr::from((std::net::Ipv4Addr::UNSPECIFIED, 0));
-    let outsider = IrohTransport::bind(IrohConfig { secret, bind }).await?;
+    let outsider = IrohTransport::bind_with_relay(IrohConfig { secret, bind }, relay).await?;
+    outsider.wait_for_relay(PROBE_RELAY_WAIT).await;
     let answers = aspen_node::is_running(&known, &*outsider).await;
     outsider.close().await;
     let reason = format!(
@@ -277,7 +324,7 @@ pub(crate) async fn ensure_no_duplicate(
         known.addr
     );
     snafu::ensure!(!answers, MismatchSnafu { reason });
-    Ok(Some(known))
+    Ok(())
 }
 
 /// Checks that a new cluster has 1 to 256 shards, each with 1, 3 or 5 replicas.

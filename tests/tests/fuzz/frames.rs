@@ -9,13 +9,15 @@ use aspen_tests::fuzz::{allocated, mutated};
 use bytes::{BufMut, Bytes};
 use proptest::prelude::*;
 
-const KINDS: [FrameKind; 6] = [
+const KINDS: [FrameKind; 8] = [
     FrameKind::Hello,
     FrameKind::Welcome,
     FrameKind::Request,
     FrameKind::Response,
     FrameKind::Failure,
     FrameKind::KeepAlive,
+    FrameKind::Receiving,
+    FrameKind::Replying,
 ];
 
 /// Returns valid streams, like those that a peer sends.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use aspen_core::ids::{Name, NodeId};
 use aspen_core::limits::{REPLICATION_FACTOR_DEFAULT, SHARDS_DEFAULT};
-use aspen_net::{Address, Relay, Ticket};
+use aspen_net::{Address, CongestionControl, Relay, Ticket};
 use clap::Args;
 
 use crate::commands::connect::{limits, read_ticket};
@@ -73,6 +73,10 @@ pub struct Node {
     /// 200ms [default: measured continuously]
     #[arg(long, value_name = "TIME", value_parser = round_trip)]
     pub round_trip: Option<Duration>,
+    /// How the node limits its sending rate: bbr tolerates packet loss on long paths, and cubic
+    /// yields more to other traffic
+    #[arg(long, value_name = "bbr|cubic", default_value = "bbr")]
+    pub congestion_control: CongestionControl,
     /// With --join, take over the given node's replicas and then remove it, whether or not it is
     /// running. The ticket needs the admin permission
     #[arg(long, value_name = "NODE", requires = "join", value_parser = node_number)]
@@ -94,8 +98,12 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
     if let Some(file) = &options.metrics_file {
         check_metrics_file(file)?;
     }
-    let listen_config =
-        ListenConfig { listen: *listen, advertise: *advertise, relay: relay(options)? };
+    let listen_config = ListenConfig {
+        listen: *listen,
+        advertise: *advertise,
+        relay: relay(options)?,
+        congestion: options.congestion_control,
+    };
     let ticket = join.as_deref().map(read_ticket).transpose()?;
     if let (Some(node), Some(ticket)) = (options.replace.map(NodeId::new), &ticket)
         && !data.join("node.json").exists()
@@ -169,7 +177,8 @@ async fn serve_until_stopped(
         if let Some(ended) = ended {
             return ended;
         }
-        let restart = async || Ok(join::restart(data, ListenConfig::default(), None).await?);
+        let same = ListenConfig { congestion: options.congestion_control, ..Default::default() };
+        let restart = async || Ok(join::restart(data, same.clone(), None).await?);
         server = tokio_real::select! {
             started = restart_with_retry(restart) => started?,
             () = &mut stopped => return Ok(()),

@@ -27,11 +27,13 @@ use super::{
     reader::FrameReader,
     serve::{self, InFlight},
     silent_dials::SilentDials,
+    traversal::{DELEGATED_ALPN, protocol, read_delegation},
 };
 use crate::frame::{Frame, FrameError, FrameKind, encode_frames};
 use crate::limits::{
-    CLIENT_CONNECTIONS_MAX, FRAME_BYTES_MAX, HANDSHAKES_MAX, HELLO_TIMEOUT, NODE_CONNECTIONS_MAX,
-    RECEIVE_WINDOW_BYTES, TENANT_BYTES_MAX, TENANT_REQUESTS_MAX,
+    CLIENT_CONNECTIONS_MAX, CONNECTION_WINDOW_BYTES, FRAME_HEADER_BYTES, HANDSHAKES_MAX,
+    HELLO_TIMEOUT, NODE_CONNECTIONS_MAX, SMALL_BODY_BYTES_MAX, TENANT_BYTES_MAX,
+    TENANT_REQUESTS_MAX,
 };
 use crate::peer::PeerId;
 use crate::pool::{PoolSlot, SharedPool};
@@ -93,8 +95,15 @@ async fn connection(
     let Ok(Ok(connection)) = timeout(HELLO_TIMEOUT, connecting).await else {
         return;
     };
-    let from = Origin { id: PeerId::from_bytes(*connection.remote_id().as_bytes()), ip };
     let mut streams = None;
+    let identified = timeout(HELLO_TIMEOUT, identify(&connection, &mut streams)).await;
+    let from = match identified.unwrap_or(Err(ConnectionEnd::Timeout)) {
+        Ok(id) => Origin { id, ip },
+        Err(reason) => {
+            reason.close(&connection);
+            return;
+        }
+    };
     // From this point on, the connection counts against the peer's own share, no matter how long
     // its hello takes.
     let slot = server.take(&connection, from, &*handler);
@@ -120,6 +129,21 @@ async fn connection(
     }
 }
 
+/// Returns the key that a peer acts as: its own, or the key that signed its delegation.
+async fn identify(
+    connection: &Connection,
+    streams: &mut Option<(SendStream, FrameReader)>,
+) -> Result<PeerId, ConnectionEnd> {
+    let own = PeerId::from_bytes(*connection.remote_id().as_bytes());
+    if connection.alpn() != DELEGATED_ALPN {
+        return Ok(own);
+    }
+    let (send, mut recv) = connection.accept_bi().await.map_err(|_| ConnectionEnd::Lost)?;
+    let principal = read_delegation(&mut recv, own).await;
+    *streams = Some((send, FrameReader::new(recv)));
+    principal
+}
+
 /// Reads the hello frame and replies with a welcome frame. The caller keeps the streams even on
 /// failure.
 async fn welcome(
@@ -128,16 +152,22 @@ async fn welcome(
     from: Origin,
     handler: &dyn Handler,
 ) -> Result<Purpose, ConnectionEnd> {
-    let (send, recv) = connection.accept_bi().await.map_err(|_| ConnectionEnd::Lost)?;
-    let (send, frames) = streams.insert((send, FrameReader::new(recv)));
+    let (send, frames) = match streams {
+        Some(streams) => streams,
+        None => {
+            let (send, recv) = connection.accept_bi().await.map_err(|_| ConnectionEnd::Lost)?;
+            streams.insert((send, FrameReader::new(recv)))
+        }
+    };
     let hello = frames.next(&[FrameKind::Hello]).await?;
     let purpose = hello.body.first().copied().and_then(Purpose::from_byte);
-    let purpose = purpose.filter(|it| it.alpn() == connection.alpn()).ok_or(FrameError::Purpose)?;
-    if purpose == Purpose::Snapshot {
+    let purpose =
+        purpose.filter(|it| it.alpn() == protocol(connection)).ok_or(FrameError::Purpose)?;
+    if matches!(purpose, Purpose::Data | Purpose::Snapshot) {
         handler.admit(from, purpose).map_err(|reason| CloseCode::Refused.because(reason))?;
     }
-    connection.set_receive_window(VarInt::from_u32(RECEIVE_WINDOW_BYTES));
-    frames.decoder.set_limit(FRAME_BYTES_MAX);
+    connection.set_receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES));
+    frames.decoder.set_limit(FRAME_HEADER_BYTES + SMALL_BODY_BYTES_MAX);
     let welcome = Frame { id: 0, kind: FrameKind::Welcome, body: Default::default() };
     let welcome = &mut encode_frames([welcome]);
     send.write_all_chunks(welcome).await.map_err(|_| ConnectionEnd::Lost)?;
@@ -163,7 +193,7 @@ impl Server {
         from: Origin,
         handler: &dyn Handler,
     ) -> Result<PoolSlot, ConnectionEnd> {
-        let is_client = connection.alpn() == Purpose::Client.alpn();
+        let is_client = protocol(connection) == Purpose::Client.alpn();
         let purpose = if is_client { Purpose::Client } else { Purpose::Raft };
         handler.admit(from, purpose).map_err(|reason| CloseCode::Refused.because(reason))?;
         let owner = if is_client { handler.owner(from.id) } else { Owner::ADMIN };

@@ -1,7 +1,7 @@
-//! Opens a stream to a peer: resolves its name, connects, sends a hello and awaits the welcome.
+//! Opens a stream to a peer: resolves its name, connects and sends a hello.
 //!
-//! Guarantees that no request is sent before the welcome frame arrives, so a request that fails
-//! here was never executed.
+//! Guarantees that a request that fails here was never sent. Requests follow the hello without
+//! waiting for the welcome, which saves a round trip, so a link may still be rejected (`link.rs`).
 
 use std::{io, net::SocketAddr, sync::Arc};
 
@@ -16,35 +16,43 @@ use tokio_real::{net::lookup_host, time::timeout};
 
 use super::close::{CloseCode, ConnectionEnd};
 use super::reader::FrameReader;
+use super::traversal::Traversal;
 use crate::address::Address;
 use crate::error::{Cause, NetError};
 use crate::frame::{Frame, FrameKind, encode_frames};
 use crate::limits::{
-    DIAL_TIMEOUT, FRAME_HEADER_BYTES, IDLE_TIMEOUT, RECEIVE_WINDOW_BYTES, REPLY_BYTES_MAX,
+    CONNECTION_WINDOW_BYTES, DIAL_TIMEOUT, FRAME_HEADER_BYTES, IDLE_TIMEOUT, SMALL_BODY_BYTES_MAX,
 };
 use crate::peer::PeerAddr;
 use crate::transport::Purpose;
 
-/// Returns a connection and its stream, once the peer has admitted this process.
+/// Returns a connection and its stream. The peer has not admitted this process yet.
 pub(super) async fn open(
     endpoint: &Endpoint,
+    traversal: &Traversal,
     config: QuicTransportConfig,
     to: PeerAddr,
     purpose: Purpose,
 ) -> Result<(Connection, SendStream, FrameReader), NetError> {
     let id = EndpointId::from_bytes(to.id.as_bytes());
     let id = id.map_err(|error| unreachable(to, Arc::new(error)))?;
-    let sockets = resolve(to.addr).await.map_err(|error| unreachable(to, Arc::new(error)))?;
+    let sockets = match resolve(to.addr).await {
+        Ok(sockets) => sockets,
+        // The name may be known only inside the peer's own network.
+        Err(_) if traversal.relay.is_some() => vec![],
+        Err(error) => return Err(unreachable(to, Arc::new(error))),
+    };
     let addr = sockets.into_iter().fold(EndpointAddr::new(id), EndpointAddr::with_ip_addr);
+    let (addr, alpn) = (traversal.with_relay(addr), traversal.alpn(purpose));
     let options = ConnectOptions::new().with_transport_config(config);
-    let connecting = endpoint.connect_with_opts(addr, purpose.alpn(), options).await;
+    let connecting = endpoint.connect_with_opts(addr, alpn, options).await;
     let connecting = connecting.map_err(|error| unreachable(to, Arc::new(error)))?;
     // A client's idle timeout is too long for skipping a dead node.
     let limit = if purpose == Purpose::Client { IDLE_TIMEOUT } else { DIAL_TIMEOUT };
     let connection = timeout(limit, connecting).await;
     let connection = connection.map_err(|_| unreachable(to, Arc::new(ConnectionEnd::Timeout)))?;
     let connection = connection.map_err(|error| unreachable(to, Arc::new(error)))?;
-    match greet(&connection, purpose).await {
+    match greet(&connection, &traversal.delegation, purpose).await {
         Ok((send, frames)) => Ok((connection, send, frames)),
         Err(end) => Err(refused_or_unreachable(to, end.close(&connection))),
     }
@@ -53,32 +61,49 @@ pub(super) async fn open(
 /// Resolves an address to socket addresses, which are all tried concurrently.
 async fn resolve(addr: Address) -> io::Result<Vec<SocketAddr>> {
     match addr {
+        // A node with a wildcard address is reachable only through the relay.
+        Address::Ip(addr) if addr.ip().is_unspecified() => Ok(vec![]),
         Address::Ip(addr) => Ok(vec![addr]),
         Address::Name(name, port) => Ok(lookup_host((name.as_str(), port)).await?.collect()),
     }
 }
 
-/// Sends the stream's purpose and waits for the welcome.
+/// Sends the stream's purpose.
 async fn greet(
     connection: &Connection,
+    delegation: &[u8],
     purpose: Purpose,
 ) -> Result<(SendStream, FrameReader), ConnectionEnd> {
     let (mut send, recv) = connection.open_bi().await.map_err(|_| ConnectionEnd::Lost)?;
+    send.write_all(delegation).await.map_err(|_| ConnectionEnd::Lost)?;
     let body = Bytes::copy_from_slice(&[purpose.to_byte()]);
     let hello = Frame { id: 0, kind: FrameKind::Hello, body };
     send.write_all_chunks(&mut encode_frames([hello])).await.map_err(|_| ConnectionEnd::Lost)?;
-    let mut frames = FrameReader::new(recv);
+    Ok((send, FrameReader::new(recv)))
+}
+
+/// Waits for the welcome, and then lifts the limits of the handshake.
+pub(super) async fn admitted(
+    connection: &Connection,
+    frames: &mut FrameReader,
+) -> Result<(), ConnectionEnd> {
     frames.next(&[FrameKind::Welcome]).await?;
-    frames.decoder.set_limit(FRAME_HEADER_BYTES + REPLY_BYTES_MAX);
-    connection.set_receive_window(VarInt::from_u32(RECEIVE_WINDOW_BYTES));
-    Ok((send, frames))
+    frames.decoder.set_limit(FRAME_HEADER_BYTES + SMALL_BODY_BYTES_MAX);
+    connection.set_receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES));
+    Ok(())
 }
 
 fn refused_or_unreachable(peer: PeerAddr, cause: Cause) -> NetError {
-    let closed = cause.downcast_ref::<ConnectionError>().and_then(CloseCode::of);
-    match closed {
-        Some((CloseCode::Refused, reason)) => NetError::Refused { peer, reason },
-        _ => unreachable(peer, cause),
+    rejection(peer, &cause).unwrap_or_else(|| unreachable(peer, cause))
+}
+
+/// Returns an error if the peer closed the connection without admitting this process, and therefore
+/// without executing any request.
+pub(super) fn rejection(peer: PeerAddr, cause: &Cause) -> Option<NetError> {
+    match cause.downcast_ref::<ConnectionError>().and_then(CloseCode::of)? {
+        (CloseCode::Refused, reason) => Some(NetError::Refused { peer, reason }),
+        (CloseCode::Busy, _) => Some(unreachable(peer, cause.clone())),
+        _ => None,
     }
 }
 

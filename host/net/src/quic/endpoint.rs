@@ -1,8 +1,8 @@
 //! The settings of the iroh endpoint.
 //!
 //! Binds one socket at the requested address and one in the other address family, so that both IPv4
-//! and IPv6 peers are reachable. Relays, address lookup, port mapping and datagrams are disabled.
-//! Each connection has one stream.
+//! and IPv6 peers are reachable. Address lookup, port mapping and datagrams are disabled.
+//! Each connection has one main stream, and one bulk stream in each direction.
 //!
 //! One iroh feature cannot be disabled: connected peers exchange their socket addresses and try
 //! those too. Traffic may therefore use an address other than the one dialed.
@@ -18,6 +18,8 @@ use iroh::{
     endpoint::{BindOpts, QuicTransportConfig, VarInt, presets},
 };
 
+use super::congestion::CongestionControl;
+use super::traversal::{DELEGATED_ALPN, Traversal};
 use crate::error::{Cause, NetError};
 use crate::limits::{
     CLIENT_IDLE_TIMEOUT, CLIENT_KEEP_ALIVE_INTERVAL, IDLE_TIMEOUT, INITIAL_RTT,
@@ -36,7 +38,11 @@ pub struct IrohConfig {
 }
 
 /// Binds the endpoint.
-pub(super) async fn open(config: &IrohConfig) -> Result<Endpoint, NetError> {
+pub(super) async fn open(
+    config: &IrohConfig,
+    traversal: &Traversal,
+    congestion: CongestionControl,
+) -> Result<Endpoint, NetError> {
     let addr = config.bind;
     let failed = |source: Cause| NetError::Bind { addr, source };
     let builder = Endpoint::builder(presets::Minimal)
@@ -48,9 +54,14 @@ pub(super) async fn open(config: &IrohConfig) -> Result<Endpoint, NetError> {
         .bind_addr_with_opts(of_other_family(addr), BindOpts::default().set_is_required(false))
         .map_err(|error| failed(Arc::new(error)))?
         .secret_key(SecretKey::from_bytes(&config.secret.to_bytes()))
-        .alpns(vec![Purpose::Raft.alpn().to_vec(), Purpose::Client.alpn().to_vec()])
+        .alpns(vec![
+            Purpose::Raft.alpn().to_vec(),
+            Purpose::Client.alpn().to_vec(),
+            DELEGATED_ALPN.to_vec(),
+        ])
         // The dialing peer sends the keep-alive packets, and may negotiate a shorter timeout.
-        .transport_config(transport_config(CLIENT_IDLE_TIMEOUT, CLIENT_IDLE_TIMEOUT));
+        .transport_config(transport_config(CLIENT_IDLE_TIMEOUT, CLIENT_IDLE_TIMEOUT, congestion));
+    let builder = traversal.configure(builder).map_err(failed)?;
     builder.bind().await.map_err(|error| failed(Arc::new(error)))
 }
 
@@ -68,25 +79,30 @@ fn of_other_family(addr: SocketAddr) -> SocketAddr {
 }
 
 /// Returns the settings of the connections that a node opens.
-pub(super) fn node_dial_config() -> QuicTransportConfig {
-    transport_config(IDLE_TIMEOUT, KEEP_ALIVE_INTERVAL)
+pub(super) fn node_dial_config(congestion: CongestionControl) -> QuicTransportConfig {
+    transport_config(IDLE_TIMEOUT, KEEP_ALIVE_INTERVAL, congestion)
 }
 
 /// Returns the settings of the connections that a client opens.
-pub(super) fn client_dial_config() -> QuicTransportConfig {
-    transport_config(CLIENT_IDLE_TIMEOUT, CLIENT_KEEP_ALIVE_INTERVAL)
+pub(super) fn client_dial_config(congestion: CongestionControl) -> QuicTransportConfig {
+    transport_config(CLIENT_IDLE_TIMEOUT, CLIENT_KEEP_ALIVE_INTERVAL, congestion)
 }
 
-fn transport_config(idle: Duration, keep_alive: Duration) -> QuicTransportConfig {
+fn transport_config(
+    idle: Duration,
+    keep_alive: Duration,
+    congestion: CongestionControl,
+) -> QuicTransportConfig {
     let idle = idle.try_into().expect("the timeout is within QUIC's range");
     QuicTransportConfig::builder()
         .max_concurrent_bidi_streams(VarInt::from_u32(1))
-        .max_concurrent_uni_streams(VarInt::from_u32(0))
+        .max_concurrent_uni_streams(VarInt::from_u32(1))
         .datagram_receive_buffer_size(None)
         .stream_receive_window(VarInt::from_u32(RECEIVE_WINDOW_BYTES))
         // `admitted` enlarges this window once the peer is identified.
         .receive_window(VarInt::from_u32(UNADMITTED_WINDOW_BYTES))
         .send_window(SEND_WINDOW_BYTES)
+        .congestion_controller_factory(Arc::new(congestion))
         .initial_rtt(INITIAL_RTT)
         .max_idle_timeout(Some(idle))
         .keep_alive_interval(keep_alive)

@@ -1,4 +1,4 @@
-//! The client side of a stream: sends requests and routes replies to their callers.
+//! The client side of a connection: sends requests and routes replies to their callers.
 //!
 //! A call is registered under a new id, waits for a slot, and is removed when its reply arrives or
 //! its caller stops waiting (deadline, closed link or dropped future).
@@ -9,11 +9,13 @@
 
 use std::{
     collections::HashMap,
+    pin::pin,
     sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
 use bytes::Bytes;
+use futures::future::try_join;
 use iroh::endpoint::{Connection, SendStream};
 use tokio_real::{
     select,
@@ -24,15 +26,17 @@ use tokio_real::{
 
 use super::{
     close::{CloseCode, ConnectionEnd, is_graceful_close},
+    dial,
     lock::lock,
     outbox::Outbox,
     reader::FrameReader,
+    traversal::protocol,
 };
 use crate::error::{Cause, NetError, NoReplyCause};
 use crate::frame::{Frame, FrameError, FrameKind};
-use crate::limits::{IDLE_TIMEOUT, REQUESTS_IN_FLIGHT_MAX, SILENCE_MAX};
+use crate::limits::{IDLE_TIMEOUT, REPLY_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX, SILENCE_MAX};
 use crate::peer::PeerAddr;
-use crate::transport::Purpose;
+use crate::transport::{NetworkPath, Purpose};
 
 /// How often a link with unanswered requests checks for new packets.
 const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -41,7 +45,7 @@ const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// QUIC's minimum of three probe timeouts (RFC 9000, section 10.1).
 const SILENT_ROUND_TRIPS: u32 = 9;
 
-/// A stream to one peer for one purpose.
+/// A connection to one peer for one purpose.
 #[derive(Debug)]
 pub(super) struct Link {
     peer: PeerAddr,
@@ -63,11 +67,15 @@ struct Calls {
     waiting: HashMap<u64, WaitingCall>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct WaitingCall {
     /// Dropped when the link closes, which wakes the caller.
     reply: Option<oneshot::Sender<Frame>>,
     sent: bool,
+    /// True once the peer has queued the reply on its bulk stream.
+    has_bulk_reply: bool,
+    /// When a transfer that this call waits for last made progress.
+    progress_at: Option<Instant>,
 }
 
 /// A registered call, which is removed on drop.
@@ -97,9 +105,21 @@ impl Link {
         paths.iter().max_by_key(|path| path.is_selected()).map_or(Duration::ZERO, |it| it.rtt())
     }
 
+    /// Returns the kind of the selected path.
+    pub fn path(&self) -> Option<NetworkPath> {
+        let paths = self.connection.paths();
+        let is_relayed = paths.iter().max_by_key(|path| path.is_selected())?.is_relay();
+        Some(if is_relayed { NetworkPath::Relayed } else { NetworkPath::Direct })
+    }
+
     /// Returns true if the link has closed, so that no further call can succeed.
     pub fn has_ended(&self) -> bool {
         self.end.get().is_some()
+    }
+
+    /// Returns true once a close frame has been passed to the socket.
+    pub fn has_sent_close(&self) -> bool {
+        self.connection.stats().frame_tx.connection_close > 0
     }
 
     /// Returns true if the peer closed the link gracefully.
@@ -107,22 +127,33 @@ impl Link {
         self.end.get().is_some_and(is_graceful_close)
     }
 
-    /// Sends a request and waits for the reply until `deadline`. `after` is the total timeout.
+    /// Sends a request and waits for the reply until `deadline`, or for `after` since the last
+    /// progress.
     pub async fn call(
         &self,
         body: Bytes,
-        deadline: Instant,
+        mut deadline: Instant,
         after: Duration,
     ) -> Result<Bytes, NetError> {
         let (sender, reply) = oneshot::channel();
         let (peer, call) = (self.peer, self.register(sender));
-        let exchange = async {
+        let mut exchange = pin!(async {
             let _place = self.places.acquire().await.ok()?;
             let is_alone = self.places.available_permits() == REQUESTS_IN_FLIGHT_MAX - 1;
             self.outbox.push(Frame { id: call.id, kind: FrameKind::Request, body }, is_alone).await;
             reply.await.ok()
+        });
+        let outcome = loop {
+            let outcome = timeout_at(deadline, &mut exchange).await;
+            if outcome.is_err()
+                && let Some(at) = call.progress_at().filter(|at| *at + after > deadline)
+            {
+                deadline = at + after;
+            } else {
+                break outcome;
+            }
         };
-        Err(match timeout_at(deadline, exchange).await {
+        Err(match outcome {
             Ok(Some(Frame { kind: FrameKind::Response, body, .. })) => return Ok(body),
             Ok(Some(failure)) => {
                 NetError::Unanswered { peer, cause: NoReplyCause::from_body(&failure.body) }
@@ -136,7 +167,7 @@ impl Link {
         let mut calls = lock(&self.calls);
         calls.last_id += 1;
         let id = calls.last_id;
-        calls.waiting.insert(id, WaitingCall { reply: Some(reply), sent: false });
+        calls.waiting.insert(id, WaitingCall { reply: Some(reply), ..WaitingCall::default() });
         Call { link: self, id }
     }
 
@@ -154,6 +185,9 @@ impl Link {
     fn ended(&self, sent: bool) -> NetError {
         // A link has no cause if its task was aborted.
         let source = self.end.get().cloned().unwrap_or_else(|| Arc::new(NetError::Closed));
+        if let Some(rejection) = dial::rejection(self.peer, &source) {
+            return rejection;
+        }
         match source.downcast_ref::<FrameError>().cloned() {
             Some(source) => NetError::Malformed { peer: self.peer, sent, source },
             None => NetError::ConnectionLost { peer: self.peer, sent, source },
@@ -164,10 +198,14 @@ impl Link {
     pub async fn run(self: &Arc<Self>, send: SendStream, mut frames: FrameReader) {
         let _end = EndOnDrop(self);
         let (mut writer, link) = (JoinSet::new(), self.clone());
-        writer.spawn(async move { link.outbox.write_to(send, |id| link.mark_sent(id)).await });
+        writer.spawn(async move {
+            link.outbox.write_to(link.connection.clone(), send, |id| link.mark_sent(id)).await
+        });
+        // The stream must outlive the connection, or the peer does not receive the close reason.
+        let mut bulk = None;
         let end = select! {
             biased;
-            Err(end) = self.read(&mut frames) => end,
+            Err(end) = try_join(self.read(&mut frames), self.read_bulk(&mut bulk)) => end,
             Some(end) = writer.join_next() => end.unwrap_or(ConnectionEnd::Lost),
             () = self.silence() => ConnectionEnd::Silent,
         };
@@ -179,7 +217,7 @@ impl Link {
     /// suspended, the suspension counts as one interval regardless of its length.
     async fn silence(&self) {
         // On other connections, QUIC's own timeout normally expires first.
-        let is_client = self.connection.alpn() == Purpose::Client.alpn();
+        let is_client = protocol(&self.connection) == Purpose::Client.alpn();
         let min = if is_client { IDLE_TIMEOUT } else { SILENCE_MAX };
         let limit = || (self.round_trip() * SILENT_ROUND_TRIPS).clamp(min, SILENCE_MAX);
         let mut silent = Duration::ZERO;
@@ -197,25 +235,59 @@ impl Link {
 
     /// Delivers replies to their callers until the stream fails.
     async fn read(&self, frames: &mut FrameReader) -> Result<(), ConnectionEnd> {
+        dial::admitted(&self.connection, frames).await?;
         loop {
-            let kinds = [FrameKind::Response, FrameKind::Failure, FrameKind::KeepAlive];
-            let frame = frames.next(&kinds).await?;
-            if frame.kind == FrameKind::KeepAlive {
-                continue;
+            use FrameKind::{Failure, KeepAlive, Receiving, Replying, Response};
+            let frame = frames.next(&[Response, Failure, KeepAlive, Receiving, Replying]).await?;
+            match frame.kind {
+                KeepAlive => {}
+                // A later request may be queued behind this one, or its handler may wait for it.
+                Receiving => self.record_progress(|id, _| id >= frame.id),
+                Replying => {
+                    if let Some(call) = lock(&self.calls).waiting.get_mut(&frame.id) {
+                        call.has_bulk_reply = true;
+                    }
+                }
+                _ => self.deliver(frame),
             }
-            let mut calls = lock(&self.calls);
-            calls.unanswered = calls.unanswered.saturating_sub(1);
-            let call = calls.waiting.remove(&frame.id);
-            drop(calls);
-            if let Some(reply) = call.and_then(|call| call.reply) {
-                // The caller may have just given up, in which case it needs no reply.
-                let _ = reply.send(frame);
+        }
+    }
+
+    /// Like [`Self::read`], for the peer's bulk stream.
+    async fn read_bulk(&self, frames: &mut Option<FrameReader>) -> Result<(), ConnectionEnd> {
+        let frames = frames.insert(FrameReader::bulk(&self.connection, REPLY_BYTES_MAX).await?);
+        let report = |_| self.record_progress(|_, call| call.has_bulk_reply);
+        loop {
+            self.deliver(frames.next_reporting(&[FrameKind::Response], report).await?);
+        }
+    }
+
+    fn record_progress(&self, is_affected: impl Fn(u64, &WaitingCall) -> bool) {
+        let now = Instant::now();
+        for (id, call) in &mut lock(&self.calls).waiting {
+            if is_affected(*id, call) {
+                call.progress_at = Some(now);
             }
+        }
+    }
+
+    fn deliver(&self, frame: Frame) {
+        let mut calls = lock(&self.calls);
+        calls.unanswered = calls.unanswered.saturating_sub(1);
+        let call = calls.waiting.remove(&frame.id);
+        drop(calls);
+        if let Some(reply) = call.and_then(|call| call.reply) {
+            // The caller may have just given up, in which case it needs no reply.
+            let _ = reply.send(frame);
         }
     }
 }
 
 impl Call<'_> {
+    fn progress_at(&self) -> Option<Instant> {
+        lock(&self.link.calls).waiting.get(&self.id)?.progress_at
+    }
+
     /// Removes the call, unless its reply has already done so. Returns true if it was sent.
     fn cancel(&self) -> bool {
         lock(&self.link.calls).waiting.remove(&self.id).is_none_or(|call| call.sent)

@@ -14,11 +14,12 @@ use iroh::{Endpoint, endpoint::QuicTransportConfig};
 use tokio_real::sync::watch;
 use tokio_real::time::{Instant, timeout};
 
+use super::traversal::Traversal;
 use super::{close::ConnectionEnd, dial, link::Link, lock::lock, silent_dials::SilentDials};
 use crate::error::NetError;
 use crate::limits::{DIAL_TIMEOUT, IDLE_TIMEOUT};
-use crate::peer::PeerAddr;
-use crate::transport::Purpose;
+use crate::peer::{PeerAddr, PeerId};
+use crate::transport::{NetworkPath, Purpose};
 
 type Dialed = Result<Arc<Link>, NetError>;
 /// `None` while the link is connecting.
@@ -69,6 +70,18 @@ impl Links {
         outcome.as_ref()?.as_ref().ok().cloned()
     }
 
+    /// Returns all live links.
+    pub fn established(&self) -> Vec<Arc<Link>> {
+        lock(&self.entries).values().filter_map(|entry| entry.borrow().clone()?.ok()).collect()
+    }
+
+    /// Returns the path of the live links to a peer. It is `Relayed` if any of them is relayed.
+    pub fn path(&self, peer: PeerId) -> Option<NetworkPath> {
+        let keys: Vec<Key> =
+            lock(&self.entries).keys().filter(|(to, _)| to.id == peer).copied().collect();
+        keys.into_iter().filter_map(|(to, purpose)| self.live(to, purpose)?.path()).max()
+    }
+
     /// Returns the peers that have closed a link gracefully since the last call.
     pub fn take_departed(&self) -> Vec<PeerAddr> {
         mem::take(&mut *lock(&self.left)).into_iter().collect()
@@ -85,9 +98,15 @@ fn is_usable(outcome: &Outcome) -> bool {
 
 impl LinkEntry {
     /// Dials, notifies the waiting requests, and transfers data until the link closes.
-    pub async fn run(self, endpoint: Endpoint, config: QuicTransportConfig) {
+    pub async fn run(
+        self,
+        endpoint: Endpoint,
+        traversal: Arc<Traversal>,
+        config: QuicTransportConfig,
+    ) {
         let ((to, purpose), begun) = (self.key, Instant::now());
-        let opened = timeout(DIAL_TIMEOUT, dial::open(&endpoint, config, to, purpose)).await;
+        let opened =
+            timeout(DIAL_TIMEOUT, dial::open(&endpoint, &traversal, config, to, purpose)).await;
         // A link must not keep the socket alive, because `close` waits for this task and then
         // releases the socket.
         drop(endpoint);

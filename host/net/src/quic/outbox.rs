@@ -1,9 +1,11 @@
-//! The outgoing frame queue for one stream.
+//! The outgoing frame queues of a connection: one each for the main and bulk streams.
 //!
 //! Tasks push frames, and a single writer writes all queued frames together. Batches therefore grow
 //! automatically under load, while a lone frame is sent immediately.
 //!
-//! Invariant: the queue holds at most `STREAM_BYTES_MAX` body bytes or a single frame, because each
+//! QUIC alternates between the streams packet by packet, so neither starves the other.
+//!
+//! Invariant: a queue holds at most `STREAM_BYTES_MAX` body bytes or a single frame, because each
 //! frame holds its share of that budget until it is written or dropped.
 
 use std::{
@@ -14,59 +16,103 @@ use std::{
     },
 };
 
-use iroh::endpoint::SendStream;
+use bytes::Bytes;
+use iroh::endpoint::{Connection, SendStream};
 use tokio_real::{
+    select,
     sync::{Notify, OwnedSemaphorePermit, Semaphore},
     task::yield_now,
     time::timeout,
 };
 
 use super::{close::ConnectionEnd, lock::lock};
-use crate::frame::{Frame, encode_frames};
-use crate::limits::{STREAM_BYTES_MAX, WRITE_STALL_MAX};
+use crate::frame::{Frame, FrameKind, encode_frames};
+use crate::limits::{FRAME_BYTES_MAX, SMALL_BODY_BYTES_MAX, STREAM_BYTES_MAX, WRITE_STALL_MAX};
 
 /// A frame and its share of the byte budget.
-type QueuedFrame = (Frame, OwnedSemaphorePermit);
+type QueuedFrame = (Frame, Option<OwnedSemaphorePermit>);
+
+/// The frames waiting to be written to a connection.
+#[derive(Debug)]
+pub(super) struct Outbox {
+    main: Lane,
+    bulk: Lane,
+}
 
 /// The queue of frames waiting to be written to a stream.
 #[derive(Debug)]
-pub(super) struct Outbox {
+struct Lane {
     queue: Mutex<Vec<QueuedFrame>>,
     filled: Notify,
-    /// The `is_alone` argument of the most recent call to [`Self::push`].
+    /// The `is_alone` argument of the most recent call to [`Outbox::push`].
     is_alone: AtomicBool,
     space: Arc<Semaphore>,
 }
 
 impl Outbox {
     pub fn new() -> Self {
-        let space = Arc::new(Semaphore::new(STREAM_BYTES_MAX));
-        Self {
-            queue: Mutex::default(),
-            filled: Notify::new(),
-            is_alone: AtomicBool::default(),
-            space,
-        }
+        Self { main: Lane::new(FRAME_BYTES_MAX), bulk: Lane::new(STREAM_BYTES_MAX) }
     }
 
     /// Waits for buffer space and queues a frame, unless the outbox is closed. `is_alone` indicates
-    /// that the stream has no other request in flight, so the writer need not wait for more frames.
+    /// that no other request is in flight, so the writer need not wait for more frames.
     pub async fn push(&self, frame: Frame, is_alone: bool) {
-        let space = self.space.clone().acquire_many_owned(share(frame.body.len()));
+        let lane = if is_bulk(&frame.body) { &self.bulk } else { &self.main };
+        let space = lane.space.clone().acquire_many_owned(share(frame.body.len()));
         let Ok(space) = space.await else { return };
-        self.is_alone.store(is_alone, Ordering::Relaxed);
-        let mut queue = lock(&self.queue);
-        queue.push((frame, space));
-        if queue.len() == 1 {
-            drop(queue);
-            self.filled.notify_one();
-        }
+        lane.is_alone.store(is_alone, Ordering::Relaxed);
+        lane.push((frame, Some(space)));
+    }
+
+    /// Queues a frame that has no body.
+    pub fn signal(&self, id: u64, kind: FrameKind) {
+        self.main.push((Frame { id, kind, body: Bytes::new() }, None));
     }
 
     /// Drops the queued frames. Callers no longer wait for buffer space after this.
     pub fn close(&self) {
-        self.space.close();
-        lock(&self.queue).clear();
+        for lane in [&self.main, &self.bulk] {
+            lane.space.close();
+            lock(&lane.queue).clear();
+        }
+    }
+
+    /// Writes until a stream closes. `keep` receives each frame's id just before the frame is sent,
+    /// and returns false to drop it.
+    pub async fn write_to(
+        &self,
+        connection: Connection,
+        main: SendStream,
+        keep: impl Fn(u64) -> bool,
+    ) -> ConnectionEnd {
+        let bulk = async {
+            self.bulk.filled.notified().await;
+            match timeout(WRITE_STALL_MAX, connection.open_uni()).await {
+                Ok(Ok(stream)) => self.bulk.write_to(stream, &keep).await,
+                Ok(Err(_)) => ConnectionEnd::Lost,
+                Err(_) => ConnectionEnd::Stalled,
+            }
+        };
+        select! {
+            end = self.main.write_to(main, &keep) => end,
+            end = bulk => end,
+        }
+    }
+}
+
+impl Lane {
+    fn new(bytes_max: usize) -> Self {
+        let (queue, filled, is_alone) = Default::default();
+        Self { queue, filled, is_alone, space: Arc::new(Semaphore::new(bytes_max)) }
+    }
+
+    fn push(&self, frame: QueuedFrame) {
+        let mut queue = lock(&self.queue);
+        queue.push(frame);
+        if queue.len() == 1 {
+            drop(queue);
+            self.filled.notify_one();
+        }
     }
 
     /// Waits for frames and takes them all.
@@ -85,13 +131,7 @@ impl Outbox {
         }
     }
 
-    /// Writes until the stream closes. `keep` receives each frame's id just before the frame is
-    /// sent, and returns false to drop it.
-    pub async fn write_to(
-        &self,
-        mut stream: SendStream,
-        keep: impl Fn(u64) -> bool,
-    ) -> ConnectionEnd {
+    async fn write_to(&self, mut stream: SendStream, keep: impl Fn(u64) -> bool) -> ConnectionEnd {
         loop {
             let batch = self.take().await.into_iter().filter(|(frame, _)| keep(frame.id));
             // These permits are released at the end of the iteration, once the whole batch is
@@ -108,6 +148,11 @@ impl Outbox {
             }
         }
     }
+}
+
+/// Returns true if a frame with this body travels on the bulk stream.
+pub(super) fn is_bulk(body: &Bytes) -> bool {
+    body.len() > SMALL_BODY_BYTES_MAX
 }
 
 /// Returns the number of byte-budget permits needed for a body of `bytes`.

@@ -1,4 +1,4 @@
-//! The server side of an admitted stream.
+//! The server side of an admitted connection.
 //!
 //! Each request runs in its own task, so a slow request does not delay others. When request slots
 //! or buffer space run out, the reader stops reading and QUIC applies backpressure to the peer. The
@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::FutureExt;
+use futures::{FutureExt, future::try_join};
 use iroh::endpoint::{Connection, SendStream};
 use tokio_real::{
     select,
@@ -24,14 +24,14 @@ use tracing::debug;
 use super::{
     close::{CloseCode, ConnectionEnd},
     lock::lock,
-    outbox::{Outbox, share},
+    outbox::{Outbox, is_bulk, share},
     reader::FrameReader,
     silent_dials::SilentDials,
 };
 use crate::error::NoReplyCause;
 use crate::frame::{Frame, FrameKind};
 use crate::limits::{
-    KEEP_ALIVE_INTERVAL, REPLY_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX, STREAM_BYTES_MAX,
+    BODY_BYTES_MAX, KEEP_ALIVE_INTERVAL, REPLY_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX, STREAM_BYTES_MAX,
 };
 use crate::transport::{Handler, Origin, Purpose};
 
@@ -45,7 +45,7 @@ pub(super) struct InFlight {
 /// The permits that one request holds from an [`InFlight`].
 type Permits = (OwnedSemaphorePermit, OwnedSemaphorePermit);
 
-/// The state that all requests of one stream share.
+/// The state that all requests of one connection share.
 struct StreamState {
     from: Origin,
     purpose: Purpose,
@@ -80,15 +80,22 @@ pub(super) async fn run(
         StreamState { from, purpose, handler, outbox, in_flight, active_at, activated, tenant };
     let state = Arc::new(state);
     let (mut writer, mut answers, writing) = (JoinSet::new(), JoinSet::new(), state.clone());
-    writer.spawn(async move { writing.outbox.write_to(send, |_| true).await });
+    let quic = connection.0.clone();
+    writer.spawn(async move { writing.outbox.write_to(quic, send, |_| true).await });
     writer.spawn(state.clone().keep_alive());
     let mut dismissed = state.handler.dismissed(from.id, purpose);
     let reconnect = CloseCode::Dismissed.because("reconnect required");
+    // The stream must outlive the connection, or the peer does not receive the close reason.
+    let (mut bulk, mut bulk_answers) = (None, JoinSet::new());
+    let read_bulk = async {
+        let frames = bulk.insert(FrameReader::bulk(&connection.0, BODY_BYTES_MAX).await?);
+        read(&state, frames, &mut bulk_answers).await
+    };
     // A reader waiting for a slot does not notice a closed connection, so also wait for the
     // connection to close.
     let end = select! {
         biased;
-        Err(end) = read(&state, &mut frames, &mut answers) => end,
+        Err(end) = try_join(read(&state, &mut frames, &mut answers), read_bulk) => end,
         Some(end) = writer.join_next() => end.unwrap_or(ConnectionEnd::Lost),
         _ = connection.0.closed() => ConnectionEnd::Lost,
         () = &mut dismissed => reconnect,
@@ -97,7 +104,9 @@ pub(super) async fn run(
     let reason = end.close(&connection.0);
     debug!(from = %from.id, ?purpose, %reason, "connection closed");
     writer.shutdown().await;
+    bulk_answers.abort_all();
     answers.shutdown().await;
+    bulk_answers.shutdown().await;
 }
 
 /// Starts a task for each request until the stream fails.
@@ -107,7 +116,8 @@ async fn read(
     answers: &mut JoinSet<()>,
 ) -> Result<(), ConnectionEnd> {
     loop {
-        let frame = frames.next(&[FrameKind::Request]).await?;
+        let report = |id| state.outbox.signal(id, FrameKind::Receiving);
+        let frame = frames.next_reporting(&[FrameKind::Request], report).await?;
         let place = state.place(frame.body.len()).await.ok_or(ConnectionEnd::Lost)?;
         answers.spawn(answer(state.clone(), frame, place));
         while answers.try_join_next().is_some() {}
@@ -126,6 +136,9 @@ async fn answer(state: Arc<StreamState>, frame: Frame, place: (Permits, Option<P
         Ok(_) => failure(NoReplyCause::ReplyTooLarge),
         Err(_) => failure(NoReplyCause::HandlerFailed),
     };
+    if is_bulk(&body) {
+        state.outbox.signal(id, FrameKind::Replying);
+    }
     state.send(Frame { id, kind, body }).await;
     drop(place);
 }

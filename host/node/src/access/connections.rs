@@ -46,8 +46,8 @@ fn authenticate(access: &AccessControl, from: PeerId, purpose: Purpose) -> Resul
                  from an administrator"
             ),
         }),
-        Purpose::Raft | Purpose::Snapshot if membership.is_member(from) => Ok(()),
-        Purpose::Raft | Purpose::Snapshot => {
+        Purpose::Raft | Purpose::Data | Purpose::Snapshot if membership.is_member(from) => Ok(()),
+        Purpose::Raft | Purpose::Data | Purpose::Snapshot => {
             membership.refused().notify_one();
             Err(format!("public key {from} does not belong to a node of this cluster"))
         }
@@ -69,7 +69,7 @@ pub fn revoked(access: &AccessControl, from: PeerId, purpose: Purpose) -> BoxFut
             match purpose {
                 Purpose::Client if !membership.is_trusted(from) => grants.changed(from).await,
                 Purpose::Client => membership.wait_while(|| membership.is_trusted(from)).await,
-                Purpose::Raft | Purpose::Snapshot => {
+                Purpose::Raft | Purpose::Data | Purpose::Snapshot => {
                     membership.wait_while(|| membership.is_member(from)).await
                 }
             }

@@ -97,6 +97,8 @@ pub enum ViewStep {
     Close(ViewId),
     /// Wait for a transaction to finish.
     Unlock(TxnId),
+    /// Like `Close`, but keep the hold, because another attempt follows.
+    Unpin(ViewId),
 }
 
 /// The client that requested a view.

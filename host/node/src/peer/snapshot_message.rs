@@ -8,6 +8,8 @@ use bytes::Bytes;
 use openraft::raft::SnapshotResponse;
 use serde::{Deserialize, Serialize};
 
+use crate::limits::SNAPSHOT_CHUNK_BYTES;
+
 /// A snapshot chunk sent by a leader.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound = "")]
@@ -26,8 +28,8 @@ pub struct SnapshotChunk {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub enum SnapshotProgress {
-    /// The receiver is ready for the next chunk.
-    More,
+    /// The receiver has this many bytes, possibly from an interrupted transfer.
+    More { received: u64 },
     /// The chunk was the last, and the snapshot is installed.
     Installed(SnapshotResponse<TypeConfig>),
 }
@@ -52,4 +54,12 @@ pub struct SnapshotPart {
     /// Checksum of the entire snapshot.
     pub checksum: [u8; 32],
     pub data: Bytes,
+}
+
+/// Returns the offsets of the chunks from `start` that may be pipelined, and the offset of the last
+/// chunk. The last chunk ends the transfer, so it must not overtake another.
+pub fn chunk_offsets(start: u64, bytes: u64) -> (impl Iterator<Item = u64>, u64) {
+    let size = SNAPSHOT_CHUNK_BYTES as u64;
+    let last = bytes.saturating_sub(1) / size * size;
+    ((start..last).step_by(SNAPSHOT_CHUNK_BYTES), last)
 }

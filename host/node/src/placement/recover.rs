@@ -15,11 +15,14 @@ use std::sync::{Arc, Weak};
 use aspen_core::ids::ShardId;
 use aspen_net::PeerAddr;
 use aspen_store::{LogId, Snapshot, Snapshots, StoreError};
+use futures::stream::{self, StreamExt};
 use snafu::{IntoError, ResultExt, Snafu, ensure};
 
 use crate::error::NodeError;
-use crate::limits::FETCH_RETRY;
-use crate::peer::{PeerReplica, SendError, SnapshotPart, SnapshotPartRequest, parse_address};
+use crate::limits::{FETCH_RETRY, SNAPSHOT_CHUNKS_IN_FLIGHT_MAX};
+use crate::peer::{
+    PeerReplica, SendError, SnapshotPart, SnapshotPartRequest, chunk_offsets, parse_address,
+};
 use crate::replication::LocalNode;
 
 /// The reason a recovery attempt failed.
@@ -129,7 +132,7 @@ async fn fetch(
     from: &PeerReplica,
     at_least: u64,
 ) -> Result<(), RecoverError> {
-    let ask = async |checksum, offset| {
+    let ask = |checksum, offset| async move {
         let part = from.snapshot_part(SnapshotPartRequest { at_least, checksum, offset }).await;
         part.context(SendSnafu)?.ok_or(RecoverError::NotYet { at_least })
     };
@@ -137,13 +140,19 @@ async fn fetch(
     let reaches = meta.last_log_id.as_ref().map_or(0, |log_id| log_id.index);
     ensure!(reaches >= at_least, NotYetSnafu { at_least });
     let mut receiver = snapshots.receive(bytes, checksum).context(StoreSnafu)?;
+    let (offsets, last) = chunk_offsets(data.len() as u64, bytes);
+    let parts = stream::iter(offsets).map(|offset| ask(Some(checksum), offset));
+    let mut parts = parts.buffered(SNAPSHOT_CHUNKS_IN_FLIGHT_MAX);
     loop {
         receiver.write(receiver.received(), &data).context(StoreSnafu)?;
         receiver.settle().await.context(StoreSnafu)?;
         if receiver.received() >= bytes {
             break;
         }
-        let next = ask(Some(checksum), receiver.received()).await?;
+        let next = match parts.next().await {
+            Some(part) => part?,
+            None => ask(Some(checksum), last).await?,
+        };
         ensure!(next.checksum == checksum && !next.data.is_empty(), ReplacedSnafu);
         data = next.data;
     }

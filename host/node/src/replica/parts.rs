@@ -17,6 +17,7 @@ use crate::replica::error::ReplicaError;
 use crate::replica::open_views::OpenViews;
 use crate::replica::rate::Rate;
 use crate::replica::read_rounds::ReadRounds;
+use crate::replica::reorder::Position;
 use crate::replica::watchers::Watchers;
 
 /// A replica that this node hosts.
@@ -26,6 +27,8 @@ pub struct Replica {
     pub raft: Raft,
     pub reader: StateReader,
     pub log: ShardLog,
+    /// The leader's term, and the index after the last entry that was passed to Raft.
+    pub(super) appended: Position<(u64, u64)>,
     pub(super) incoming: IncomingSnapshot,
     pub outgoing: OutgoingSnapshot,
     /// The connections to the shard's other replicas.
@@ -69,6 +72,7 @@ impl Replica {
             raft,
             reader,
             log,
+            appended: Position::default(),
             incoming,
             outgoing,
             net,
@@ -91,21 +95,19 @@ impl Replica {
         self.views.end();
         // This fails only if the Raft group has already stopped.
         let _ = self.raft.shutdown().await;
+        // Release the handlers that wait for an earlier message.
+        self.appended.update(|_| (u64::MAX, 0));
+        self.incoming.progress.update(|_| None);
         self.reader.closed().await;
     }
 }
 
 /// The snapshot that a replica is receiving, if any.
 #[derive(Default)]
-pub struct IncomingSnapshot(pub(super) tokio::sync::Mutex<Option<SnapshotReceiver>>);
-
-impl IncomingSnapshot {
-    /// Returns the number of bytes received and the snapshot's total size, or `None` while a chunk
-    /// is being written.
-    pub fn progress(&self) -> Option<(u64, u64)> {
-        let slot = self.0.try_lock().ok()?;
-        slot.as_ref().map(|receiver| (receiver.received(), receiver.bytes()))
-    }
+pub struct IncomingSnapshot {
+    pub(super) receiver: tokio::sync::Mutex<Option<SnapshotReceiver>>,
+    /// The number of bytes received and the snapshot's total size.
+    pub(super) progress: Position<Option<(u64, u64)>>,
 }
 
 /// The snapshot that another replica is fetching, if any, and the time of the last fetch.

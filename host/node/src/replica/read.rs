@@ -4,12 +4,14 @@
 //! or, for a stale read, a state within its staleness bound. Staleness is measured on the local
 //! clock, so clock skew does not matter.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::NodeId;
 use aspen_protocol::Consistency;
-use aspen_store::{LogId, TypeConfig};
+use aspen_store::{LogId, TypeConfig, Vote};
+use futures::stream::{FuturesUnordered, StreamExt};
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::linearizable_read::Linearizer;
@@ -104,12 +106,59 @@ impl Replica {
         if is_injected(Bug::StaleRead) && self.leader() == Some(NodeId::new(*self.raft.node_id())) {
             return Ok(());
         }
-        let linearizer = self.read_rounds.share(|| self.linearizer()).await?;
+        let linearizer = self.read_rounds.share(|| self.read_round()).await?;
         if linearizer.applied() >= Some(linearizer.read_log_id().log_id()) {
             return Ok(());
         }
         let ready = Box::pin(linearizer.await_ready(&self.raft)).await;
         ready.map(|_| ()).map_err(|fatal| ReplicaError::Stopped(fatal.to_string()))
+    }
+
+    /// Returns the index that a follower must apply before a linearizable read.
+    pub async fn read_index(&self) -> Result<u64, ReplicaError> {
+        Ok(self.read_rounds.share(|| self.read_round()).await?.read_log_id().index())
+    }
+
+    /// Like [`Self::linearizer`], but takes one round trip even if other rounds are in flight.
+    /// Raft's own confirmation waits for the previous heartbeat and for the followers' disks.
+    async fn read_round(&self) -> Result<Linearizer<TypeConfig>, ReplicaError> {
+        // The lease only makes Raft return the position at once. The read does not rely on it.
+        if let Ok(linearizer) = self.raft.get_read_linearizer(ReadPolicy::LeaseRead).await
+            && self.is_confirmed(*linearizer.read_log_id().log_id()).await
+        {
+            return Ok(linearizer);
+        }
+        // Raft retries lost messages and discovers a new leader.
+        self.linearizer().await
+    }
+
+    /// Returns true if a quorum confirms that it has elected no leader after the one that wrote
+    /// `entry`, which must be this replica.
+    async fn is_confirmed(&self, entry: LogId) -> bool {
+        let (me, metrics) = (*self.raft.node_id(), self.raft.server_metrics());
+        // This may be one membership change behind, but consecutive quorums intersect.
+        let members = metrics.borrow_watched().membership_config.clone();
+        let (members, vote) = (members.membership(), Vote::new_committed(entry.leader_id.term, me));
+        let mut replies = FuturesUnordered::new();
+        for id in members.voter_ids().filter(|id| *id != me) {
+            let Some(node) = members.get_node(&id) else { continue };
+            let peer = self.net.peer(&node.addr);
+            replies.push(async move { peer.confirms(vote).await.then_some(id) });
+        }
+        let mut confirmed = BTreeSet::from([me]);
+        for voters in members.get_joint_config() {
+            while 2 * voters.intersection(&confirmed).count() <= voters.len() {
+                let Some(reply) = replies.next().await else { return false };
+                confirmed.extend(reply);
+            }
+        }
+        !members.get_joint_config().is_empty()
+    }
+
+    /// Returns true if this replica's latest vote is for the leader that holds `vote`.
+    pub async fn confirms(&self, vote: Vote) -> bool {
+        let latest = self.raft.with_raft_state(|state| state.vote_ref().leader_id).await;
+        latest.is_ok_and(|latest| latest == vote.leader_id)
     }
 
     /// Returns the log position that a read must wait for. Call only on the leader.

@@ -1,49 +1,63 @@
 //! Shares one Raft read index request among concurrent reads.
 //!
 //! ```text
-//! reads     a      b  c     d
-//! rounds    |-- 1: a --|-- 2: b, c --|-- 3: d --|
+//! reads     a  b c   d
+//! rounds    |------- 1: a -------|
+//!                  |------ 2: b, c ------|
+//!                         |------- 3: d -------|
 //! ```
 //!
 //! Guarantees that each read uses a round that started after the read arrived, so the result covers
 //! every write acknowledged before the read (Ongaro, "Consensus: Bridging Theory and Practice",
-//! section 6.4). Failures are shared too, so no read waits for more than two rounds. Out of scope:
-//! the request itself (`read.rs`).
+//! section 6.4). A round begins when the previous one ends or has run for [`PIPELINE_DELAY`].
+//! Failures are shared too. Out of scope: the request itself (`read.rs`).
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
-use tokio::sync::Mutex;
+use aspen_core::bug::{Bug, is_injected};
+use tokio::sync::OnceCell;
+use tokio::time::timeout;
+
+use crate::limits::PIPELINE_DELAY;
 
 /// A replica's rounds of read index requests. Each round yields a `T`.
 pub struct ReadRounds<T> {
-    /// The number of rounds that have begun.
-    begun: AtomicU64,
-    /// The sequence number and result of the last completed round. The mutex is held while a round
-    /// is in progress.
-    last: Mutex<Option<(u64, T)>>,
+    /// The round that has not begun yet.
+    next: Mutex<Arc<OnceCell<T>>>,
+    /// Held by the latest round until the next one may begin.
+    turn: tokio::sync::Mutex<()>,
 }
 
 impl<T> Default for ReadRounds<T> {
     fn default() -> Self {
-        Self { begun: AtomicU64::new(0), last: Mutex::new(None) }
+        Self { next: Mutex::default(), turn: tokio::sync::Mutex::default() }
     }
 }
 
 impl<T: Clone> ReadRounds<T> {
-    /// Returns the result of a round that starts after this call, running `ask` if necessary.
+    /// Returns the result of a round that starts after this call, running `ask` if necessary. If
+    /// the caller that runs a round is canceled, another caller restarts it.
     pub async fn share<F: Future<Output = T>>(&self, ask: impl FnOnce() -> F) -> T {
-        let before = self.begun.load(Ordering::SeqCst);
-        let mut last = self.last.lock().await;
-        if let Some((round, result)) = &*last
-            && *round > before
-        {
-            return result.clone();
-        }
-        let round = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
+        let round = self.next.lock().expect("lock poisoned").clone();
         // Boxed because the future is large and few callers run it.
-        let result = Box::pin(ask()).await;
-        *last = Some((round, result.clone()));
-        result
+        round.get_or_init(|| Box::pin(self.run(ask))).await.clone()
+    }
+
+    async fn run<F: Future<Output = T>>(&self, ask: impl FnOnce() -> F) -> T {
+        let turn = self.turn.lock().await;
+        let close = || *self.next.lock().expect("lock poisoned") = Arc::default();
+        let mut asking = Box::pin(ask());
+        if is_injected(Bug::LateReadRound) {
+            let result = asking.await;
+            close();
+            return result;
+        }
+        close();
+        if let Ok(result) = timeout(PIPELINE_DELAY, &mut asking).await {
+            return result;
+        }
+        drop(turn);
+        asking.await
     }
 }
 
@@ -57,8 +71,8 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn read_shares_only_a_round_that_began_after_it() {
+    #[tokio::test(start_paused = true)]
+    async fn read_shares_only_a_round_that_began_after_it() {
         let rounds = ReadRounds::default();
         let (end_first, first_ends) = oneshot::channel();
         let mut first = pin!(rounds.share(|| first_ends.map(Result::unwrap)));
@@ -72,5 +86,13 @@ mod tests {
         drop(given_up);
         assert_eq!((second.now_or_never(), third.now_or_never()), (Some(2), Some(2)));
         assert_eq!(rounds.share(|| ready(4)).now_or_never(), Some(4));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_round_delays_the_next_only_briefly() {
+        let (rounds, begun) = (ReadRounds::default(), tokio::time::Instant::now());
+        let ask = || tokio::time::sleep(16 * PIPELINE_DELAY);
+        futures::future::join(rounds.share(ask), rounds.share(ask)).await;
+        assert_eq!(begun.elapsed(), 17 * PIPELINE_DELAY);
     }
 }

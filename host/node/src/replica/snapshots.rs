@@ -4,7 +4,7 @@
 //! a different snapshot restarts the transfer. Guarantees that only a complete file with a valid
 //! checksum is installed (by `aspen-store`).
 
-use aspen_store::Snapshot;
+use aspen_store::{Snapshot, SnapshotReceiver};
 use openraft::LogIdOptionExt;
 use tokio::time::Instant;
 
@@ -15,8 +15,22 @@ use crate::replica::parts::Replica;
 impl Replica {
     /// Accepts a chunk from the leader, and installs the snapshot after the last one.
     pub async fn receive(&self, chunk: SnapshotChunk) -> Result<SnapshotProgress, String> {
+        let (progress, offset) = (&self.incoming.progress, chunk.offset);
+        if !progress.wait(|at| at.is_none_or(|(received, _)| received >= offset)).await {
+            return Err("an earlier chunk of the snapshot has not been received".into());
+        }
+        let mut slot = self.incoming.receiver.lock().await;
+        let result = self.write_chunk(&mut slot, chunk).await;
+        progress.update(|_| slot.as_ref().map(|receiver| (receiver.received(), receiver.bytes())));
+        result
+    }
+
+    async fn write_chunk(
+        &self,
+        slot: &mut Option<SnapshotReceiver>,
+        chunk: SnapshotChunk,
+    ) -> Result<SnapshotProgress, String> {
         let SnapshotChunk { vote, meta, bytes, checksum, offset, data } = chunk;
-        let mut slot = self.incoming.0.lock().await;
         let is_known = slot.as_ref().is_some_and(|receiver| receiver.is_of(bytes, checksum));
         if offset == 0 && !is_known {
             *slot = None;
@@ -35,9 +49,10 @@ impl Replica {
             return Err(error.to_string());
         }
         if offset + (data.len() as u64) < bytes {
-            return Ok(SnapshotProgress::More);
+            return Ok(SnapshotProgress::More { received: receiver.received() });
         }
         let receiver = slot.take().ok_or("no snapshot is being received")?;
+        self.incoming.progress.update(|_| None);
         let snapshot = receiver.finish().await.map_err(|error| error.to_string())?;
         let installed = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await;
         installed.map(SnapshotProgress::Installed).map_err(|error| error.to_string())

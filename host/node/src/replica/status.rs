@@ -45,7 +45,7 @@ impl Replica {
             replicas,
             bytes: self.reader.bytes(),
             rate: self.rate.per_second(Instant::now(), self.reader.applied_entries()),
-            receiving: self.incoming.progress(),
+            receiving: self.incoming.progress.get(),
             profile: state.header.profile,
             lost_up_to: self.log.promised().map(|log_id| LogIndex::new(log_id.index)),
             time_ahead_ms: self.clock.ahead_ms(state.header.clock),

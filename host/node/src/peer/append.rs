@@ -1,0 +1,101 @@
+//! Sends one append or heartbeat to a follower.
+//!
+//! If a follower's directory was restored from an older copy, the follower may reject an append
+//! because it lacks an entry that it had acknowledged. The leader first instructs the follower not
+//! to vote until it has received that entry again. Only then is the conflict passed to Raft, which
+//! resumes replication from an earlier entry. Out of scope: when to send (`pipeline.rs`).
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use aspen_core::bug::{Bug, is_injected};
+use aspen_net::{NetError, Purpose};
+use aspen_store::{LogId, TypeConfig, Vote};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{NetworkError, RPCError, Unreachable};
+use openraft::raft::AppendEntriesResponse;
+use openraft::type_config::alias::WatchReceiverOf;
+use openraft::{LogIdOptionExt, RaftMetrics};
+use tokio::time::timeout;
+
+use crate::limits::APPEND_WAIT;
+use crate::peer::client::{PeerReplica, SendError};
+use crate::peer::message::PeerMessage;
+use crate::peer::pipeline::{Append, Appended, Follower};
+
+/// Round trips added to [`APPEND_WAIT`]: enough to connect and to retransmit a packet twice.
+const APPEND_ROUND_TRIPS: u32 = 8;
+
+/// Raft's metrics. They are set after construction, because the network must be created before the
+/// Raft instance.
+pub type Metrics = Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>>;
+
+/// A member of a group, as seen from the leader.
+pub struct RemoteFollower {
+    pub id: u64,
+    pub replica: PeerReplica,
+    pub metrics: Metrics,
+    /// [`Purpose::Raft`] for heartbeats, and [`Purpose::Data`] for entries.
+    pub purpose: Purpose,
+}
+
+impl Follower for RemoteFollower {
+    async fn append(&self, request: Append, is_pipelined: bool) -> Appended {
+        // Read the last acknowledged entry before sending. If an entry is acknowledged while the
+        // request is in flight, a rejection does not prove that the entry was lost.
+        let (acknowledged, previous) = (self.acknowledged(&request.vote), request.prev_log_id);
+        let (timing, has_entries) = (self.replica.timing(), !request.entries.is_empty());
+        let wait = timing.allow(APPEND_WAIT, APPEND_ROUND_TRIPS);
+        let deadline = if self.purpose == Purpose::Raft { timing.heartbeat() } else { wait };
+        let message = if is_pipelined { PeerMessage::AppendNext } else { PeerMessage::Append };
+        let sent = self.replica.send(self.purpose, message(request), deadline);
+        let response = if is_injected(Bug::FixedAppendDeadline) {
+            timeout(deadline, sent).await.map_err(|error| NetworkError::new(&error))??
+        } else {
+            sent.await?
+        };
+        if matches!(response, AppendEntriesResponse::Conflict) {
+            if is_pipelined {
+                // This says nothing about the follower's log. The retry is not pipelined.
+                return Err(NetworkError::new(&io::Error::other("append out of order")).into());
+            }
+            if let Some(acknowledged) = acknowledged.filter(|it| previous <= Some(*it)) {
+                if is_injected(Bug::IgnoreRollback) {
+                    return Err(Unreachable::new(&std::fmt::Error).into());
+                }
+                let message = PeerMessage::Reverted { acknowledged };
+                self.replica.send::<()>(Purpose::Raft, message, wait).await?;
+            }
+        }
+        if has_entries {
+            tracing::trace!(target: "aspen::timeline", "follower responded");
+        }
+        Ok(response)
+    }
+
+    fn acknowledged(&self, vote: &Vote) -> Option<LogId> {
+        let metrics = self.metrics.get()?.borrow_watched();
+        *metrics.replication.as_ref().filter(|_| metrics.vote == *vote)?.get(&self.id)?
+    }
+
+    async fn entries_after(&self, last: Option<LogId>) {
+        let Some(mut metrics) = self.metrics.get().cloned() else { return };
+        while metrics.borrow_watched().last_log_index <= last.index() {
+            if metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+impl From<SendError> for RPCError<TypeConfig> {
+    fn from(error: SendError) -> Self {
+        match &error {
+            // The peer is reachable, so retry immediately.
+            SendError::Net {
+                source: NetError::Deadline { .. } | NetError::ConnectionLost { .. },
+            } => RPCError::Network(NetworkError::new(&error)),
+            _ => RPCError::Unreachable(Unreachable::new(&error)),
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! Pipelines a shard's appends to one follower (Ongaro 2014, section 10.2.2).
+//!
+//! ```text
+//! near follower   |-1-|-2-|-3-|          a reply arrives within PIPELINE_DELAY
+//! far follower    |-------1-------|
+//!                      |-------2-------|
+//! ```
+//!
+//! Guarantees that Raft receives the replies in order, up to the first failure, and that the size
+//! and number of appends in flight are bounded. The commit index is piggybacked on entries if
+//! possible, because a separate message costs as much as one with entries. Out of scope: restoring
+//! the order at the follower (`replica/append.rs`).
+//!
+//! openraft (0.10.0-alpha.37) takes a reply as confirming the leader at the time of the *latest*
+//! request that ends at the same entry. A request without entries would thus be confirmed by the
+//! reply to its predecessor, which permits stale reads. While an append is in flight, the pipeline
+//! therefore takes a request from Raft only if the log has grown. If the request is empty anyway,
+//! the predecessor's reply is withheld.
+
+use std::collections::VecDeque;
+
+use aspen_store::{LogId, RaftEntry, TypeConfig, Vote};
+use futures::future::BoxFuture;
+use futures::stream::{self, Fuse, FuturesOrdered, Stream, StreamExt};
+use openraft::EntryPayload;
+use openraft::errors::RPCError;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::limits::{
+    APPEND_BYTES_MAX, APPEND_PROBE_BYTES, APPEND_WINDOW_BYTES, APPENDS_IN_FLIGHT_MAX, COMMIT_WAIT,
+    PIPELINE_DELAY,
+};
+
+/// A request to append entries.
+pub type Append = AppendEntriesRequest<TypeConfig>;
+/// A follower's reply.
+pub type Appended = Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>>;
+/// A reply in the format of Raft's replication stream.
+pub type Progress = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+
+/// The destination of a pipeline.
+pub trait Follower: Sync {
+    /// Sends one append. `is_pipelined` means that an earlier one is in flight.
+    fn append(&self, request: Append, is_pipelined: bool) -> impl Future<Output = Appended> + Send;
+
+    /// Returns the last entry that the follower acknowledged to this leader under `vote`.
+    fn acknowledged(&self, vote: &Vote) -> Option<LogId>;
+
+    /// Waits until the leader's log has entries after `last`.
+    fn entries_after(&self, last: Option<LogId>) -> impl Future<Output = ()> + Send;
+}
+
+/// Sends Raft's requests to `follower` and yields the replies.
+pub fn pipeline<F, S>(follower: &F, input: S) -> impl Stream<Item = Progress> + Send
+where
+    F: Follower,
+    S: Stream<Item = Append> + Send + Unpin,
+{
+    let (rest, sent, replies, announced) = Default::default();
+    let (input, phase) = (input.fuse(), Phase::Probing);
+    let pipeline = Pipeline { follower, input, phase, rest, sent, replies, announced };
+    stream::unfold(Box::new(pipeline), |mut it| async move { Some((it.next().await?, it)) })
+}
+
+struct Pipeline<'a, F, S> {
+    follower: &'a F,
+    input: Fuse<S>,
+    phase: Phase,
+    /// The unsent part of Raft's latest request.
+    rest: Option<Append>,
+    /// The appends in flight, in the same order as `replies`.
+    sent: VecDeque<Sent>,
+    replies: FuturesOrdered<BoxFuture<'a, Appended>>,
+    /// The commit index that was last advanced, and when.
+    announced: Option<(Instant, Option<LogId>)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// The follower has not accepted an append yet, so only one small append is sent.
+    Probing,
+    Streaming,
+    Ended,
+}
+
+#[derive(Clone, Copy)]
+struct Sent {
+    vote: Vote,
+    previous: Option<LogId>,
+    last: Option<LogId>,
+    bytes: usize,
+    at: Instant,
+}
+
+impl<F: Follower, S: Stream<Item = Append> + Unpin> Pipeline<'_, F, S> {
+    async fn next(&mut self) -> Option<Progress> {
+        while self.phase != Phase::Ended {
+            let has_capacity = self.has_capacity();
+            if has_capacity && let Some(request) = self.rest.take() {
+                self.send(request);
+                continue;
+            }
+            let Some(newest) = self.sent.back().copied() else {
+                self.rest = Some(next_with_commit_held(&mut self.input).await?);
+                continue;
+            };
+            let may_overlap = has_capacity && !self.input.is_done();
+            let (follower, input) = (self.follower, &mut self.input);
+            let overlapping = async move {
+                if newest.last != newest.previous {
+                    sleep_until(newest.at + PIPELINE_DELAY).await;
+                }
+                follower.entries_after(newest.last).await;
+                input.next().await
+            };
+            tokio::select! {
+                biased;
+                reply = self.replies.next() => {
+                    if let Some(progress) = self.receive(reply?) {
+                        return Some(progress);
+                    }
+                }
+                request = overlapping, if may_overlap => self.rest = request,
+            }
+        }
+        None
+    }
+
+    fn has_capacity(&self) -> bool {
+        let count_max = if self.phase == Phase::Probing { 1 } else { APPENDS_IN_FLIGHT_MAX };
+        self.sent.len() < count_max
+            && self.sent.iter().map(|sent| sent.bytes).sum::<usize>() < APPEND_WINDOW_BYTES
+    }
+
+    /// Sends as much of a request as fits in one message.
+    fn send(&mut self, mut request: Append) {
+        let limit =
+            if self.phase == Phase::Probing { APPEND_PROBE_BYTES } else { APPEND_BYTES_MAX };
+        let entries = request.entries.split_off(fitting(&request.entries, limit));
+        let (vote, previous, at) = (request.vote, request.prev_log_id, Instant::now());
+        let last = request.entries.last().map(|entry| entry.log_id);
+        if !entries.is_empty() {
+            self.rest = Some(Append { prev_log_id: last, entries, ..request });
+        }
+        // Uncommitted entries advance the commit index only once per `COMMIT_WAIT`, so that the
+        // follower applies larger batches. Another request follows once they are committed.
+        let is_uncommitted = last > request.leader_commit;
+        match self.announced.filter(|(since, _)| is_uncommitted && at < *since + COMMIT_WAIT) {
+            Some((_, commit)) => request.leader_commit = commit,
+            None => self.announced = Some((at, request.leader_commit)),
+        }
+        let bytes = request.entries.iter().map(size).sum();
+        self.replies.push_back(Box::pin(self.follower.append(request, !self.sent.is_empty())));
+        self.sent.push_back(Sent { vote, previous, last: last.or(previous), bytes, at });
+    }
+
+    /// Handles the reply to the oldest append. Returns `None` if it must be withheld from Raft.
+    fn receive(&mut self, reply: Appended) -> Option<Progress> {
+        let Sent { vote, previous, last, .. } = self.sent.pop_front()?;
+        let progress = reply.map(|reply| reply.into_stream_result(previous, last));
+        // While Raft searches for the end of the follower's log, one reply per request is enough.
+        let is_search = self.phase == Phase::Probing
+            && self.rest.is_some()
+            && self.follower.acknowledged(&vote) < previous;
+        if is_search || !matches!(progress, Ok(Ok(_))) {
+            self.phase = Phase::Ended;
+            return Some(progress);
+        }
+        self.phase = Phase::Streaming;
+        self.sent.front().is_none_or(|next| next.last != last).then_some(progress)
+    }
+}
+
+/// Returns the next request. One without entries is delayed by [`COMMIT_WAIT`] and dropped if
+/// another follows. Raft does not expect a response to a dropped request.
+async fn next_with_commit_held(input: &mut (impl Stream<Item = Append> + Unpin)) -> Option<Append> {
+    let mut request = input.next().await?;
+    let until = Instant::now() + COMMIT_WAIT;
+    while request.entries.is_empty()
+        && let Ok(Some(next)) =
+            timeout(until.saturating_duration_since(Instant::now()), input.next()).await
+    {
+        request = next;
+    }
+    Some(request)
+}
+
+/// Returns how many entries fit in `limit` bytes (at least one).
+fn fitting(entries: &[RaftEntry], limit: usize) -> usize {
+    let mut bytes = 0;
+    let fits = |entry: &&RaftEntry| {
+        bytes += size(entry);
+        bytes <= limit
+    };
+    entries.iter().take_while(fits).count().max(entries.len().min(1))
+}
+
+fn size(entry: &RaftEntry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(proposal) => proposal.0.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+    use std::time::Duration;
+
+    use aspen_store::Proposal;
+    use openraft::impls::leader_id_adv::LeaderId;
+
+    use super::*;
+
+    /// A follower that has entry 1 and records the commit indexes that it receives.
+    struct Delayed(Duration, Mutex<Vec<u64>>);
+
+    impl Follower for Delayed {
+        async fn append(&self, request: Append, _: bool) -> Appended {
+            self.1.lock().unwrap().push(request.leader_commit.unwrap().index);
+            tokio::time::sleep(self.0).await;
+            Ok(AppendEntriesResponse::Success)
+        }
+
+        fn acknowledged(&self, _: &Vote) -> Option<LogId> {
+            Some(id(1))
+        }
+
+        async fn entries_after(&self, _: Option<LogId>) {}
+    }
+
+    fn id(index: u64) -> LogId {
+        LogId::new(LeaderId { term: 1, node_id: 1 }, index)
+    }
+
+    /// Sends requests given as (previous, last, commit). Returns each reply's index and time in
+    /// milliseconds, and the commit indexes sent.
+    async fn run(
+        round_trip_ms: u64,
+        entry_bytes: usize,
+        requests: &[(u64, u64, u64)],
+    ) -> (Vec<(u64, u128)>, Vec<u64>) {
+        let payload = || EntryPayload::Normal(Proposal(vec![0; entry_bytes].into()));
+        let entry = |index| RaftEntry { log_id: id(index), payload: payload() };
+        let requests = Vec::from_iter(requests.iter().map(|&(previous, last, commit)| Append {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: Some(id(previous)),
+            entries: (previous + 1..=last).map(entry).collect(),
+            leader_commit: Some(id(commit)),
+        }));
+        let follower = Delayed(Duration::from_millis(round_trip_ms), Mutex::default());
+        let begun = Instant::now();
+        let timed =
+            |it: Progress| (it.unwrap().unwrap().unwrap().index, begun.elapsed().as_millis());
+        let replies = pipeline(&follower, stream::iter(requests)).map(timed).collect().await;
+        (replies, follower.1.into_inner().unwrap())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn appends_overlap_only_if_the_follower_is_far() {
+        let requests = [(1, 2, 1), (2, 3, 1), (3, 4, 1), (4, 5, 1)];
+        assert_eq!(run(2, 1, &requests).await.0, [(2, 2), (3, 4), (4, 6), (5, 8)]);
+        assert_eq!(run(80, 1, &requests).await.0, [(2, 80), (3, 160), (4, 165), (5, 170)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn backlog_is_split_and_limited_by_the_window() {
+        let replies = run(80, APPEND_BYTES_MAX, &[(1, 6, 1)]).await.0;
+        assert_eq!(replies, [(2, 80), (3, 160), (4, 160), (5, 160), (6, 240)]);
+        assert_eq!(run(80, APPEND_PROBE_BYTES, &[(3, 9, 1)]).await.0, [(4, 80)], "a search");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reply_does_not_confirm_a_later_request_without_entries() {
+        assert_eq!(run(80, 1, &[(1, 2, 1), (2, 3, 1), (3, 3, 2)]).await.0, [(2, 80), (3, 165)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn commit_index_is_withheld_only_briefly_and_only_if_another_request_follows() {
+        let requests = [(1, 2, 1), (2, 3, 2), (3, 4, 4), (4, 6, 5), (6, 7, 6), (7, 7, 7)];
+        assert_eq!(run(3, 1, &requests).await.1, [1, 1, 4, 4, 6, 7]);
+    }
+}
