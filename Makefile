@@ -16,7 +16,7 @@ ALL_PROGRAMS = --workspace --bins --tests
 DEMO_PROGRAMS = --workspace --bin aspen --bin aspen-demo
 LOAD_PROGRAMS = --bin aspen --bin aspen-load
 # Empty if the selected benchmarks need no other programs. Linking each other program takes minutes.
-OTHER_PARTS = $(filter-out path transfers large-state tables queries live,$(or $(PARTS),$(if $(BASE),path,all)))
+OTHER_PARTS = $(filter-out path transfers large-state tables queries live wan,$(or $(PARTS),$(if $(BASE),path,all)))
 BASE_DIR = target/base/$(shell git rev-parse --short=12 $(BASE))
 
 # cargo-nextest runs test binaries in parallel; `cargo test` runs them one at a time.
@@ -36,7 +36,7 @@ FLAGS = $(if $(CHECK),--config "build.rustc-workspace-wrapper='.ci/checked'") $(
 timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s) - start)) $(1)" >> "$${STEPS:-/dev/null}"
 
 .NOTPARALLEL:
-.PHONY: demo test test-programs test-all format spelling dependencies check bench package image book sim guest-toolchain language-toolchains monitoring-tools
+.PHONY: demo test test-programs test-all format spelling dependencies check bench package image book sim guest-toolchain language-toolchains monitoring-tools network-tools
 
 ## demo: load 69,659 real purchases into a table on three nodes, add an index and kill the leader
 demo: guest-toolchain
@@ -52,7 +52,7 @@ test: test-programs
 # Builds the test binaries and installs the tools that they run.
 test-programs: guest-toolchain
 	@mkdir -p target; \
-	( $(call timed,tools: install (while the tests are built),$(MAKE) --no-print-directory language-toolchains monitoring-tools) ) \
+	( $(call timed,tools: install (while the tests are built),$(MAKE) --no-print-directory language-toolchains monitoring-tools network-tools) ) \
 	  > target/languages.log 2>&1 & languages=$$!; \
 	$(call timed,tests: build,$(CARGO) build $(FLAGS) $(ALL_PROGRAMS)); built=$$?; \
 	wait $$languages; cat target/languages.log; exit $$built
@@ -143,6 +143,15 @@ monitoring-tools:
 	|| { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
 	       prometheus prometheus-node-exporter systemd tmux >/dev/null 2>&1; } \
 	|| echo "no promtool, node_exporter, systemd-analyze or tmux: monitoring is not tested"
+
+# Installs the tools that emulate NAT, and builds iroh's relay server from its crate. Without them,
+# the tests that use them are skipped.
+network-tools:
+	@command -v nft >/dev/null && command -v ip >/dev/null && command -v openssl >/dev/null \
+	|| { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
+	       nftables iproute2 openssl >/dev/null 2>&1; } \
+	|| echo "no nftables, iproute2 or openssl: wide-area networks are not tested"
+	@CARGO_TERM_QUIET=true .ci/tool iroh-relay --version >/dev/null || echo "no iroh-relay: relays are not tested"
 
 # Functions are built for wasm32-unknown-unknown. Where rustup cannot add that target, Debian's
 # packages can build it from source (see host/toolchain/src/build.rs).

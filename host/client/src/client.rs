@@ -19,13 +19,14 @@ use aspen_core::error_text::text_of;
 use aspen_core::ids::ShardId;
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::placement::{ShardRouter, is_table_key};
-use aspen_net::{IrohConfig, IrohTransport, PeerAddr, Ticket, Transport};
+use aspen_net::{IrohConfig, IrohTransport, PeerAddr, Relay, Ticket, Transport};
 use tokio::sync::RwLock;
 use tokio::time::timeout;
 
 use self::routes::Routes;
 use crate::error::{Error, ErrorKind};
 use crate::feeds::Feeds;
+use crate::forwarding::Forwarding;
 use crate::link::Link;
 use crate::options::Options;
 use crate::session::Session;
@@ -55,6 +56,7 @@ pub struct Client {
 
 struct Inner {
     link: Arc<Link>,
+    forwarding: Forwarding,
     feeds: Arc<Feeds>,
     router: ShardRouter,
     cluster: u128,
@@ -98,9 +100,11 @@ impl Client {
         let bind = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
         let is_loopback =
             |node: &PeerAddr| node.addr.socket().is_some_and(|at| at.ip().is_loopback());
-        let local = ticket.nodes().iter().all(is_loopback);
+        let relay = ticket.relay().cloned();
+        let local = relay.is_none() && ticket.nodes().iter().all(is_loopback);
         let bind = if local { SocketAddr::from((Ipv4Addr::LOCALHOST, 0)) } else { bind };
-        let socket = IrohTransport::bind_client(IrohConfig { secret, bind }).await;
+        let socket =
+            IrohTransport::bind_client_with_relay(IrohConfig { secret, bind }, relay).await;
         let socket = socket.map_err(|error| Error::new(ErrorKind::Unavailable, text_of(&error)))?;
         let connected = Self::new(
             socket.clone(),
@@ -113,8 +117,12 @@ impl Client {
             Ok(client) if client.inner.cluster == ticket.cluster() => return Ok(client),
             Ok(client) => client.inner.cluster,
             Err(error) => {
+                let relay = socket.relay_error().filter(|_| error.kind() == ErrorKind::Unavailable);
                 close_socket(socket).await;
-                return Err(error);
+                return Err(match relay {
+                    Some(relay) => Error::new(error.kind(), format!("{error}; {relay}")),
+                    None => error,
+                });
             }
         };
         close_socket(socket).await;
@@ -147,6 +155,8 @@ impl Client {
         if nodes.is_empty() {
             return Err(Error::invalid("at least one node address is required"));
         }
+        let forwarding = Forwarding::new(transport);
+        let transport = Arc::new(forwarding.clone());
         let attempt = options.attempt_timeout.min(TIMEOUT_MAX);
         let link = Link::new(transport, nodes, options.timeout.min(TIMEOUT_MAX), attempt);
         early(&link);
@@ -163,6 +173,7 @@ impl Client {
             idempotency: None,
             inner: Arc::new(Inner {
                 link: link.into(),
+                forwarding,
                 feeds: Arc::default(),
                 router,
                 cluster: info.cluster,
@@ -171,6 +182,17 @@ impl Client {
                 socket,
             }),
         })
+    }
+
+    /// Returns the node that forwards this client's requests to `node`, or `None` if the client
+    /// does not use a forwarder for it.
+    pub fn forwarder(&self, node: &PeerAddr) -> Option<PeerAddr> {
+        self.inner.forwarding.forwarder(node)
+    }
+
+    /// Returns the relay of the ticket that this client connected with.
+    pub fn relay(&self) -> Option<&Relay> {
+        self.inner.socket.as_ref()?.relay()
     }
 
     pub(crate) fn routes(&self) -> &Routes {

@@ -2,10 +2,11 @@
 //!
 //! `lifecycle.rs` starts and stops it. Client requests pass through `serve.rs` and `dispatch.rs`,
 //! and peer messages through `peers.rs`. `local.rs` and `embedded.rs` serve an application in the
-//! same process.
+//! same process, and `forward.rs` serves clients that cannot reach every node.
 
 mod dispatch;
 mod embedded;
+mod forward;
 mod lifecycle;
 mod local;
 mod peers;

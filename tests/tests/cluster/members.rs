@@ -357,8 +357,8 @@ async fn cluster_is_reachable_despite_many_dead_nodes_in_the_ticket() {
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_node_joins_votes_and_leaves() {
     let dir = tempfile::tempdir().unwrap();
-    let any = ([127, 0, 0, 1], 0).into();
-    let first = join::init(&dir.path().join("1"), any, 1, 3).await.unwrap();
+    let any = ([127, 0, 0, 1], 0);
+    let first = join::init(&dir.path().join("1"), any.into(), 1, 3).await.unwrap();
     let text = std::fs::read_to_string(dir.path().join("1/ticket")).unwrap();
     let ticket: Ticket = text.parse().unwrap();
     let client = Client::connect(&text).await.unwrap();
@@ -366,7 +366,7 @@ async fn cluster_node_joins_votes_and_leaves() {
     let mut joined = vec![];
     for n in 2..=3u64 {
         let directory = dir.path().join(n.to_string());
-        let server = join::join(&directory, any, &ticket, Default::default()).await.unwrap();
+        let server = join::join(&directory, any.into(), &ticket, Default::default()).await.unwrap();
         assert_eq!(server.node().id(), NodeId::new(n));
         join::wait_for_replicas(&ticket, server.node().id()).await.unwrap();
         joined.push(server);

@@ -31,7 +31,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// A principal, with a client and a socket for raw requests.
 pub struct Tenant {
     pub client: Client,
-    secret: Secret,
+    pub secret: Secret,
     socket: Arc<IrohTransport>,
     node: PeerAddr,
 }
@@ -44,7 +44,7 @@ fn key_of(secret: &Secret) -> Caller {
     Caller::new(*secret.public().as_bytes())
 }
 
-async fn socket(secret: &Secret) -> Arc<IrohTransport> {
+pub async fn socket(secret: &Secret) -> Arc<IrohTransport> {
     let bind = "127.0.0.1:0".parse().unwrap();
     IrohTransport::bind(IrohConfig { secret: secret.clone(), bind }).await.unwrap()
 }

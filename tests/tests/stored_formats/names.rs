@@ -36,11 +36,13 @@ use aspen_core::two_phase::{
 };
 use aspen_core::view::{Alias, AliasTarget, Canary, Record};
 use aspen_core::view::{At, Item, Page};
+use aspen_net::Relay;
+use aspen_protocol::forward::{Forwarded, Hop};
 use aspen_protocol::{
     BudgetUsage, ChangesFrom, ChangesPage, ChangesRequest, ClientUsage, ClusterInfo, ComponentInfo,
     ComponentPart, Consistency, DiskUse, ErrorReply, LeaseInfo, LeasePage, NodeActivity,
-    NodeMetrics, NodeStatus, Query, ReplayedCall, ReplicaStatus, Request, Response, ScanRequest,
-    ScanToken, TimingStatus, ViewInfo, WatchToken,
+    NodeMetrics, NodePaths, NodeStatus, Query, ReplayedCall, ReplicaStatus, Request, Response,
+    ScanRequest, ScanToken, TimingStatus, ViewInfo, WatchToken,
 };
 use aspen_tests::serialized::names;
 
@@ -60,7 +62,7 @@ fn lines() -> String {
         Prepare Vote FirstRun Header LastRun LeaseImage NewTimer Timer SessionImage
         StateHash UploadParts Verification ClusterInfo Command ComponentInfo Consistency
         DryRun Entry ErrorReply Item LeaseInfo NodeStatus Outcome Page Query QueryReply
-        TimingStatus
+        TimingStatus NodePaths Hop Forwarded Relay
         ReplicaStatus Request Response ScanRequest ScanToken Upload UploadPart ViewInfo
         DiskUse Cause Change ChangeSet Image ChangesFrom ChangesPage ChangesRequest
         WatchToken ChangeLog ChangeLogStatus Retention CallScope At

@@ -437,7 +437,7 @@ async fn add(
     change(client, principal).await?;
     let nodes = info.placement.nodes.values().filter_map(|node| node.address.parse().ok());
     let nodes: Vec<PeerAddr> = nodes.take(TICKET_NODES_MAX).collect();
-    let ticket = ticket(info.cluster, nodes, secret)?;
+    let ticket = ticket(info.cluster, nodes, secret, client.relay())?;
     let print = || emit(as_json, &ticket, &json!({ "ticket": ticket }));
     let Some(file) = file else { return print() };
     if let Err(error) = replace_file(file, format!("{ticket}\n").as_bytes()) {

@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::limits::REPLICATION_FACTOR_DEFAULT;
-use aspen_net::{PeerAddr, PeerId, Secret};
+use aspen_net::{PeerAddr, PeerId, Relay, Secret};
 use aspen_store::{Log, directory_of};
 use serde::{Deserialize, Serialize};
 use snafu::{IntoError, OptionExt, ResultExt, ensure};
@@ -64,6 +64,9 @@ pub struct Identity {
     /// The listen address, if it differs from the advertised address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listen: Option<SocketAddr>,
+    /// The relay that the node uses for NAT traversal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relay: Option<Relay>,
     /// True once the node has a log. From then on, a missing log indicates data loss.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_log: bool,
@@ -118,6 +121,7 @@ impl Identity {
             factor,
             address,
             listen,
+            relay: None,
             has_log,
             is_restoring,
             peers,

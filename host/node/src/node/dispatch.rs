@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
+use aspen_net::SharedPool;
 use aspen_protocol::{ErrorReply, Incoming, NodeMetrics, Request, Response, TypedRequest, request};
 use bytes::Bytes;
 
@@ -27,6 +28,8 @@ pub struct Features {
     pub live: Arc<LiveQueries>,
     pub watch_lag: WatchLag,
     pub recorder: RequestRecorder,
+    /// The slots for requests that other nodes forward to this one.
+    pub forwarded: SharedPool,
     /// The newest protocol version that this node supports.
     pub protocol: AtomicU32,
 }

@@ -340,7 +340,7 @@ impl<'a> Batch<'a> {
 }
 
 /// Encodes an error that applies to a whole batch. It must not contain any stored data.
-fn reject(node: &LocalNode, error: ErrorReply) -> Bytes {
+pub fn reject(node: &LocalNode, error: ErrorReply) -> Bytes {
     let layout = node.router().layout();
     encode(&Timed { time: Timestamp::default(), layout, message: Response::Error(error) })
 }

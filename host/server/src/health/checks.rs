@@ -42,7 +42,7 @@ pub struct Check {
 }
 
 /// All checks.
-pub const CHECKS: [Check; 13] = [
+pub const CHECKS: [Check; 14] = [
     Check { name: "quorum", find: quorum },
     Check { name: "replica_failed", find: replica_failed },
     Check { name: "node_down", find: node_down },
@@ -54,6 +54,7 @@ pub const CHECKS: [Check; 13] = [
     Check { name: "replica_lag", find: replica_lag },
     Check { name: "node_clock", find: node_clock },
     Check { name: "shard_clock", find: shard_clock },
+    Check { name: "relay", find: relay },
     Check { name: "log_size", find: log_size },
     Check { name: "consumer", find: consumer },
 ];
@@ -144,6 +145,11 @@ fn node_down(diagnosis: &Diagnosis<'_>) -> Vec<String> {
         format!("{node} ({at}) is unreachable: restart it, {or_else}")
     };
     diagnosis.silent().into_iter().map(line).collect()
+}
+
+fn relay(diagnosis: &Diagnosis<'_>) -> Vec<String> {
+    let errors = diagnosis.nodes.iter().map(|it| (it.node, it.paths.relay_error.as_ref()));
+    errors.filter_map(|(node, error)| Some(format!("{node}: {}", error?))).collect()
 }
 
 fn replica_reverted(diagnosis: &Diagnosis<'_>) -> Vec<String> {
@@ -366,6 +372,7 @@ mod tests {
         starts(of_nodes(|nodes| nodes[0].shards[0].time_ahead_ms = 61_000), "shard_clock: ");
         starts(of_nodes(|nodes| nodes[2].clock_ahead_ms = -5_500), "node_clock: the clock on n3");
         starts(of_nodes(|nodes| nodes[2].is_log_full = true), "log_size: n3");
+        starts(of_nodes(|nodes| nodes[2].paths.relay_error = Some("down".into())), "relay: n3");
         let learner =
             |nodes: &mut [NodeStatus]| nodes[0].system.as_mut().unwrap().replicas[2].1 = false;
         starts(of_nodes(learner), "replica_count: the system group has fewer than 3 voters");

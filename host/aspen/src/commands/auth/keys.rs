@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use aspen_net::{PeerAddr, Secret, Ticket};
+use aspen_net::{PeerAddr, Relay, Secret, Ticket};
 use aspen_node::{Directory, DirectoryError, secret_file};
 use aspen_store::directory_of;
 
@@ -14,9 +14,10 @@ pub fn ticket(
     cluster: u128,
     nodes: Vec<PeerAddr>,
     secret: Option<Secret>,
+    relay: Option<&Relay>,
 ) -> Result<String, Failure> {
     let ticket = Ticket::new(cluster, nodes, secret);
-    ticket.map(|ticket| ticket.to_string()).map_err(Failure::other)
+    ticket.map(|ticket| ticket.with_relay(relay.cloned()).to_string()).map_err(Failure::other)
 }
 
 /// Generates a secret key in a new file and returns the public key.
@@ -38,7 +39,7 @@ pub fn complete(text: &str, key_file: &Path) -> Result<String, Failure> {
     if without.secret().is_some() {
         return Err(Failure::other("the ticket already contains a secret key and is ready to use"));
     }
-    ticket(without.cluster(), without.nodes().to_vec(), Some(secret))
+    ticket(without.cluster(), without.nodes().to_vec(), Some(secret), without.relay())
 }
 
 /// Returns an administrator's ticket for a stopped node.
@@ -52,5 +53,5 @@ pub fn rescue(data: &Path) -> Result<String, Failure> {
     identity.rescuer = Some(secret.public());
     directory.save(&identity).map_err(Failure::other)?;
     eprintln!("start the node now; this ticket grants administrator access until the next restart");
-    ticket(identity.cluster, vec![identity.address], Some(secret))
+    ticket(identity.cluster, vec![identity.address], Some(secret), identity.relay.as_ref())
 }
