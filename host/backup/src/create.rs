@@ -19,6 +19,7 @@ use aspen_client::{
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{LeaseId, Revision};
 use aspen_core::state::LeaseImage;
+use futures::future::try_join_all;
 use futures::stream::{StreamExt, iter};
 use snafu::{ResultExt, ensure};
 
@@ -205,8 +206,9 @@ async fn begin(client: &Client, files: &Files, cluster: u128) -> Result<Manifest
     let mut leases: BTreeMap<ShardId, BTreeMap<_, LeaseImage>> = BTreeMap::new();
     let mut time = Timestamp::default();
     for round in 0..2 {
-        for shard in router.all() {
-            let (now, of_shard) = client.leases().list(shard, LeaseId::NONE).await?;
+        let lists = router.all().map(|shard| client.leases().list(shard, LeaseId::NONE));
+        let lists = try_join_all(lists).await?;
+        for (shard, (now, of_shard)) in router.all().zip(lists) {
             time = if round == 0 { time.max(now) } else { time };
             let known = leases.entry(shard).or_default();
             known.extend(of_shard.into_iter().map(|lease| (lease.lease, lease)));

@@ -6,11 +6,15 @@
 use aspen_core::ids::Revision;
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::view::Record;
+use aspen_net::Ticket;
+use aspen_protocol::{Consistency, Request, TypedRequest, UNROUTED, request};
+use futures::future::BoxFuture;
 
 use crate::arguments::to_key;
 use crate::client::Client;
 use crate::error::Error;
-use crate::options::{ReadAt, ScanOptions};
+use crate::link::Link;
+use crate::options::{Options, ReadAt, ScanOptions};
 use crate::reads::Records;
 
 impl Client {
@@ -21,6 +25,40 @@ impl Client {
     /// `InvalidArgument` if the key is empty or too long.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Record>, Error> {
         self.get_at(key, ReadAt::Latest).await
+    }
+
+    /// Connects and starts to read a key, for a short-lived process that is far from the cluster.
+    /// Returns the client and the pending result of [`Self::get`].
+    ///
+    /// The read is also sent to the ticket's nodes before the client knows the leaders. That saves
+    /// a round trip, but the key may be read twice.
+    ///
+    /// # Errors
+    /// The same as [`Self::connect_with`]. `InvalidArgument` if the key is empty or too long.
+    pub async fn connect_and_get(
+        ticket: &Ticket,
+        options: Options,
+        key: impl AsRef<[u8]>,
+    ) -> Result<(Client, BoxFuture<'static, Result<Option<Record>, Error>>), Error> {
+        let (key, mut replies) = (to_key(key)?, Default::default());
+        let (keys, consistency) = (vec![key.clone()], Consistency::Linearizable);
+        let get = Request::Get { shard: UNROUTED, keys, reads: vec![], consistency };
+        let mut send = |link: &Link| replies = link.send_early(&get);
+        let connected = Self::connect_early(ticket, options, &mut send).await?;
+        let client = connected.clone();
+        let record = async move {
+            let early = async {
+                let response = client.link().first_success(replies).await?;
+                request::Get::reply(response)?.ok()?.1.pop()
+            };
+            // The routed read handles redirects, failover and errors.
+            tokio::select! {
+                biased;
+                Some(record) = early => Ok(record),
+                record = client.get(key.as_bytes()) => record,
+            }
+        };
+        Ok((connected, Box::pin(record)))
     }
 
     /// Like [`Self::get`], for a stale or historical read.

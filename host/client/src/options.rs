@@ -15,13 +15,14 @@ pub const SCAN_BUFFER_BYTES: usize = 16 << 20;
 #[non_exhaustive]
 pub struct Options {
     /// Timeout for an operation, including retries. The default is 30 s. Finishing a large upload
-    /// may take longer.
+    /// may take longer, and a transfer that is making progress gets one more second.
     ///
     /// A client has at most 1,024 writes in flight per shard, counted from the oldest unfinished
     /// one. Further writes wait (backpressure), and their timeout starts when they are sent.
     pub timeout: Duration,
     /// Timeout of the first attempt at one node. The default is 5 s. The timeout doubles after each
-    /// attempt that times out. An upload, which is compiled first, gets at least 45 s.
+    /// attempt that times out. An upload, which is compiled first, gets at least 45 s. A request
+    /// of 32 KiB or more is not sent again while its node is alive and has a quorum.
     pub attempt_timeout: Duration,
 }
 

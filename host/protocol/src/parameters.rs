@@ -8,6 +8,10 @@ use aspen_core::transaction::Read;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+/// The shard in a `Get` from a client that does not know the shard layout yet. The node substitutes
+/// the shard of the first key. Such a request cannot be part of a larger batch.
+pub const UNROUTED: ShardId = ShardId::new(u16::MAX - 1);
+
 /// The newest protocol version that this binary supports.
 pub const PROTOCOL_VERSION: u32 = 1;
 

@@ -13,12 +13,28 @@ use crate::txn_print::print_ms;
 /// Grace period after `--timeout`, so that the request's more specific error can be reported.
 const GRACE_PERIOD: Duration = Duration::from_millis(300);
 
+/// How long a finished command waits for connections to close. A responsive node closes its
+/// connection within milliseconds; iroh would wait a second for an unreachable address.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
+
 /// Interval for rereading the ticket while the cluster is unreachable.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Connects using the ticket specified by `connect`. If set, `timeout` overrides the default
 /// request timeout.
 pub async fn connect(connect: &str, timeout: Option<Duration>) -> Result<Client, Failure> {
+    with_ticket(
+        connect,
+        |ticket| async move { Client::connect_with(&ticket, limits(timeout)).await },
+    )
+    .await
+}
+
+/// Runs `open` with the ticket specified by `connect`, and restarts it if the ticket changes.
+pub async fn with_ticket<T, F: Future<Output = Result<T, Error>>>(
+    connect: &str,
+    open: impl Fn(Ticket) -> F,
+) -> Result<T, Failure> {
     let mut ticket = read_ticket(connect).map_err(|failure| match failure {
         Failure { kind: ErrorKind::NotFound, message } => Failure::unavailable(format!(
             "{message}\nstart a cluster with `aspen dev`, or specify one with --connect"
@@ -26,12 +42,18 @@ pub async fn connect(connect: &str, timeout: Option<Duration>) -> Result<Client,
         failure => failure,
     })?;
     loop {
-        let connected = Client::connect_with(&ticket, limits(timeout));
+        let connected = open(ticket.clone());
         ticket = tokio_real::select! {
             connected = connected => return Ok(connected?),
             newer = newer_ticket(connect, &ticket) => newer,
         };
     }
+}
+
+/// Closes the client of a command that has finished.
+pub async fn disconnect(client: &Client) {
+    // Any remaining connections close when the process exits.
+    let _ = tokio_real::time::timeout(CLOSE_TIMEOUT, client.close_for_exit()).await;
 }
 
 /// Waits for the ticket to change. A node that starts on a new address rewrites its ticket after

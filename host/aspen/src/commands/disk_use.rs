@@ -11,18 +11,18 @@ use aspen_client::{Client, NodeId, PeerAddr};
 use aspen_protocol::DiskUse;
 use serde_json::json;
 
-use crate::commands::connect::answers;
+use crate::commands::connect::{Answers, answers};
 use crate::failure::Failure;
 use crate::print::{Table, print_json, print_line, size};
 
 /// Prints a line for each reachable node; `name` identifies the nodes.
-pub async fn print(
-    client: &Client,
+pub fn print(
+    disks: Answers<DiskUse>,
     name: impl Fn(&PeerAddr) -> Option<NodeId>,
 ) -> Result<(), Failure> {
     let mut table =
         Table::new("node, >log, >log limit, >log file, >state, >state files, >snapshots");
-    for (node, disk) in client.admin().disk_usage().await {
+    for (node, disk) in disks {
         // The status output already lists unreachable nodes.
         let (Some(node), Ok(disk)) = (name(&node), disk) else { continue };
         let DiskUse { log, log_max, log_file, states, state_files, snapshots } = disk;

@@ -9,9 +9,11 @@ use aspen_client::{
 use aspen_core::key::escape;
 use aspen_core::placement::{tag, tag_hash};
 use clap::Args;
+use futures::FutureExt;
 use indicatif::ProgressBar;
 use serde_json::json;
 
+use crate::commands::connect::{disconnect, limits, with_ticket, within};
 use crate::commands::idempotency::Idempotency;
 use crate::commands::serving::interruptible;
 use crate::commands::values::{at, duration, key, prefix};
@@ -217,10 +219,24 @@ fn report_written(
 }
 
 /// Prints a value.
-pub async fn get(client: &Client, options: &Get) -> Result<(), Failure> {
-    let Get { key, raw, stale: max_age, at, json } = options;
-    let read_at = at.or(max_age.map(ReadAt::Stale)).unwrap_or(ReadAt::Latest);
-    let Some(record) = client.get_at(key.as_bytes(), read_at).await? else {
+pub async fn get(cluster: &str, timeout: Option<Duration>, options: &Get) -> Result<(), Failure> {
+    let key = options.key.as_bytes();
+    let open = |ticket| async move {
+        let Some(at) = options.at.or(options.stale.map(ReadAt::Stale)) else {
+            return Client::connect_and_get(&ticket, limits(timeout), key).await;
+        };
+        let (client, key) = (Client::connect_with(&ticket, limits(timeout)).await?, key.to_vec());
+        Ok((client.clone(), async move { client.get_at(key, at).await }.boxed()))
+    };
+    let (client, record) = Box::pin(with_ticket(cluster, open)).await?;
+    let done = within(timeout, true, async { print_value(record.await?, options) }).await;
+    disconnect(&client).await;
+    done
+}
+
+fn print_value(record: Option<Record>, options: &Get) -> Result<(), Failure> {
+    let Get { key, raw, at, json, .. } = options;
+    let Some(record) = record else {
         let then = if at.is_some() { " at that point in time" } else { "" };
         return Err(Failure::not_found(format!("{key}: not found{then}")));
     };

@@ -11,6 +11,7 @@ use aspen_core::key::Pattern;
 use aspen_core::state::{Amount, Quota, QuotaLimit};
 use aspen_protocol::request;
 
+use crate::client::requests::{UPDATES_MAX, update_shards};
 use crate::error::Error;
 use crate::handles::Admin;
 
@@ -42,11 +43,9 @@ impl Admin<'_> {
     /// remaining shards.
     pub async fn set_quota(self, prefix: &Pattern, limit: Option<QuotaLimit>) -> Result<(), Error> {
         let command = Command::SetQuota { prefix: prefix.to_prefix(), limit };
-        for (done, shard) in self.client.shards_of(&prefix.prefix_range()).into_iter().enumerate() {
-            let result = self.client.must_propose(shard, &command).await;
-            result.map_err(|error| error.partial_if(done > 0))?;
-        }
-        Ok(())
+        let shards = self.client.shards_of(&prefix.prefix_range());
+        let update = |shard| self.client.must_propose(shard, &command);
+        update_shards(shards, UPDATES_MAX, update).await.map(drop)
     }
 
     /// Returns quotas in prefix order. Observers see all quotas; other clients see only the quotas

@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::handles::Admin;
 
 impl Admin<'_> {
-    /// Sets the change log retention of each shard in turn. Changes outside the new limits are
+    /// Sets the change log retention of every shard. Changes outside the new limits are
     /// discarded immediately. After an error, repeat the request to update the remaining shards.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{RequestId, ShardId};
 use aspen_core::refusal::Refusal;
 use aspen_protocol::{Consistency, ErrorReply, Request, TypedRequest, request};
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use tokio::time::timeout;
 
 use crate::client::Client;
@@ -27,19 +27,16 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(45);
 /// another six for the other replicas.
 const LARGE_UPLOAD_TIMEOUT: Duration = Duration::from_secs(750);
 
+/// Maximum number of shards that one operation updates concurrently.
+pub(crate) const UPDATES_MAX: usize = 16;
+
 impl Client {
-    /// Runs `update` on every shard in order, stopping at the first error. Earlier shards remain
-    /// updated, so an error on any shard but the first is `OutcomeUnknown`.
+    /// Runs `update` on every shard; see [`update_shards`].
     pub(crate) async fn update_all_shards<T, F: Future<Output = Result<T, Error>>>(
         &self,
         update: impl Fn(ShardId) -> F,
     ) -> Result<Vec<T>, Error> {
-        let mut all = vec![];
-        for shard in self.router().all() {
-            let result = update(shard).await;
-            all.push(result.map_err(|error| error.partial_if(!all.is_empty()))?);
-        }
-        Ok(all)
+        update_shards(self.router().all().collect(), UPDATES_MAX, update).await
     }
 
     /// Reads from all shards concurrently. Returns the results in shard order, or the first error.
@@ -186,6 +183,25 @@ impl Client {
             slot.write().await.take_if(|current| Arc::ptr_eq(current, expired));
         }
     }
+}
+
+/// Runs `update` on the first shard, and then on the others, `at_once` at a time. Stops after an
+/// error. An update that the first shard rejects has no effect, while an error on any other shard
+/// is `OutcomeUnknown`.
+pub(crate) async fn update_shards<T, F: Future<Output = Result<T, Error>>>(
+    shards: Vec<ShardId>,
+    at_once: usize,
+    update: impl Fn(ShardId) -> F,
+) -> Result<Vec<T>, Error> {
+    let Some((first, others)) = shards.split_first() else { return Ok(vec![]) };
+    let mut all = vec![update(*first).await?];
+    for group in others.chunks(at_once) {
+        let updates: Vec<F> = group.iter().copied().map(&update).collect();
+        for result in join_all(updates).await {
+            all.push(result.map_err(|error| error.partial_if(true))?);
+        }
+    }
+    Ok(all)
 }
 
 /// Decodes the outcome in a reply.

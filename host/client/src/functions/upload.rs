@@ -12,6 +12,7 @@ use aspen_core::refusal::Refusal;
 use bytes::Bytes;
 
 use crate::arguments::to_name;
+use crate::client::requests::update_shards;
 use crate::error::Error;
 use crate::handles::Functions;
 
@@ -68,7 +69,8 @@ impl Functions<'_> {
         let size = bytes.len() as u64;
         let total = size * self.client.router().all().count() as u64;
         let (name, bytes, progress) = (&name, &bytes, &progress);
-        let uploaded = self.client.update_all_shards(|shard| async move {
+        // Concurrent uploads would only compete for bandwidth and for the compiler.
+        let uploaded = update_shards(self.client.router().all().collect(), 1, |shard| async move {
             let before = size * u64::from(shard.get());
             let sent = |sent: u64| progress(UploadProgress { sent: before + sent, total });
             if bytes.len() <= COMPONENT_BYTES_MAX {

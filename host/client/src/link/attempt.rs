@@ -9,10 +9,15 @@ use aspen_net::limits::IDLE_TIMEOUT;
 use aspen_net::{NetError, PeerAddr, Purpose};
 use aspen_protocol::{ErrorReply, Response};
 use bytes::Bytes;
+use tokio::time::timeout;
 
 use super::routing::Target;
-use super::{Attempt, Link, Reason, reported};
+use super::{Attempt, AttemptLimit, Link, Reason, reported};
 use crate::error::Error;
+
+/// How long a transfer that is making progress may outlast the timeout of its operation. In all
+/// other cases the transport fails first, and reports whether the request was sent.
+const OVERRUN_MAX: Duration = Duration::from_secs(1);
 
 impl Link {
     /// Sends a single request once.
@@ -21,9 +26,9 @@ impl Link {
         target: Target,
         node: &PeerAddr,
         body: Bytes,
-        deadline: Duration,
+        limit: AttemptLimit,
     ) -> Attempt {
-        match self.round_trip(target, node, body, 1, deadline).await {
+        match self.round_trip(target, node, body, 1, limit).await {
             Ok(mut responses) => self.classify(target, node, responses.swap_remove(0)),
             Err(failure) => failure,
         }
@@ -37,9 +42,11 @@ impl Link {
         node: &PeerAddr,
         body: Bytes,
         count: usize,
-        deadline: Duration,
+        limit: AttemptLimit,
     ) -> Result<Vec<Response>, Attempt> {
+        let deadline = limit.deadline(body.len());
         let reply = self.transport.request(node, Purpose::Client, body, deadline);
+        let reply = timeout(limit.total + OVERRUN_MAX, reply);
         let reply = match target {
             Target::Leader(shard) => tokio::select! {
                 biased;
@@ -50,6 +57,10 @@ impl Link {
                 }
             },
             _ => reply.await,
+        };
+        let Ok(reply) = reply else {
+            let text = format!("the connection to {} is slow; use a longer timeout", node.addr);
+            return Err(Attempt::Ambiguous { why: silent(text) });
         };
         Err(match reply.map(|bytes| self.decode(&bytes)) {
             Ok(Ok(responses)) if responses.len() == count => return Ok(responses),

@@ -1,23 +1,56 @@
 //! Cluster discovery with hedged requests.
 //!
-//! Guarantees that a dead node delays a new client by only [`HEDGE_DELAY`], and that no other node
-//! is contacted if the first responds. Out of scope: requests to a shard (`link.rs`).
+//! A new client contacts up to [`FAN_OUT_MAX`] nodes at once, so it is already connected to the
+//! leaders when it learns who they are. Further nodes, and nodes on this machine, are tried in
+//! turn. Guarantees that a dead node delays a new client by at most [`HEDGE_DELAY`]. Out of scope:
+//! requests to a shard (`link.rs`).
 
 use std::time::Duration;
 
-use aspen_net::{Backoff, PeerAddr};
+use aspen_net::{Backoff, PeerAddr, Purpose};
 use aspen_protocol::{ClusterInfo, Request, Response};
+use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
+use super::nearest::is_loopback;
 use super::routing::Target;
-use super::{Attempt, Link, PAUSE_MAX, PAUSE_MIN};
+use super::{Attempt, AttemptLimit, Link, PAUSE_MAX, PAUSE_MIN};
 use crate::error::{Error, ErrorKind};
 
 /// Delay before also trying the next node. It is longer than a healthy nearby node's response time.
 const HEDGE_DELAY: Duration = Duration::from_millis(100);
 
+/// Maximum number of nodes that a new client contacts at once. Each costs a handshake.
+const FAN_OUT_MAX: usize = 5;
+
+/// The pending replies to a request that was sent before discovery.
+#[derive(Default)]
+pub struct EarlyReplies(FuturesUnordered<JoinHandle<Option<Bytes>>>);
+
 impl Link {
+    /// Sends a read to the nodes that discovery will contact at once.
+    pub fn send_early(&self, request: &Request) -> EarlyReplies {
+        let (nodes, body) = (self.table().nodes_from_current(), self.encode(request));
+        let send = |node| {
+            let reply = self.transport.request(node, Purpose::Client, body.clone(), self.attempt);
+            tokio::spawn(async { reply.await.ok() })
+        };
+        EarlyReplies(nodes.iter().take(fan_out(&nodes)).map(send).collect())
+    }
+
+    /// Returns the first early reply that is not an error.
+    pub async fn first_success(&self, mut replies: EarlyReplies) -> Option<Response> {
+        while let Some(reply) = replies.0.next().await {
+            match reply.ok().flatten().and_then(|bytes| self.decode(&bytes).ok()?.pop()) {
+                None | Some(Response::Error(_)) => {}
+                response => return response,
+            }
+        }
+        None
+    }
+
     /// Returns cluster information from the first node to respond, and keeps using that node.
     pub async fn discover(&self) -> Result<ClusterInfo, Error> {
         let end = Instant::now() + self.timeout;
@@ -26,7 +59,8 @@ impl Link {
         loop {
             let left = end.saturating_duration_since(Instant::now());
             let nodes = self.table().nodes_from_current();
-            let error = match self.discover_hedged(&nodes, left.min(self.attempt)).await {
+            let at_once = fan_out(&nodes).max(1);
+            let error = match self.discover_hedged(&nodes, at_once, left.min(self.attempt)).await {
                 Err(error) if error.kind() == ErrorKind::Unavailable => error,
                 done => return done,
             };
@@ -40,18 +74,20 @@ impl Link {
         }
     }
 
-    /// Sends staggered requests, one per node, until one responds.
+    /// Asks the first `at_once` nodes, and then the others in turn, until one responds.
     pub(super) async fn discover_hedged(
         &self,
         nodes: &[PeerAddr],
+        at_once: usize,
         attempt: Duration,
     ) -> Result<ClusterInfo, Error> {
-        let send = async |(position, node): (u32, &PeerAddr)| {
-            if position > 0 {
-                sleep(HEDGE_DELAY * position).await;
+        let limit = AttemptLimit { idle: attempt, total: attempt };
+        let send = async |(position, node): (usize, &PeerAddr)| {
+            if position >= at_once {
+                sleep(HEDGE_DELAY * (position + 1 - at_once) as u32).await;
             }
             let body = self.encode(&Request::Cluster);
-            (*node, self.attempt(Target::AnyNode, node, body, attempt).await)
+            (*node, self.attempt(Target::AnyNode, node, body, limit).await)
         };
         let mut requests: FuturesUnordered<_> = (0..).zip(nodes).map(send).collect();
         let (mut failed, mut last) = (None, String::new());
@@ -75,4 +111,9 @@ impl Link {
         }
         Err(failed.unwrap_or_else(|| Error::timed_out(self.timeout, &last)))
     }
+}
+
+/// Returns the number of nodes that are worth contacting speculatively.
+fn fan_out(nodes: &[PeerAddr]) -> usize {
+    if nodes.iter().all(is_loopback) { 0 } else { FAN_OUT_MAX }
 }

@@ -17,6 +17,8 @@ use aspen_net::PeerAddr;
 use aspen_protocol::ClusterInfo;
 use tokio::time::Instant;
 
+use super::nearest::{Distances, is_loopback};
+
 /// How long redirects to an unresponsive node are ignored. Followers point to a dead leader until
 /// the next election, and dialing it takes seconds.
 const REDIRECT_COOLDOWN: Duration = Duration::from_secs(1);
@@ -28,9 +30,9 @@ const SUSPECT_PERIOD: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Target {
     AnyNode,
-    /// Any node with a replica of the shard.
+    /// Any replica of the shard, preferably the nearest.
     Replica(ShardId),
-    /// Any replica, preferably the leader, which applies a commit before the others do.
+    /// Like `Replica`, but among the nearest prefers the leader, which applies a commit first.
     Freshest(ShardId),
     /// The leader of the shard.
     Leader(ShardId),
@@ -63,6 +65,7 @@ pub struct RoutingTable {
     current: PeerAddr,
     /// The index, modulo the node count, of the node to try if `current` fails.
     turn: usize,
+    distances: Distances,
 }
 
 impl RoutingTable {
@@ -71,8 +74,8 @@ impl RoutingTable {
         assert!(!nodes.is_empty(), "a client requires at least one node");
         let turn = rand::random_range(0..nodes.len());
         let current = nodes[turn % nodes.len()];
-        let (replicas, leaders, failed) = Default::default();
-        Self { epoch: 0, announced: 0, nodes, replicas, leaders, failed, current, turn }
+        let (replicas, leaders, failed, distances) = Default::default();
+        Self { epoch: 0, announced: 0, nodes, replicas, leaders, failed, current, turn, distances }
     }
 
     /// Returns the last known nodes.
@@ -127,6 +130,21 @@ impl RoutingTable {
         })
     }
 
+    /// Updates the distances to a shard's replicas. Returns the replicas that need a connection
+    /// before they can be measured.
+    pub fn measure(
+        &mut self,
+        shard: ShardId,
+        round_trip: impl Fn(&PeerAddr) -> Duration,
+    ) -> Vec<PeerAddr> {
+        let replicas = self.replicas.get(&shard).unwrap_or(&self.nodes);
+        if replicas.len() == 1 || replicas.iter().all(is_loopback) {
+            return vec![];
+        }
+        let replicas = replicas.iter().copied();
+        replicas.filter(|node| self.distances.sample(node, || round_trip(node))).collect()
+    }
+
     /// Returns the next node for a request that any replica can serve, and adds it to `tried`.
     /// Every node is tried before any is retried, with recently failed nodes last. Each request
     /// needs its own `tried` list, because concurrent requests also advance the table's round-robin
@@ -137,10 +155,13 @@ impl RoutingTable {
         if nodes.iter().all(|node| tried.contains(node)) {
             tried.clear();
         }
-        let preferred = self.node_for(target);
         let failed =
             |node| self.failed.get(node).filter(|at| at.elapsed() < SUSPECT_PERIOD).copied();
         let untried = nodes.iter().filter(|node| !tried.contains(node));
+        let leader = if let Target::Freshest(it) = target { self.leaders.get(&it) } else { None };
+        let healthy = untried.clone().filter(|node| failed(*node).is_none());
+        let nearest = self.distances.nearest(healthy, leader);
+        let preferred = nearest.unwrap_or_else(|| self.node_for(target));
         let node = untried.min_by_key(|node| (failed(*node), **node != preferred));
         let node = node.copied().unwrap_or(preferred);
         tried.push(node);
@@ -172,6 +193,9 @@ impl RoutingTable {
         {
             self.leaders.remove(&shard);
         }
+        if matches!(target, Target::Replica(_) | Target::Freshest(_)) {
+            self.distances.avoid(node);
+        }
         self.turn = self.turn.wrapping_add(1);
         if self.current == *node {
             self.current = self.nodes[self.turn % self.nodes.len()];
@@ -187,6 +211,7 @@ impl RoutingTable {
     /// Records that `node` shut down gracefully, so its shards already have new leaders.
     pub fn record_shutdown(&mut self, node: &PeerAddr) {
         self.leaders.retain(|_, leader| leader != node);
+        self.distances.avoid(node);
         if self.current == *node {
             self.rotate();
         }
@@ -238,6 +263,7 @@ impl RoutingTable {
         let placed = (0..).map(ShardId::new).zip(&info.placement.shards);
         let at = |ids: &[NodeId]| ids.iter().filter_map(|id| members.get(id).copied()).collect();
         self.replicas = placed.map(|(shard, replicas)| (shard, at(&replicas.now))).collect();
+        self.distances.retain(&self.nodes);
         self.failed.retain(|_, failed| failed.elapsed() < SUSPECT_PERIOD);
         self.current = self.present(self.current);
         let leaders = std::mem::take(&mut self.leaders).into_iter();

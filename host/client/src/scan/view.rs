@@ -11,7 +11,7 @@ use aspen_core::key::KeyRange;
 use aspen_core::view::{At, Page};
 use aspen_net::PeerAddr;
 use aspen_protocol::{ErrorReply, ScanRequest, TypedRequest, ViewInfo, request};
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -78,11 +78,12 @@ impl OpenView {
         let closed = tokio::spawn(async move {
             // Nothing is ever sent: dropping the sender is the signal.
             let _: Result<(), _> = over.await;
-            for Holder { view, node } in views {
-                // A node that misses this request closes the view after an idle timeout.
-                let _: Result<(), _> =
-                    client.link().send_to_node(&node, request::CloseView { view }).await;
-            }
+            let link = client.link();
+            let close = |Holder { view, node }| async move {
+                link.send_to_node(&node, request::CloseView { view }).await
+            };
+            // A node that misses this request closes the view after an idle timeout.
+            join_all(views.into_iter().map(close)).await;
         });
         let opened = OpenView { holders, in_use, closed };
         if !shards.iter().all(|shard| opened.holders.contains_key(shard)) {

@@ -16,7 +16,7 @@ use aspen_core::placement::TABLE_PREFIX;
 use aspen_core::transaction::{Transact, WriteOp};
 use aspen_core::view::Item;
 use aspen_protocol::{Consistency, ScanRequest};
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use tokio::time::{Instant, sleep_until};
 
 use crate::client::Client;
@@ -81,9 +81,11 @@ impl Client {
         if reserved.is_empty() {
             return Ok(());
         }
-        for shard in self.shards_of(&reserved) {
-            let first = ScanRequest { limit: 1, ..first_keys(shard, reserved.clone()) };
-            let page = self.send(shard, first).await?.map_err(|_| Error::protocol())?;
+        let first = |shard| {
+            self.send(shard, ScanRequest { limit: 1, ..first_keys(shard, reserved.clone()) })
+        };
+        for page in try_join_all(self.shards_of(&reserved).into_iter().map(first)).await? {
+            let page = page.map_err(|_| Error::protocol())?;
             page.items.iter().try_for_each(|item| self.check_writable(&item.key))?;
         }
         Ok(())

@@ -1,0 +1,144 @@
+//! Tests of a link to distant nodes, in simulated time.
+
+use aspen_core::entry::{Command, Upload};
+use aspen_core::ids::ViewId;
+use aspen_net::{BoxFuture, NetError, Secret};
+use tokio::time::sleep;
+
+use super::*;
+
+const SHARD: ShardId = ShardId::new(0);
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Nodes that answer after one round trip. A node's port is its round-trip time in milliseconds.
+#[derive(Default)]
+struct Network {
+    /// The destination of each request so far.
+    sent: Mutex<Vec<u16>>,
+    /// The nodes that answer with an error.
+    failing: Mutex<Vec<u16>>,
+    /// True if bytes keep moving, so that no deadline expires.
+    is_progressing: AtomicBool,
+}
+
+fn port(node: &PeerAddr) -> u16 {
+    node.addr.socket().unwrap().port()
+}
+
+fn node(port: u16) -> PeerAddr {
+    let addr = std::net::SocketAddr::from(([192, 0, 2, 1], port)).into();
+    PeerAddr { id: Secret::generate().public(), addr }
+}
+
+impl Transport for Network {
+    fn local(&self) -> PeerAddr {
+        node(0)
+    }
+
+    fn request(
+        &self,
+        to: &PeerAddr,
+        purpose: Purpose,
+        _: Bytes,
+        after: Duration,
+    ) -> BoxFuture<Result<Bytes, NetError>> {
+        self.sent.lock().unwrap().push(port(to));
+        let (peer, time) = (*to, self.round_trip(to, purpose));
+        let is_late = time > after && !self.is_progressing.load(Ordering::Relaxed);
+        let message = if self.failing.lock().unwrap().contains(&port(to)) {
+            Response::Error(ErrorReply::Unavailable { reason: "too stale".into() })
+        } else {
+            request::CloseView::response(())
+        };
+        let reply =
+            encode(&Timed { time: Timestamp::default(), layout: Default::default(), message });
+        Box::pin(async move {
+            sleep(if is_late { after } else { time }).await;
+            if is_late { Err(NetError::Deadline { peer, after, sent: true }) } else { Ok(reply) }
+        })
+    }
+
+    fn round_trip(&self, peer: &PeerAddr, _: Purpose) -> Duration {
+        let is_connected = self.sent.lock().unwrap().contains(&port(peer));
+        Duration::from_millis(if is_connected { port(peer).into() } else { 0 })
+    }
+}
+
+fn link(round_trips: &[u16]) -> (Arc<Link>, Arc<Network>) {
+    let (network, nodes) = (Arc::new(Network::default()), round_trips.iter().copied().map(node));
+    (Link::new(network.clone(), nodes.collect(), TIMEOUT, TIMEOUT / 6).into(), network)
+}
+
+/// Sends one request, and returns the nodes that were contacted.
+async fn contacted((link, network): &(Arc<Link>, Arc<Network>), target: Target) -> Vec<u16> {
+    let before = network.sent.lock().unwrap().len();
+    link.request(target, TIMEOUT, request::CloseView { view: ViewId::new(1) }).await.unwrap();
+    network.sent.lock().unwrap()[before..].to_vec()
+}
+
+#[tokio::test(start_paused = true)]
+async fn stale_read_uses_the_nearest_replica_that_can_serve_it() {
+    let client = link(&[300, 2, 80]);
+    let read = || contacted(&client, Target::Replica(SHARD));
+    read().await;
+    assert_eq!(read().await, [2]);
+    client.1.failing.lock().unwrap().push(2);
+    assert_eq!(read().await, [2, 80]);
+    assert_eq!(read().await, [80]);
+    client.1.failing.lock().unwrap().clear();
+    tokio::time::advance(TIMEOUT).await;
+    assert_eq!(read().await, [2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn clients_spread_over_near_replicas_and_watch_the_leader_only_if_it_is_near() {
+    for (target, leader, expected) in [
+        (Target::Replica(SHARD), 1, vec![30, 33]),
+        (Target::Freshest(SHARD), 1, vec![33]),
+        (Target::Freshest(SHARD), 2, vec![30, 33]),
+    ] {
+        let mut used = BTreeSet::new();
+        for _ in 0..40 {
+            let client = link(&[30, 33, 80]);
+            let leader = client.0.nodes()[leader];
+            client.0.table().record_leadership(&leader, &[SHARD]);
+            contacted(&client, target).await;
+            used.extend(contacted(&client, target).await);
+        }
+        assert_eq!(Vec::from_iter(used), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_client_dials_up_to_five_distant_nodes_at_once() {
+    let (link, network) = link(&[80; 7]);
+    assert!(tokio::time::timeout(Duration::from_millis(1), link.discover()).await.is_err());
+    assert_eq!(network.sent.lock().unwrap().len(), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn early_read_waits_for_neither_errors_nor_silent_nodes() {
+    let ((link, network), begun) = (link(&[80, 160, 60_000]), Instant::now());
+    network.failing.lock().unwrap().push(80);
+    assert!(link.first_success(link.send_early(&Request::Cluster)).await.is_some());
+    assert_eq!(begun.elapsed().as_millis(), 160);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_write_is_sent_again_only_if_it_is_small() {
+    for (bytes, is_repeated) in [(100, true), (1 << 20, false)] {
+        let name = crate::arguments::to_name("a").unwrap();
+        let command = Command::Upload(Upload { name, bytes: vec![0; bytes].into() });
+        let write = Request::Write { shard: SHARD, request: None, command };
+        let delivery = link(&[8_000]).0.send_to_leader(SHARD, Duration::ZERO, &write).await;
+        assert_eq!(delivery.unwrap().repeated, is_repeated);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn timeout_ends_a_transfer_that_is_making_progress() {
+    let (link, network) = link(&[40_000]);
+    network.is_progressing.store(true, Ordering::Relaxed);
+    let error = link.send_to_leader(SHARD, Duration::ZERO, &Request::Cluster).await.err().unwrap();
+    assert_eq!(error.in_write().kind(), ErrorKind::OutcomeUnknown);
+}
