@@ -47,6 +47,7 @@ mod timeline;
 mod timers;
 mod transactions;
 mod valkey;
+mod wan;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -73,6 +74,9 @@ struct Options {
     /// Compare with another build's `aspen-bench`, in three alternating runs each.
     #[arg(long, value_name = "BINARY")]
     base: Option<PathBuf>,
+    /// Run only these cases of `wan`.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    cases: Vec<wan::Case>,
     /// Run the node in this directory and count its allocations.
     #[arg(long, hide = true)]
     counted_node: Option<PathBuf>,
@@ -153,6 +157,8 @@ enum Part {
     /// Puts, gets, watches and allocations against their targets. The default with --base, and
     /// otherwise not run by default.
     Path,
+    /// Distance, loss and NAT in network namespaces. Needs root. Not run by default.
+    Wan,
     /// CPU time per unit of fuel for hostile calls. Not run by default.
     Attacks,
     /// Generate the charts for docs/performance.md without measuring. Not run by default.
@@ -180,7 +186,10 @@ fn compare_with(base: &Path, options: &Options) -> Result<(), Failure> {
         path::transfers(Some(base), Duration::from_secs(options.seconds))?;
     }
     let others = Vec::from_iter(
-        options.only.iter().filter(|part| !matches!(part, Part::Path | Part::Transfers)),
+        options
+            .only
+            .iter()
+            .filter(|part| !matches!(part, Part::Path | Part::Transfers | Part::Wan)),
     );
     if others.is_empty() {
         return Ok(());
@@ -197,7 +206,10 @@ fn run(options: &Options) -> Result<(), Failure> {
     if options.only.contains(&Part::Plots) {
         plot::tables()?;
     }
-    if options.only == [Part::Plots] {
+    if options.only.contains(&Part::Wan) {
+        wan::measure(options.base.as_deref(), &options.cases)?;
+    }
+    if matches!(options.only[..], [Part::Plots | Part::Wan]) {
         return Ok(());
     }
     // Hundreds of clients need several sockets each. If the open file limit cannot be raised, only
