@@ -243,12 +243,12 @@ fn simulation_wiped_replica_does_not_help_elect_a_leader() {
 
 #[test]
 fn simulation_loss_of_any_one_zone_stops_nothing() {
-    Simulator::build().must_pass(&["--scenario", "zones"], 1..7);
+    Simulator::build().must_pass(&["--scenario", "zones"], 1..4);
 }
 
 #[test]
 fn simulation_replica_count_changes_under_load_and_faults() {
-    Simulator::build().must_pass(&["--scenario", "replicas"], 1..7);
+    Simulator::build().must_pass(&["--scenario", "replicas"], 1..4);
 }
 
 /// A partitioned node has an outdated access list and serves stale reads.

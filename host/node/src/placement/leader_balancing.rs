@@ -85,6 +85,9 @@ async fn transfer_one(node: &LocalNode, responding: &Responding) -> Duration {
     let chosen = choose(node.id(), &leads, rank, offers.into_iter());
     let Some((shard, to)) = chosen else { return BALANCING_INTERVAL };
     let Some(replica) = node.replica(shard) else { return BALANCING_INTERVAL };
+    if !replica.can_take_over(to).await {
+        return BALANCING_INTERVAL;
+    }
     if replica.transfer_leadership(to, HANDOVER_WAIT).await {
         BALANCING_PAUSE
     } else {

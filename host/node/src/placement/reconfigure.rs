@@ -106,6 +106,9 @@ async fn step_down(
         to = able.next();
     }
     let to = to.ok_or("no voter can take over leadership")?;
+    if !replica.can_take_over(*to).await {
+        return Err(format!("{to} is catching up"));
+    }
     if replica.transfer_leadership(*to, HANDOVER_WAIT).await {
         Ok(())
     } else {

@@ -85,6 +85,17 @@ impl Replica {
         others.filter(|id| is_settled && heard.contains(id) && is_close(id)).collect()
     }
 
+    /// Returns true if `to` receives the current log within an election timeout, which is how long
+    /// it would have during a transfer. A lag of a few entries can take longer if they are large.
+    pub async fn can_take_over(&self, to: NodeId) -> bool {
+        let last = self.raft.metrics().borrow_watched().last_log_index;
+        let has_log = |metrics: &RaftMetrics<TypeConfig>| {
+            metrics.replication.as_ref().and_then(|all| *all.get(&to.get())?).index() >= last
+        };
+        let limit = Some(self.net.timing.election());
+        self.raft.wait(limit).metrics(has_log, "successor caught up").await.is_ok()
+    }
+
     /// Transfers leadership to voter `to`. Returns true if it takes over within `limit` plus the
     /// necessary round trips.
     pub async fn transfer_leadership(&self, to: NodeId, limit: Duration) -> bool {
