@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use aspen_core::ids::Caller;
+use aspen_net::limits::{DEADLINE_MAX, IDLE_TIMEOUT};
 use aspen_net::{BoxFuture, Cause, NetError, PeerAddr, PeerId, Purpose, Transport};
 use aspen_protocol::forward::{Forwarded, Hop, decode_reply, encode_request};
 use bytes::Bytes;
@@ -49,7 +50,7 @@ pub struct Forwarding {
 
 #[derive(Default)]
 struct State {
-    /// The nodes whose latest dial succeeded.
+    /// The nodes that answered their latest dial.
     reachable: BTreeMap<PeerId, PeerAddr>,
     routes: BTreeMap<PeerId, Route>,
     /// The searches in progress, each shared by all requests to a node.
@@ -62,7 +63,16 @@ struct Route {
     dialed: Instant,
 }
 
-type Search = Shared<BoxFuture<Option<PeerAddr>>>;
+type Search = Shared<BoxFuture<Found>>;
+
+/// The result of a search.
+#[derive(Clone)]
+enum Found {
+    Forwarder(PeerAddr),
+    /// Every candidate refused this client, for example because its key was revoked.
+    Refusal(NetError),
+    Nothing,
+}
 
 impl Forwarding {
     pub fn new(wire: Arc<dyn Transport>) -> Forwarding {
@@ -92,24 +102,30 @@ impl Forwarding {
         let (begun, mut dial) = (Instant::now(), pin!(self.dial(to)));
         let (dialed, search) = match timeout(SEARCH_DELAY, &mut dial).await {
             Ok(dialed) => (dialed, None),
-            Err(_) => match select(dial, self.search(to)).await {
-                Either::Left((dialed, search)) => (dialed, Some(search)),
-                Either::Right((None, dial)) => return dial.await.map(|()| None),
-                Either::Right((via, _)) => return Ok(via),
-            },
+            Err(_) => {
+                let search = self.search(to);
+                match select(dial, search.clone()).await {
+                    Either::Left((dialed, _)) => (dialed, Some(search)),
+                    Either::Right((Found::Forwarder(via), _)) => return Ok(Some(via)),
+                    Either::Right((_, dial)) => (dial.await, Some(search)),
+                }
+            }
         };
         let Err(error @ NetError::Unreachable { .. }) = dialed else {
             return dialed.map(|()| None);
         };
         let search = search.unwrap_or_else(|| self.search(to));
-        let found = timeout(SEARCH_WAIT.saturating_sub(begun.elapsed()), search).await;
-        found.ok().flatten().map(Some).ok_or(error)
+        match timeout(SEARCH_WAIT.saturating_sub(begun.elapsed()), search).await {
+            Ok(Found::Forwarder(via)) => Ok(Some(via)),
+            Ok(Found::Refusal(refusal)) => Err(refusal),
+            Ok(Found::Nothing) | Err(_) => Err(error),
+        }
     }
 
     async fn dial(&self, to: PeerAddr) -> Result<(), NetError> {
         let dialed = self.wire.connect(&to, Purpose::Client).await;
         let reachable = &mut self.state().reachable;
-        if dialed.is_ok() {
+        if matches!(dialed, Ok(()) | Err(NetError::Refused { .. })) {
             reachable.insert(to.id, to);
         } else {
             reachable.retain(|_, node| *node != to);
@@ -126,43 +142,37 @@ impl Forwarding {
                 let found = this.probe(to).await;
                 let mut state = this.state();
                 state.searches.remove(&to.id);
-                state.routes.insert(to.id, Route { via: found?, dialed: Instant::now() });
+                if let Found::Forwarder(via) = found {
+                    state.routes.insert(to.id, Route { via, dialed: Instant::now() });
+                }
                 found
             });
-            task.map(|found| found.ok().flatten()).boxed().shared()
+            task.map(|found| found.unwrap_or(Found::Nothing)).boxed().shared()
         };
         self.state().searches.entry(to.id).or_insert_with(start).clone()
     }
 
     /// Returns the first node through which `to` responds to an empty batch.
-    async fn probe(&self, to: PeerAddr) -> Option<PeerAddr> {
+    async fn probe(&self, to: PeerAddr) -> Found {
         let mut nodes: Vec<PeerAddr> = self.state().reachable.values().copied().collect();
         nodes.retain(|node| *node != to);
         // Prefer connected nodes, and vary the choice in case some of them are partitioned.
         nodes.sort_by_cached_key(|node| (self.wire.path(node.id).is_none(), rand::random::<u8>()));
         let mut probes = FuturesUnordered::new();
         for via in nodes.into_iter().take(PROBES_MAX) {
-            probes.push(self.send(via, to, &[], PROBE_TIMEOUT).map(move |reply| (via, reply)));
+            let probe = envelope(to, &[], PROBE_TIMEOUT);
+            let reply = self.wire.request(&via, Purpose::Client, probe, PROBE_TIMEOUT);
+            probes.push(reply.map(move |reply| (via, reply)));
         }
+        let mut failure = None;
         while let Some((via, reply)) = probes.next().await {
-            let result = reply.map(|reply| decode_reply(&reply).0);
-            if matches!(result, Ok(Forwarded::Answered | Forwarded::Refused)) {
-                return Some(via);
-            }
+            failure = match reply.map(|reply| decode_reply(&reply).0) {
+                Ok(Forwarded::Answered | Forwarded::Refused) => return Found::Forwarder(via),
+                Err(error @ NetError::Refused { .. }) => failure.or(Some(Found::Refusal(error))),
+                _ => Some(Found::Nothing),
+            };
         }
-        None
-    }
-
-    fn send(
-        &self,
-        via: PeerAddr,
-        to: PeerAddr,
-        batch: &[u8],
-        deadline: Duration,
-    ) -> BoxFuture<Result<Bytes, NetError>> {
-        let deadline_ms = deadline.as_millis().try_into().unwrap_or(u32::MAX);
-        let hop = Hop::To { node: Caller::new(*to.id.as_bytes()), deadline_ms };
-        self.wire.request(&via, Purpose::Client, encode_request(hop, batch), deadline)
+        failure.unwrap_or(Found::Nothing)
     }
 
     /// Sends a batch through `via`. A failure of either hop discards the route.
@@ -174,7 +184,12 @@ impl Forwarding {
         deadline: Duration,
     ) -> Result<Bytes, NetError> {
         let cause = || -> Cause { Arc::new(io::Error::other(format!("reported by {}", via.addr))) };
-        let reply = self.send(via, peer, &batch, deadline).await;
+        // Only the forwarder sees the progress of a slow second hop, so leave the deadline to it if
+        // the connection would detect the forwarder's failure in time.
+        let is_monitored = deadline > IDLE_TIMEOUT && self.wire.path(via.id).is_some();
+        let first_hop = if is_monitored { DEADLINE_MAX } else { deadline };
+        let body = envelope(peer, &batch, deadline);
+        let reply = self.wire.request(&via, Purpose::Client, body, first_hop).await;
         let error = match reply.map(|reply| decode_reply(&reply)) {
             Ok((Forwarded::Answered, reply)) => return Ok(reply),
             Ok((Forwarded::Refused, reason)) => {
@@ -244,6 +259,11 @@ impl Transport for Forwarding {
             None => self.wire.round_trip(peer, purpose),
         }
     }
+}
+
+fn envelope(to: PeerAddr, batch: &[u8], deadline: Duration) -> Bytes {
+    let deadline_ms = deadline.as_millis().try_into().unwrap_or(u32::MAX);
+    encode_request(Hop::To { node: Caller::new(*to.id.as_bytes()), deadline_ms }, batch)
 }
 
 #[cfg(test)]

@@ -334,9 +334,12 @@ pub const PEER_QUERY_WAIT: Duration = Duration::from_secs(2);
 /// members. The next round starts seconds later.
 pub const ANNOUNCE_ADDRESSES_MAX: usize = 64;
 
-/// Maximum number of forwarded requests that a node serves at once, shared among tenants. It is
-/// below the limit of one connection, so that no client can block a forwarder's connection.
+/// Maximum number of forwarded long polls, and of other forwarded requests, that a node serves at
+/// once. Both fit in one connection, so that no tenant can block a forwarder's connection.
 pub const FORWARDED_REQUESTS_MAX: usize = 2_048;
+
+/// A forwarded long poll above this size counts as an ordinary request.
+pub const FORWARDED_POLL_BYTES_MAX: usize = 4 << 10;
 
 /// A forwarded request counts as one more request for each multiple of this size.
 pub const FORWARDED_UNIT_BYTES: usize = 16 << 10;

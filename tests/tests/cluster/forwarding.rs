@@ -26,7 +26,8 @@ impl Transport for Firewall {
     }
 
     fn connect(&self, to: &PeerAddr, purpose: Purpose) -> BoxFuture<Result<(), NetError>> {
-        if *to == self.1 { self.0.connect(to, purpose) } else { Box::pin(std::future::pending()) }
+        let error = NetError::Unreachable { peer: *to, source: Arc::new(NetError::Closed) };
+        if *to == self.1 { self.0.connect(to, purpose) } else { Box::pin(async { Err(error) }) }
     }
 
     fn request(

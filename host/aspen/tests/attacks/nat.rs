@@ -15,6 +15,7 @@ use tempfile::TempDir;
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const HOSTS: [&str; 5] = ["n1", "n2", "n3", "client", "relay"];
 const PATIENCE: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Hosts that share one directory.
 struct Site {
@@ -65,7 +66,7 @@ fn process_cluster_behind_nat_punches_holes_and_falls_back_to_the_relay() {
         }
     });
     let denied = site.try_run("client", "aspen --connect ada put other v").unwrap_err();
-    assert!(denied.contains("requires write:other"), "{denied}");
+    assert!(denied.contains("permission write:other"), "{denied}");
     let log = std::fs::read_to_string(site.directory.path().join("relay.log")).unwrap();
     assert!(log.contains("registering client") && !log.contains("multiple connections"), "{log}");
 
@@ -146,6 +147,7 @@ impl Site {
                 Ok(printed) if holds(&printed) => return,
                 Ok(printed) | Err(printed) => assert!(begun.elapsed() < PATIENCE, "{printed}"),
             }
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }

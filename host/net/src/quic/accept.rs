@@ -46,6 +46,8 @@ pub(super) struct Server {
     pub handler: Mutex<Option<Arc<dyn Handler>>>,
     silent_dials: SilentDials,
     handshakes: Arc<Semaphore>,
+    /// The slots for connections that have yet to send their delegation.
+    delegations: Arc<Semaphore>,
     nodes: SharedPool,
     clients: SharedPool,
     /// The in-flight request limits shared by all of a tenant's connections.
@@ -83,7 +85,7 @@ async fn connection(
     incoming: Incoming,
     handler: Arc<dyn Handler>,
     server: Arc<Server>,
-    handshake: OwnedSemaphorePermit,
+    mut handshake: OwnedSemaphorePermit,
 ) {
     let ip = match incoming.remote_addr() {
         IncomingAddr::Ip(socket) => Some(socket.ip().to_canonical()),
@@ -95,6 +97,14 @@ async fn connection(
     let Ok(Ok(connection)) = timeout(HELLO_TIMEOUT, connecting).await else {
         return;
     };
+    if connection.alpn() == DELEGATED_ALPN {
+        // A peer that withholds its delegation must not block the handshakes of others.
+        let Ok(slot) = server.delegations.clone().try_acquire_owned() else {
+            CloseCode::Busy.because("too many connections").close(&connection);
+            return;
+        };
+        drop(std::mem::replace(&mut handshake, slot));
+    }
     let mut streams = None;
     let identified = timeout(HELLO_TIMEOUT, identify(&connection, &mut streams)).await;
     let from = match identified.unwrap_or(Err(ConnectionEnd::Timeout)) {
@@ -180,6 +190,7 @@ impl Server {
             handler: Mutex::default(),
             silent_dials,
             handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
+            delegations: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
             nodes: SharedPool::new(NODE_CONNECTIONS_MAX),
             clients: SharedPool::new(CLIENT_CONNECTIONS_MAX),
             tenants: Mutex::default(),

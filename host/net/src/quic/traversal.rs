@@ -76,16 +76,13 @@ impl Traversal {
     /// Describes the failure if the endpoint has a relay but is not connected to it.
     pub fn error(&self, endpoint: &Endpoint) -> Option<String> {
         let relay = self.relay.as_ref()?;
-        match endpoint.home_relay_status().get().first() {
-            Some(status) if status.is_connected() => None,
-            Some(status) if status.auth_denied_reason().is_some() => {
-                Some(format!("relay {relay} denied access: check the token in --relay"))
-            }
-            _ => Some(format!(
-                "cannot connect to relay {relay}: check that it is running and that its \
-                 certificate is trusted (--relay-ca)"
-            )),
+        if endpoint.home_relay_status().get().iter().any(|status| status.is_connected()) {
+            return None;
         }
+        Some(format!(
+            "cannot connect to relay {relay}: check that it is running, that the token is correct, \
+             and that its certificate is trusted (--relay-ca)"
+        ))
     }
 }
 

@@ -30,6 +30,8 @@ pub struct Features {
     pub recorder: RequestRecorder,
     /// The slots for requests that other nodes forward to this one.
     pub forwarded: SharedPool,
+    /// Separate slots for forwarded long polls, so that idle watches cannot starve other requests.
+    pub forwarded_polls: SharedPool,
     /// The newest protocol version that this node supports.
     pub protocol: AtomicU32,
 }

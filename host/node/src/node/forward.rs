@@ -13,13 +13,15 @@ use aspen_core::access::AuditKind;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::Caller;
 use aspen_net::{Origin, PeerId, Purpose, Transport};
+use aspen_protocol::batch::decode_requests;
 use aspen_protocol::forward::{Forwarded, Hop, decode_reply, encode_reply, encode_request};
-use aspen_protocol::{ErrorReply, cost};
+use aspen_protocol::{ErrorReply, RequestKind, cost};
 use bytes::Bytes;
 use futures::future::{Either, select};
 
 use crate::access::{admit_connection, audit, revoked};
-use crate::limits::FORWARDED_UNIT_BYTES;
+use crate::limits::{FORWARDED_POLL_BYTES_MAX, FORWARDED_UNIT_BYTES};
+use crate::monitoring::kind_of;
 use crate::node::dispatch::Features;
 use crate::node::serve::{reject, serve};
 
@@ -92,9 +94,12 @@ async fn execute(features: &Features, client: Origin, batch: Bytes) -> (Forwarde
     if let Err(reason) = admit_connection(access, client, Purpose::Client) {
         return (Forwarded::Refused, reason.into());
     }
+    let is_poll = batch.len() <= FORWARDED_POLL_BYTES_MAX
+        && decode_requests(&batch).is_ok_and(|it| kind_of(&it.message[0].0) == RequestKind::Watch);
+    let pool = if is_poll { &features.forwarded_polls } else { &features.forwarded };
     // Waiting for a slot would block the connection that all of the forwarder's clients share.
     let units = 1 + batch.len() / FORWARDED_UNIT_BYTES;
-    let Some(_slot) = features.forwarded.take_many(access.grants.owner(client.id), units) else {
+    let Some(_slot) = pool.take_many(access.grants.owner(client.id), units) else {
         return (Forwarded::Busy, Bytes::new());
     };
     let revoked = revoked(access, client.id, Purpose::Client);

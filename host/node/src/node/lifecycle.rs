@@ -117,6 +117,7 @@ impl ShardedRaftNode {
             watch_lag: WatchLag::default(),
             recorder: RequestRecorder::new(),
             forwarded: SharedPool::new(FORWARDED_REQUESTS_MAX),
+            forwarded_polls: SharedPool::new(FORWARDED_REQUESTS_MAX),
             protocol: AtomicU32::new(PROTOCOL_VERSION),
         });
         let node = Arc::new(ShardedRaftNode { features, own_client: OnceCell::new() });
