@@ -396,7 +396,7 @@ impl Link {
             if pause {
                 let pause = backoff.pause();
                 tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.5))).await;
-                Box::pin(self.refresh(target)).await;
+                Box::pin(self.refresh(target, &tried)).await;
             }
         }
     }
@@ -426,7 +426,13 @@ impl Link {
 
     /// Refreshes the map after a failure, to find a leader. Queries nodes concurrently, because the
     /// next node may be the one that failed.
-    async fn refresh(&self, target: Target) {
+    async fn refresh(&self, target: Target, tried: &[PeerAddr]) {
+        // A stale read needs no leader, so it tries the other replicas first.
+        if let (Target::Replica(shard), Some(last)) = (target, tried.last())
+            && self.table().other_replicas(shard, last).iter().any(|node| !tried.contains(node))
+        {
+            return;
+        }
         if target.shard().is_none_or(|shard| self.table().has_leader(shard)) {
             return;
         }
