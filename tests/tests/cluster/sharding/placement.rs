@@ -290,8 +290,9 @@ async fn placement_request_with_a_stale_map_gets_the_new_map() {
     let placed: &Replicas = info.placement.replicas(shard).unwrap();
     let elsewhere = (1..=5).map(id).find(|node| !placed.now.contains(node)).unwrap();
     let node = info.placement.address(elsewhere).unwrap().parse().unwrap();
-    let request =
-        Request::Get { shard, keys: vec![], reads: vec![], consistency: Default::default() };
+    let key = (0..=u8::MAX).find(|key| client.router().shard(&[*key]) == shard).unwrap();
+    let keys = vec![aspen_client::Key::new([key]).unwrap()];
+    let request = Request::Get { shard, keys, reads: vec![], consistency: Default::default() };
     let asked = socket.request(&node, Purpose::Client, to_node(&request), PATIENCE).await.unwrap();
     let Response::Error(ErrorReply::NotHere { epoch, replicas }) = from_node(&asked) else {
         panic!("{:?}", from_node(&asked));
