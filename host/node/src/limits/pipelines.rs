@@ -41,8 +41,9 @@ pub const BATCH_WAIT: Duration = Duration::from_millis(10);
 pub const PIPELINE_DELAY: Duration = Duration::from_millis(5);
 
 /// How long an append or snapshot chunk waits for an earlier one that it has overtaken. It is then
-/// rejected, and the leader sends it again.
-pub const REORDER_WAIT: Duration = Duration::from_secs(10);
+/// rejected, and the leader sends it again. This allows for a full window at 26 kB/s. A stalled
+/// transfer is detected much sooner, by the leader.
+pub const REORDER_WAIT: Duration = Duration::from_secs(120);
 
 /// Chunk size for snapshot transfers.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;

@@ -23,7 +23,7 @@ fn peer_message_variants_keep_their_order() {
         names::<LeaderReply>(),
         "Outcome Settled Read Members View NotLeader Unavailable Snapshot ChangedKeys",
     );
-    check(names::<ViewStep>(), "Hold Pin Confirm Close Unlock");
+    check(names::<ViewStep>(), "Hold Pin Confirm Close Unlock Unpin");
     check(names::<ViewReply>(), "Done Locked Full Lost");
     check(names::<ComponentSource>(), "Compiled Bytes Parts");
     check(names::<CompileReply>(), "Ready Missing Uncompilable Busy");
