@@ -141,11 +141,9 @@ impl fmt::Display for ErrorReply {
                 f,
                 "this invitation has already been used; create another with `aspen auth invite`"
             ),
-            Self::OverBudget { wait_ms } => write!(
-                f,
-                "the budget for this client or key prefix is exhausted; retry in \
-                     {wait_ms} ms"
-            ),
+            Self::OverBudget { wait_ms: ms } => {
+                write!(f, "the budget for this client or key prefix is exhausted; retry in {ms} ms")
+            }
             Self::ValueNotKept { key } => write!(
                 f,
                 "the value of {key} was not retained because its transaction overwrote too much \

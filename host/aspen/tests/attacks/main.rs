@@ -15,8 +15,10 @@
 )]
 
 mod disk;
+mod distance;
 mod kills;
 mod namespaces;
+mod nat;
 mod network;
 mod nodes;
 mod pauses;

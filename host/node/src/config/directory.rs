@@ -40,7 +40,7 @@ const FORMAT: u32 = 1;
 /// A fingerprint of the stored types. While format 1 may still change, it is used to reject
 /// directories written by other development builds. A test derives it from
 /// `tests/golden/names-1.txt` and a revision number for hand-written encodings.
-pub const SCHEMA: u32 = 0x6449_3d11;
+pub const SCHEMA: u32 = 0x2b41_7d06;
 
 /// The identity of a node. Only its address ever changes. Cluster membership is replicated data and
 /// is not stored here.
