@@ -179,6 +179,11 @@ impl Link {
         Timestamp::new(self.time.load(Ordering::Relaxed))
     }
 
+    /// Records a time that a shard has reached. Later requests advance other shards to it.
+    pub fn observe_time(&self, time: Timestamp) {
+        self.time.fetch_max(time.get(), Ordering::Relaxed);
+    }
+
     fn decode(&self, bytes: &[u8]) -> Result<Vec<Response>, CodecError> {
         let Timed { time, message, .. } = decode_responses(bytes)?;
         if is_injected(Bug::TimelessConflict)
@@ -187,7 +192,7 @@ impl Link {
         {
             return Ok(message);
         }
-        self.time.fetch_max(time.get(), Ordering::Relaxed);
+        self.observe_time(time);
         Ok(message)
     }
 

@@ -30,6 +30,8 @@ impl Client {
         let time = async |shard| self.send(shard, request::Time { shard }).await;
         let times = try_join_all(shards.iter().copied().map(time)).await?;
         let time = times.into_iter().max().unwrap_or_default();
+        // A shard with a slow clock would otherwise reject this time as being in the future.
+        self.link().observe_time(time);
         let pass = async |shard| {
             let passed = request::Watermark { shard, range: range.clone(), time };
             let revision = self.send(shard, passed).await?;
