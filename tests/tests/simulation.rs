@@ -399,10 +399,8 @@ fn network_conditions(bug: Bug) -> &'static str {
     match bug {
         Bug::FixedTiming => "--scenario distance",
         Bug::FixedAppendDeadline | Bug::UnorderedAppends => "--scenario backlog",
-        Bug::OutrunFollower => "--scenario backlog",
-        Bug::ForwardAsNode => "--scenario hidden",
-        Bug::ForwardHidesLoss => "--hidden 2 --round-trip 30 --workload counters --fault crash",
-        Bug::LateReadRound => "--workload registers",
+        Bug::OutrunFollower | Bug::LateReadRound => "--scenario backlog",
+        Bug::ForwardAsNode | Bug::ForwardHidesLoss => "--scenario hidden",
         _ => "",
     }
 }
@@ -420,11 +418,15 @@ fn simulation_timeouts_follow_the_round_trip_but_not_a_pause() {
     Simulator::build().must_pass(&["--scenario reroute"], SCENARIO_SEEDS);
 }
 
+/// Seed 5: leader balancing chose a follower that was a few entries, but megabytes, behind. The
+/// transfer timed out and caused an election. The target must now catch up first.
 #[test]
 fn simulation_narrow_links_starve_no_shard_and_no_follower() {
     Simulator::build().must_pass(&["--scenario backlog"], SCENARIO_SEEDS);
 }
 
+/// Seed 5: a backup never started. Its watermark had the time of the fastest shard, which a shard
+/// with a slow clock rejected as being in the future. The client now advances that shard's clock.
 #[test]
 fn simulation_wide_area_upholds_every_invariant_under_faults() {
     Simulator::build().must_pass(&["--round-trip 300 --hidden 1"], SCENARIO_SEEDS);

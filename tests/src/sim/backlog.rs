@@ -4,14 +4,15 @@
 //!
 //! 1. no shard waits for another shard's large value, even if both have the same leader;
 //! 2. a leader sends each entry once, although small appends overtake large ones;
-//! 3. a follower catches up, by log or by snapshot, while writes use half of its link.
+//! 3. a read on a follower sees a write whose commit is queued behind a large value;
+//! 4. a follower catches up, by log or by snapshot, while writes use half of its link.
 //!
 //! No election may happen except while the follower is stopped.
 
 use std::cell::Cell;
 use std::time::Duration;
 
-use aspen_client::{Client, Error, Retention};
+use aspen_client::{Client, Error, ReadAt, Retention};
 use aspen_core::ids::{LogIndex, ShardId};
 use aspen_core::limits::VALUE_BYTES_MAX;
 use aspen_core::placement::ShardRouter;
@@ -21,6 +22,7 @@ use futures::future::try_join_all;
 use madsim::time::{Instant, sleep};
 
 use super::addresses::node_ip;
+use super::links::WideArea;
 use super::site::Site;
 use super::wide_area::{ADAPT_WAIT, default_client, step};
 
@@ -42,7 +44,7 @@ struct Backlog<'a> {
     bandwidth: f64,
 }
 
-/// Runs the three checks.
+/// Runs the checks.
 pub async fn saturate_links(site: &Site<'_>) {
     let cluster = site.cluster;
     cluster.network.elections.forbid(true);
@@ -56,6 +58,7 @@ pub async fn saturate_links(site: &Site<'_>) {
     let backlog = Backlog { site, client, busy, bandwidth };
     step(site, "a large put beside small ones", backlog.spare(quiet)).await;
     step(site, "puts of mixed sizes", backlog.send_once()).await;
+    step(site, "reads on a follower", backlog.read_on_follower()).await;
     let follower = backlog.fall_behind().await;
     backlog.catch_up(follower).await;
 }
@@ -102,6 +105,35 @@ impl Backlog<'_> {
         let (sent, written) = (sent() - before, large * rounds as usize);
         self.site.trace.event(format_args!("{sent} bytes replicated {written}"));
         assert!(sent < written * 5 / 4, "pipeline: {sent} bytes were sent to replicate {written}");
+        Ok(())
+    }
+
+    /// The writer runs on the leader and the reader is beside the followers, so that the read
+    /// reaches the leader during a read index round that began before the write committed.
+    async fn read_on_follower(&self) -> Result<(), Error> {
+        let (cluster, plan, far_node) = (self.site.cluster, self.site.plan, Some(self.leader()));
+        let id = cluster.node_id(self.leader());
+        let leader = cluster.nodes().into_iter().find(|node| Some(node.id()) == id);
+        let (writer, key) = (leader.expect("it runs").client().await?, &self.key(self.busy, 1));
+        cluster.network.links().wide_area = plan.wide_area.map(|it| WideArea { far_node, ..it });
+        for _ in 0..4 {
+            let write_and_read = async {
+                let written = writer.put(key, "").await?.version;
+                let read =
+                    self.client.get_many([key.as_str()], ReadAt::Stale(Duration::ZERO)).await?;
+                let found = read.records[0].as_ref().map(|record| record.version);
+                assert_eq!(found, Some(written), "staleness: a follower missed a write");
+                Ok::<_, Error>(())
+            };
+            let interfere = async {
+                sleep(plan.round_trip() / 3).await;
+                let large = writer.put(self.key(self.busy, 0), vec![1; 128 << 10]);
+                futures::try_join!(large, self.client.get(key))
+            };
+            futures::try_join!(write_and_read, interfere)?;
+            sleep(plan.round_trip() * 2).await;
+        }
+        cluster.network.links().wide_area = plan.wide_area;
         Ok(())
     }
 

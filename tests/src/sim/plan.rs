@@ -64,7 +64,7 @@ const TOUR_WORKLOADS: [[Workload; 2]; 5] = [
     [Workload::Branches, Workload::Stale],
     [Workload::Subscriptions, Workload::Counters],
     [Workload::Watches, Workload::Timers],
-    [Workload::Queries, Workload::Idempotency],
+    [Workload::Queries, Workload::Registers],
 ];
 
 /// Uses shorter timeouts than the defaults, because simulating time costs CPU. Few entries are
@@ -225,7 +225,7 @@ impl Plan {
         let (seed, nodes) = (self.seed as usize, self.nodes);
         self.workloads = TOUR_WORKLOADS[seed % TOUR_WORKLOADS.len()].to_vec();
         (self.shards, self.pause) = (self.shards.clamp(3, 4), Duration::from_millis(400));
-        self.work = Duration::from_secs(15);
+        self.work = Duration::from_secs(25);
         let is_hidden = self.scenario == Some(Scenario::Hidden);
         let wide = self.set_wide_area();
         if is_hidden {

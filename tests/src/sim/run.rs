@@ -30,7 +30,7 @@ use super::site::{PATIENCE, Site};
 use super::skew::query_skewed_shards;
 use super::trace::Trace;
 use super::upgrade::upgrade;
-use super::wide_area::{ADAPT_WAIT, use_every_feature};
+use super::wide_area::{await_leaders, use_every_feature};
 use super::zones::{change_replica_count, lose_each_zone};
 
 /// Runs `plan` with files in `directory`.
@@ -48,7 +48,7 @@ pub async fn run(
     let cluster =
         SimCluster::start(&plan, &directory.join("states"), &directory.join("synced"), &trace);
     if plan.wide_area.is_some() {
-        madsim::time::sleep(ADAPT_WAIT).await;
+        await_leaders(&cluster).await;
     }
     let client = harness_client(&cluster, &plan).await;
     let site = Site::new(&cluster, &plan, components, &trace, 1);

@@ -63,6 +63,11 @@ impl Worker {
     /// Pauses between operations. Returns false if it is time to stop.
     pub async fn continues(&self) -> bool {
         sleep(self.pause.mul_f64(rand::random_range(0.0..1.0))).await;
+        self.has_time()
+    }
+
+    /// Returns false if it is time to stop.
+    pub fn has_time(&self) -> bool {
         Instant::now() < self.until
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use aspen_client::{Error, ErrorKind};
 use aspen_net::limits::BODY_BYTES_MAX;
-use aspen_net::{BoxFuture, Handler, NetError, PeerAddr, Purpose, Transport};
+use aspen_net::{BoxFuture, Handler, NetError, NetworkPath, PeerAddr, PeerId, Purpose, Transport};
 use aspen_protocol::batch::{decode_requests, decode_responses};
 use aspen_protocol::{Response, forward};
 use bytes::Bytes;
@@ -168,6 +168,12 @@ impl Transport for SimTransport {
             let Some(connection) = connection else { return Ok(()) };
             connection.established().await
         })
+    }
+
+    fn path(&self, peer: PeerId) -> Option<NetworkPath> {
+        let all = self.connections();
+        let is_live = all.iter().any(|((to, _), it)| to.id == peer && it.round_trip().is_some());
+        is_live.then_some(NetworkPath::Direct)
     }
 
     fn packets_from(&self, peer: &PeerAddr, purpose: Purpose) -> u64 {

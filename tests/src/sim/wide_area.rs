@@ -2,7 +2,7 @@
 //!
 //! Workloads accept outages, so they would pass if nothing worked. While they run, this scenario
 //! uses each feature with a default client, and every request must succeed. No election may happen
-//! for the rest of the run. Out of scope: narrow links (`backlog.rs`).
+//! until a fault is injected. Out of scope: narrow links (`backlog.rs`).
 
 use std::time::Duration;
 
@@ -11,10 +11,12 @@ use aspen_client::{
     TransactionBuilder, Val, WatchOptions,
 };
 use aspen_core::ids::{Caller, Name};
+use futures::future::{join_all, try_join_all};
 use madsim::time::{Instant, sleep, timeout};
 
 use super::addresses::{CLIENTS, client_key};
-use super::site::Site;
+use super::cluster::SimCluster;
+use super::site::{Site, retry_until_ok};
 
 /// How long a new cluster may take to measure its round trips and elect its leaders.
 pub const ADAPT_WAIT: Duration = Duration::from_secs(10);
@@ -28,6 +30,17 @@ const COUNTERS: u32 = 6;
 
 /// The number of the client that may only read the counters.
 const READER: u8 = CLIENTS - 2;
+
+/// Waits until a new cluster has adapted to its network.
+pub async fn await_leaders(cluster: &SimCluster) {
+    for _ in 0..2 {
+        sleep(ADAPT_WAIT).await;
+        if cluster.is_founded() {
+            return;
+        }
+    }
+    panic!("liveness: a new cluster has no leaders after {:?}", 2 * ADAPT_WAIT);
+}
 
 /// Uses each feature once.
 pub async fn use_every_feature(site: &Site<'_>) {
@@ -43,6 +56,9 @@ pub async fn use_every_feature(site: &Site<'_>) {
     );
     step(site, "live query", subscribe(client)).await;
     step(site, "access control", restrict_reader(site, client)).await;
+    if site.plan.wide_area.is_some_and(|wide| wide.hidden > 0) {
+        isolate_forwarder(site).await;
+    }
 }
 
 /// Returns a client with the default options, on a machine of its own.
@@ -166,5 +182,31 @@ async fn restrict_reader(site: &Site<'_>, client: &Client) -> Result<(), Error> 
         assert_eq!(denied, Some(ErrorKind::PermissionDenied), "access: a read of a forbidden key");
         Ok::<_, Error>(())
     };
-    futures::future::try_join_all((0..COUNTERS).map(read)).await.map(drop)
+    try_join_all((0..COUNTERS).map(read)).await.map(drop)
+}
+
+/// Cuts a forwarder off after it has passed writes on. A write that commits must not be reported as
+/// not applied.
+async fn isolate_forwarder(site: &Site<'_>) {
+    let (cluster, forwarder) = (site.cluster, site.plan.nodes);
+    let options = Options::default().timeout(Duration::from_secs(6));
+    let connected = cluster.run_client(READER - 1, options, std::future::ready);
+    let client = connected.await.expect("a client does not panic");
+    let keys = Vec::from_iter((0..COUNTERS).map(|at| format!("forwarded/{at}")));
+    join_all(keys.iter().map(|key| retry_until_ok(|| client.delete(key.as_str())))).await;
+    cluster.network.elections.forbid(false);
+    let cut = |is_cut| (1..forwarder).for_each(|other| cluster.cut(other, forwarder, is_cut));
+    let (results, ()) =
+        futures::join!(join_all(keys.iter().map(|key| client.put(key, ""))), async {
+            // The writes reach their leaders after one round trip, and commit after two.
+            sleep(site.plan.round_trip() * 3 / 2).await;
+            cut(true);
+        });
+    cut(false);
+    for (key, result) in keys.iter().zip(results) {
+        if result.is_err_and(|error| error.kind() != ErrorKind::OutcomeUnknown) {
+            let found = retry_until_ok(|| client.get(key)).await;
+            assert!(found.is_none(), "acknowledged: {key} was written by a rejected request");
+        }
+    }
 }

@@ -207,7 +207,8 @@ async fn follow(worker: Worker) {
 async fn notes(worker: &Worker, acknowledged: &Mutex<Vec<String>>) {
     let is_over = AtomicBool::new(false);
     let write = async {
-        while !is_over.load(Ordering::Relaxed) {
+        // Without lost messages to pause them, these writes make every transactional scan conflict.
+        while !is_over.load(Ordering::Relaxed) && worker.has_time() {
             let pair: u64 = rand::random();
             for half in 1..=2 {
                 let key = format!("note/{pair:016x}/{half}");

@@ -6,6 +6,7 @@
 //! valid. Restoring from a directory with a missing segment must yield either the correct records
 //! or none at all.
 
+use std::cell::Cell;
 use std::path::Path;
 use std::time::Duration;
 
@@ -43,7 +44,8 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     clients.push(site.client(|worker| {
         let work = madsim::task::spawn_local(async move {
             while worker.continues().await {
-                follow(&worker.client, &followed, rand::random_range(0..3_000)).await;
+                let result = follow(&worker.client, &followed, rand::random_range(0..3_000)).await;
+                worker.log(format_args!("backup: {result:?}"));
             }
         });
         async { work.await.expect("the backup does not panic") }
@@ -123,30 +125,38 @@ async fn compare_catalog(client: &Client) {
     assert!(found == after(step) || found == after(step - 1), "restore: step {step} has {found:?}");
 }
 
-/// Runs a continuous backup and then kills it. Returns true if the directory has a restore point.
-async fn follow(client: &Client, files: &Files, for_ms: u64) -> bool {
+/// Runs a continuous backup and then kills it. Fails if the directory has no restore point.
+async fn follow(client: &Client, files: &Files, for_ms: u64) -> Result<(), String> {
     let (every, base_interval) =
         (Duration::from_millis(200), Duration::from_secs(rand::random_range(1..8)));
     let options = FollowOptions { every, base_interval, keep: None, rate: None };
+    let last_error = Cell::new("no step failed".to_string());
+    let report = |event: backup::FollowEvent<'_>| {
+        if let backup::FollowEvent::Failed(error) = event {
+            last_error.set(error.to_string());
+        }
+    };
     let _ = timeout(
         Duration::from_millis(for_ms),
-        backup::follow(client, files, options, std::future::pending(), |_| ()),
+        backup::follow(client, files, options, std::future::pending(), report),
     )
     .await;
     match backup::check(files, drop) {
-        Ok(_) => true,
+        Ok(_) => Ok(()),
         // A new backup chain was started, and was killed before its full backup completed.
-        Err(BackupError::Incomplete { .. } | BackupError::NoRestorePoint { .. }) => false,
-        Err(_) if !files.directory().exists() => false,
+        Err(BackupError::Incomplete { .. } | BackupError::NoRestorePoint { .. }) => {
+            Err(last_error.take())
+        }
+        Err(_) if !files.directory().exists() => Err(last_error.take()),
         Err(error) => panic!("backup: after a kill {error}"),
     }
 }
 
 async fn check(client: Client, files: Files) {
     let mut for_ms = 2_000;
-    while !follow(&client, &files, for_ms).await {
+    while let Err(why) = follow(&client, &files, for_ms).await {
         for_ms *= 2;
-        assert!(for_ms < 300_000, "backup: no backup completed although all faults are healed");
+        assert!(for_ms < 300_000, "backup: none completed although all faults are healed: {why}");
     }
     let ranges = backup::ranges(&files).unwrap();
     let point = || {
