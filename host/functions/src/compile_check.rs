@@ -29,7 +29,7 @@ pub use self::child::compile_check;
 use self::child::{EXIT_TOO_LARGE, EXIT_UNFIT};
 pub use self::error::CompileError;
 use self::error::{
-    BusySnafu, CanceledSnafu, CrashedSnafu, StartSnafu, StarvedSnafu, TooLargeSnafu, TooSlowSnafu,
+    BusySnafu, CanceledSnafu, CrashedSnafu, StartSnafu, TooLargeSnafu, TooSlowSnafu,
     UncompilableSnafu,
 };
 use self::process::Process;
@@ -141,19 +141,8 @@ impl CompileCheck {
         let class = Class::of(component.len());
         let this = self.of(class);
         let command = this.command(level, keep);
-        let process = Process::start(command, component).context(StartSnafu)?;
-        this.wait(process, this.wait_max(class), is_given_up)
-    }
-
-    /// Waits for the subprocess, which the kernel stops at the CPU limit. A timeout therefore
-    /// indicates an overloaded machine, and says nothing about the component.
-    fn wait(
-        &self,
-        mut process: Process,
-        timeout: Duration,
-        is_given_up: &dyn Fn() -> bool,
-    ) -> Result<(), CompileError> {
-        let until = Instant::now() + timeout;
+        let mut process = Process::start(command, component).context(StartSnafu)?;
+        let until = Instant::now() + this.wait_max(class);
         let status = loop {
             if let Some(status) = process.child.try_wait().context(StartSnafu)? {
                 break status;
@@ -162,11 +151,11 @@ impl CompileCheck {
                 return CanceledSnafu.fail();
             }
             if Instant::now() >= until {
-                return StarvedSnafu { seconds: timeout.as_secs() }.fail();
+                return TooSlowSnafu { seconds: this.seconds }.fail();
             }
             thread::sleep(POLL);
         };
-        self.verdict(status, &mut process)
+        this.verdict(status, &mut process)
     }
 
     /// Returns the wall-clock timeout for a class under these limits.
@@ -221,18 +210,5 @@ impl CompileCheck {
             (_, Some(SIGABRT)) => TooLargeSnafu { mib: self.mib }.fail(),
             _ => CrashedSnafu { status }.fail(),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn timeout_below_the_cpu_limit_does_not_blame_the_component() {
-        // `cat` uses no CPU time and runs until its input is closed.
-        let process = Process::start(Command::new("cat"), &[]).unwrap();
-        let waited = CompileCheck::new("cat", "").wait(process, POLL, &|| false);
-        assert!(matches!(waited, Err(CompileError::Starved { .. })), "{waited:?}");
     }
 }

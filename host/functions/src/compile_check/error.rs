@@ -10,7 +10,7 @@ use snafu::Snafu;
 #[derive(Debug, Snafu)]
 #[snafu(visibility(pub(super)))]
 pub enum CompileError {
-    /// Compiling takes too much CPU time.
+    /// Compiling takes too long.
     #[snafu(display("component takes more than {seconds} s to compile"))]
     TooSlow {
         /// The CPU time allowed.
@@ -37,14 +37,6 @@ pub enum CompileError {
     /// Other uploads are being compiled; a retry may succeed.
     #[snafu(display("node is busy compiling other components; try again later"))]
     Busy,
-    /// The timeout passed before the compiler reached its CPU time limit; a retry may succeed.
-    #[snafu(display(
-        "node is too busy to compile the component within {seconds} s; try again later"
-    ))]
-    Starved {
-        /// The wall-clock time allowed.
-        seconds: u64,
-    },
     /// The request was canceled.
     #[snafu(display("upload was canceled"))]
     Canceled,

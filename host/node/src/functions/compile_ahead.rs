@@ -174,7 +174,7 @@ pub async fn check(node: &LocalNode, bytes: Bytes) -> Result<(), ErrorReply> {
         let is_canceled = || is_awaited.strong_count() == 0;
         let compiled = functions.compile(&manifest.component, &bytes, &is_canceled);
         compiled.map_err(|error| match error {
-            CompileError::Busy | CompileError::Starved { .. } | CompileError::Start { .. } => {
+            CompileError::Busy | CompileError::Start { .. } => {
                 ErrorReply::Unavailable { reason: error.to_string() }
             }
             _ => bad(error.to_string()),
