@@ -23,7 +23,7 @@ const KINDS: [FrameKind; 8] = [
 /// Returns valid streams, like those that a peer sends.
 fn valid() -> Vec<Vec<u8>> {
     let frame = |(at, kind): (usize, FrameKind)| {
-        let body = Bytes::from(vec![at as u8; [1, 0, 40, 300, 1, 0][at]]);
+        let body = Bytes::from(vec![at as u8; [1, 0, 40, 300, 1, 0, 0, 0][at]]);
         Frame { id: at as u64, kind, body }
     };
     let frames: Vec<Frame> = KINDS.into_iter().enumerate().map(frame).collect();

@@ -61,6 +61,7 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
         advice.extend(paused(client).await);
     }
     advice.extend(diagnosis.nodes.iter().copied().filter_map(timing::advice));
+    advice.extend(timing::disconnected(&diagnosis.nodes));
     advice.extend(zones::advice(&diagnosis));
     advice.extend(versions(&metrics));
     advice.extend(old_profiles(&Profiles::of(&diagnosis.nodes)));

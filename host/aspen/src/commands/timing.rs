@@ -47,6 +47,24 @@ pub fn advice(node: &NodeStatus) -> Option<String> {
     })
 }
 
+/// Returns advice for each pair of running nodes that cannot reach each other.
+pub fn disconnected(nodes: &[&NodeStatus]) -> Vec<String> {
+    let reaches = |from: &NodeStatus, to: &NodeStatus| {
+        let connected = from.paths.direct.iter().chain(&from.paths.relayed);
+        connected.chain(from.timing.peers.iter().map(|(peer, _)| peer)).any(|id| *id == to.node)
+    };
+    let pairs = nodes.iter().flat_map(|a| nodes.iter().map(move |b| (*a, *b)));
+    let broken = pairs.filter(|(a, b)| a.node < b.node && !reaches(a, b) && !reaches(b, a));
+    let line = |(a, b): (&NodeStatus, &NodeStatus)| {
+        format!(
+            "{} and {} cannot reach each other, so some requests may fail, and losing another node \
+             may lose a quorum: check firewalls, or use --relay if both are behind NAT",
+            a.node, b.node
+        )
+    };
+    broken.map(line).collect()
+}
+
 /// Returns a node's timeouts and measurements as JSON.
 pub fn to_json(timing: &TimingStatus) -> Json {
     let peer = |(node, ms): &(NodeId, u64)| json!({ "node": node.get(), "round_trip_ms": ms });
@@ -75,6 +93,15 @@ mod tests {
         assert_eq!((summary(&[&node]), advice(&node)), (Some(line.into()), None));
         (node.timing.heartbeat_ms, node.timing.is_fixed) = (150, true);
         assert!(advice(&node).unwrap().ends_with("150 ms: restart n1 without --round-trip"));
+    }
+
+    #[test]
+    fn nodes_that_cannot_reach_each_other_are_named() {
+        let [mut a, b, mut c] =
+            [1, 2, 3].map(|id| NodeStatus { node: NodeId::new(id), ..NodeStatus::default() });
+        (a.timing.peers, c.paths.relayed) = (vec![(b.node, 2)], vec![a.node]);
+        let lines = disconnected(&[&a, &b, &c]);
+        assert!(matches!(&lines[..], [line] if line.starts_with("n2 and n3 cannot")), "{lines:?}");
     }
 
     #[test]
