@@ -327,13 +327,10 @@ fn simulation_finds_every_injected_bug() {
 /// Returns the arguments needed to trigger a bug.
 fn conditions(bug: Bug) -> &'static str {
     match bug {
-        // This bug affects only cross-shard scans in which one shard responds much later than
-        // another.
-        Bug::OpenGate => "--workload branches --shards 5",
         Bug::GuessedRevision | Bug::EarlyCallTime => STAMPS,
         Bug::EarlyBackfill | Bug::BlindBackfill | Bug::DeclaredIndexes => TABLES,
         Bug::EarlySnapshot | Bug::SnapshotIgnoresLocks => QUERIES,
-        Bug::UnvalidatedSnapshot => "--scenario skew",
+        Bug::UnvalidatedSnapshot | Bug::OpenGate | Bug::TimelessConflict => "--scenario skew",
         Bug::RebindKey | Bug::UncheckedDecision => IDEMPOTENCY,
         Bug::IgnoreArguments | Bug::EarlyKeyExpiry => IDEMPOTENCY,
         Bug::LateRegistration | Bug::HomeShardOnly | Bug::CachedFirstResult => SUBSCRIPTIONS,
@@ -361,7 +358,6 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::OwnTimes
         | Bug::IgnoreVotes
         | Bug::SlowFinish
-        | Bug::TimelessConflict
         | Bug::EqualTime
         | Bug::UnconfirmedWatermark
         | Bug::EarlyWatermark
