@@ -137,13 +137,15 @@ fn abandoned_upload_leaves_no_process() {
         let line = |id: u32| fs::read_to_string(format!("/proc/{id}/cmdline")).unwrap_or_default();
         all.filter(|id| line(*id).contains("\x00none\x0037\x00")).count()
     };
+    // Assembling the component takes seconds, which must not count as cancellation time.
+    let bomb = hard(24);
     let (start, most) = (Instant::now(), Cell::new(0));
     let is_given_up = || {
         most.set(most.get().max(ours()));
         // Do not cancel until the compiler process has started.
         most.get() > 0 && start.elapsed() > Duration::from_millis(300)
     };
-    let error = run(apart, Level::None, &hard(24), &is_given_up).unwrap_err();
+    let error = run(apart, Level::None, &bomb, &is_given_up).unwrap_err();
     assert!(matches!(error, CompileError::Canceled), "{error}");
     assert_eq!((most.get(), ours()), (1, 0));
     assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
