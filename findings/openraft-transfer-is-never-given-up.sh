@@ -23,6 +23,9 @@ edition = "2024"
 
 [dependencies]
 openraft = { version = "=0.10.0-alpha.37", features = ["serde", "type-alias"] }
+openraft-macros = "=0.10.0-alpha.37"
+openraft-rt = "=0.10.0-alpha.37"
+openraft-rt-tokio = "=0.10.0-alpha.37"
 openraft-memstore = "=0.10.0-alpha.37"
 tokio = { version = "1", features = ["full"] }
 EOF
