@@ -229,17 +229,23 @@ fn pipelines() -> Result<(), Failure> {
 
 fn new_client() -> Result<(), Failure> {
     let (cluster, keys) = (start(SHARDS, ROUND_TRIP)?, key_of_each_shard()?);
-    let (mut puts, mut gets) = (vec![], vec![]);
+    let (mut puts, mut totals, mut gets) = (vec![], vec![], vec![]);
     for key in &keys {
-        puts.push(on_host(&cluster, FAR_CLIENT, async |client| {
-            timed(try_join_all(keys.iter().map(|key| client.put(key.as_str(), "value")))).await
-        })?);
+        let begun = Instant::now();
+        on_host(&cluster, FAR_CLIENT, async |client| {
+            let all = try_join_all(keys.iter().map(|key| client.put(key.as_str(), "value")));
+            puts.push(timed(all).await?);
+            totals.push(begun.elapsed().as_secs_f64());
+            Ok(())
+        })?;
         let begun = Instant::now();
         cluster.run(FAR_CLIENT, &["get", key])?;
         gets.push(begun.elapsed().as_secs_f64());
     }
     round_trips("`aspen get`, start to exit", gets, 4.0);
     round_trips("first puts on 8 shards after connecting", puts, 6.0);
+    let total = median(totals) / ROUND_TRIP.as_secs_f64();
+    println!("| The same, including the connection | {total:.2} round trips | | |");
     Ok(())
 }
 

@@ -389,7 +389,7 @@ impl Hostile {
             Request::ReplayCall { shard, revision: Revision::new(number), component },
             Request::AddSignature { name: name("h0"), signature },
             Request::Audit { kind: AuditKind::Denial, after: number },
-            Request::Join { address: "h".into(), version: number as u32, proof },
+            Request::Join { address: "h".into(), version: number as u32, proof, unreached: vec![] },
             Request::ChangeAccess(AccessChange::SetPrincipal {
                 principal: name("hostile"),
                 key: None,

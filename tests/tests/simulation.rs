@@ -243,7 +243,7 @@ fn simulation_wiped_replica_does_not_help_elect_a_leader() {
 
 #[test]
 fn simulation_loss_of_any_one_zone_stops_nothing() {
-    Simulator::build().must_pass(&["--scenario", "zones"], 1..4);
+    Simulator::build().must_pass(&["--scenario", "zones"], 1..7);
 }
 
 #[test]
@@ -393,8 +393,9 @@ fn conditions(bug: Bug) -> &'static str {
 /// Returns the arguments for a bug that needs a particular network.
 fn network_conditions(bug: Bug) -> &'static str {
     match bug {
-        Bug::FixedTiming => "--scenario distance",
+        Bug::FixedTiming | Bug::IgnoreLateHeartbeat => "--scenario distance",
         Bug::FixedAppendDeadline | Bug::UnorderedAppends => "--scenario backlog",
+        Bug::FixedPrepareDeadline => "--scenario backlog",
         Bug::OutrunFollower | Bug::LateReadRound => "--scenario backlog",
         Bug::ForwardAsNode | Bug::ForwardHidesLoss => "--scenario hidden",
         _ => "",

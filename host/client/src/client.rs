@@ -190,6 +190,12 @@ impl Client {
         self.inner.forwarding.forwarder(node)
     }
 
+    /// Returns true if a node answers without a forwarder.
+    pub(crate) async fn can_dial(&self, node: PeerAddr) -> bool {
+        let dialed = self.inner.forwarding.dial(node).await;
+        matches!(dialed, Ok(()) | Err(aspen_net::NetError::Refused { .. }))
+    }
+
     /// Returns the relay of the ticket that this client connected with.
     pub fn relay(&self) -> Option<&Relay> {
         self.inner.socket.as_ref()?.relay()

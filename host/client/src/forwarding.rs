@@ -122,7 +122,8 @@ impl Forwarding {
         }
     }
 
-    async fn dial(&self, to: PeerAddr) -> Result<(), NetError> {
+    /// Connects to a node directly.
+    pub async fn dial(&self, to: PeerAddr) -> Result<(), NetError> {
         let dialed = self.wire.connect(&to, Purpose::Client).await;
         let reachable = &mut self.state().reachable;
         if matches!(dialed, Ok(()) | Err(NetError::Refused { .. })) {

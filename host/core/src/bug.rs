@@ -116,6 +116,10 @@ pub enum Bug {
     UnorderedAppends,
     /// An append fails after a fixed time, although its bytes are still moving.
     FixedAppendDeadline,
+    /// A large prepare is abandoned after a fixed time, although it is still being replicated.
+    FixedPrepareDeadline,
+    /// A leader does not extend its timeouts when heartbeats are answered late.
+    IgnoreLateHeartbeat,
     /// A read joins a read index round that has already begun.
     LateReadRound,
     /// A node checks the permissions of only the first request in a batch.
@@ -196,7 +200,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 87] = [
+    pub const ALL: [Bug; 89] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -247,6 +251,8 @@ impl Bug {
         Bug::MixedBatch,
         Bug::UnorderedAppends,
         Bug::FixedAppendDeadline,
+        Bug::FixedPrepareDeadline,
+        Bug::IgnoreLateHeartbeat,
         Bug::LateReadRound,
         Bug::SharedPermission,
         Bug::StaleCache,

@@ -89,6 +89,14 @@ pub enum NoReplyCause {
 }
 
 impl NetError {
+    /// Returns true if a process at the peer's address declined the handshake, because it is not
+    /// serving yet or is overloaded. The process is not authenticated.
+    pub fn is_declined(&self) -> bool {
+        let Self::Unreachable { source, .. } = self else { return false };
+        let error = source.downcast_ref::<std::io::Error>();
+        error.is_some_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
+    }
+
     /// Returns true if the peer may have executed the request. If the result is false, the request
     /// has not been executed and never will be.
     pub fn is_ambiguous(&self) -> bool {

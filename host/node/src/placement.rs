@@ -23,7 +23,7 @@ pub use address::{announce_address, handle_address_change, is_running, with_curr
 pub use bootstrap::{bootstrap_map, create_group, is_served};
 #[cfg(test)]
 pub use change::{Joining, change};
-pub use change::{check_invitation, check_proof, join, place};
+pub use change::{can_dial, check_invitation, check_proof, join, place};
 pub use host::{host, open_replica};
 pub use leader_balancing::balance_leaders;
 pub use map::{discover_members, follow, reload_map};

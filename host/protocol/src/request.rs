@@ -240,8 +240,9 @@ requests! {
 
     /// Add a node that supports protocol versions up to `version`. Only an administrator may omit
     /// the proof. The keys in `clients` have administrator access until the cluster has an access
-    /// list.
-    write Join { address: String, version: u32, proof: Option<JoinProof> }
+    /// list. `unreached` lists the members that the node cannot dial; those that are running must
+    /// be able to dial the node.
+    write Join { address: String, version: u32, proof: Option<JoinProof>, unreached: Vec<NodeId> }
         -> Joined { epoch: u64, node: NodeId, clients: Vec<Caller> };
 
     /// Limit the work units per second that each node spends on a key prefix; `None` removes the

@@ -96,11 +96,18 @@ impl ListenConfig {
     pub fn choose(&self, known: Option<&Identity>) -> Result<NodeAddresses, String> {
         let had = known.and_then(|known| known.listen.or(known.address.addr.socket()));
         let has_relay = self.choose_relay(known).is_some();
+        let gains_relay = has_relay && known.is_some_and(|it| it.relay.is_none());
         let bind = match (self.listen, had) {
             // Any port is acceptable, so keep the current one.
             (Some(listen), Some(had)) if listen.port() == 0 && listen.ip() == had.ip() => had,
             (Some(listen), _) => listen,
-            (None, None) if has_relay => (Ipv4Addr::UNSPECIFIED, 0).into(),
+            (None, None) if has_relay => {
+                (Ipv4Addr::UNSPECIFIED, self.advertise.map_or(0, |it| it.port())).into()
+            }
+            // A loopback socket cannot punch holes. Restored nodes start with one.
+            (None, Some(had)) if gains_relay && had.ip().is_loopback() => {
+                (Ipv4Addr::UNSPECIFIED, had.port()).into()
+            }
             (None, had) => had.unwrap_or((Ipv4Addr::LOCALHOST, 0).into()),
         };
         let had_advertised = known.filter(|it| it.listen.is_some()).map(|it| it.address.addr);
@@ -177,6 +184,18 @@ mod tests {
             Ok(("0.0.0.0:4001", "10.0.0.1:5")),
         );
         check(None, listen_config("[::]:4001", "fd00::1"), Ok(("[::]:4001", "[fd00::1]:4001")));
+    }
+
+    #[test]
+    fn node_with_a_relay_listens_on_all_interfaces_by_default() {
+        let relayed = |listen, advertise| ListenConfig {
+            relay: RelayChoice::Use("https://relay.example".parse().unwrap()),
+            ..listen_config(listen, advertise)
+        };
+        check(None, relayed("", "n1:4001"), Ok(("0.0.0.0:4001", "n1:4001")));
+        let local = "127.0.0.1:4001";
+        check(Some((local, "")), relayed("", ""), Ok(("0.0.0.0:4001", "0.0.0.0:4001")));
+        check(Some((local, "")), relayed(local, ""), Ok((local, local)));
     }
 
     #[test]

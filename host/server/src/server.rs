@@ -120,6 +120,10 @@ impl BoundServer {
             ensure_not_running(known.node, known.address, known.relay.clone()).await?;
         }
         let is_new_relay = relay.as_ref() != known.as_ref().and_then(|it| it.relay.as_ref());
+        // A copy may predate the original's change of relay.
+        if let Some(known) = known.as_ref().filter(|_| is_new_relay && relay.is_some()) {
+            ensure_not_running(known.node, known.address, relay.clone()).await?;
+        }
         let transport = bind_socket(secret, chosen.bind, relay, listen_config.congestion).await?;
         if is_new_relay {
             transport.wait_for_relay(RELAY_WAIT).await;

@@ -58,6 +58,7 @@ pub async fn saturate_links(site: &Site<'_>) {
     let backlog = Backlog { site, client, busy, bandwidth };
     step(site, "a large put beside small ones", backlog.spare(quiet)).await;
     step(site, "puts of mixed sizes", backlog.send_once()).await;
+    step(site, "a large cross-shard transaction", backlog.prepare_once()).await;
     step(site, "reads on a follower", backlog.read_on_follower()).await;
     let follower = backlog.fall_behind().await;
     backlog.catch_up(follower).await;
@@ -105,6 +106,23 @@ impl Backlog<'_> {
         let (sent, written) = (sent() - before, large * rounds as usize);
         self.site.trace.event(format_args!("{sent} bytes replicated {written}"));
         assert!(sent < written * 5 / 4, "pipeline: {sent} bytes were sent to replicate {written}");
+        Ok(())
+    }
+
+    /// Each part takes longer to replicate than a small prepare may take.
+    async fn prepare_once(&self) -> Result<(), Error> {
+        let cluster = self.site.cluster;
+        let mut shards = (0..cluster.shards).map(ShardId::new);
+        let remote = shards.find(|shard| cluster.leader(*shard) != cluster.leader(self.busy));
+        let remote = remote.expect("the leaders are balanced");
+        let (value, begun) = (vec![1; VALUE_BYTES_MAX * 3 / 4], Instant::now());
+        let txn = self.client.transaction().put(self.key(self.busy, 0), value.clone());
+        txn.put(self.key(remote, 0), value.clone()).commit().await?;
+        // Both values travel to the coordinator, share a link from there, and one is replicated.
+        let ideal = Duration::from_secs_f64(5.0 * value.len() as f64 / self.bandwidth);
+        let took = begun.elapsed();
+        assert!(took < ideal.mul_f64(1.5), "pipeline: a transaction took {took:?}, not {ideal:?}");
+        sleep(ideal / 2).await;
         Ok(())
     }
 

@@ -16,6 +16,7 @@ use madsim::time::{Instant, sleep, timeout};
 
 use super::addresses::{CLIENTS, client_key};
 use super::cluster::SimCluster;
+use super::links::WideArea;
 use super::site::{Site, retry_until_ok};
 
 /// How long a new cluster may take to measure its round trips and elect its leaders.
@@ -58,7 +59,19 @@ pub async fn use_every_feature(site: &Site<'_>) {
     step(site, "access control", restrict_reader(site, client)).await;
     if site.plan.wide_area.is_some_and(|wide| wide.hidden > 0) {
         isolate_forwarder(site).await;
+    } else {
+        fill_queues(site).await;
     }
+}
+
+/// Raises a short round trip abruptly, as a full queue in a router does. No leader may change.
+async fn fill_queues(site: &Site<'_>) {
+    let set = |wide_area| site.cluster.network.links().wide_area = wide_area;
+    for round_trip in [2, 400].map(Duration::from_millis) {
+        set(site.plan.wide_area.map(|it| WideArea { round_trip, ..it }));
+        sleep(ADAPT_WAIT).await;
+    }
+    set(site.plan.wide_area);
 }
 
 /// Returns a client with the default options, on a machine of its own.

@@ -132,12 +132,14 @@ impl Cluster {
         Ok(replicas)
     }
 
-    /// Returns the sum of the shards' terms, which every election increases.
+    /// Returns the sum of the terms of all Raft groups, which every election increases.
     pub fn terms(&self) -> io::Result<u64> {
         let mut terms = BTreeMap::new();
         for replica in self.replicas()? {
             let term = terms.entry(replica["shard"].as_u64()).or_insert(None);
             *term = replica["term"].as_u64().max(*term);
+            let system = terms.entry(None).or_insert(None);
+            *system = replica["system_term"].as_u64().max(*system);
         }
         let sum = terms.into_values().flatten().reduce(|sum, term| sum + term);
         sum.ok_or_else(|| io::Error::other("no node reports its status"))

@@ -125,7 +125,7 @@ fn about_the_cluster() -> Vec<Request> {
         Request::Budgets,
         Request::SetBudget { prefix: Pattern::all(), units: None },
         Request::Quotas { shard },
-        Request::Join { address: "a".into(), version: 3, proof: None },
+        Request::Join { address: "a".into(), version: 3, proof: None, unreached: vec![] },
         Request::Holdings { shard },
         Request::Idempotent {
             shard,

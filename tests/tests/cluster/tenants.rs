@@ -212,8 +212,9 @@ async fn cluster_invitation_for_a_node_key_needs_that_key() {
         thief.client.admin().join_node(&address, &thief.secret, thief.secret.public()).await;
     assert!(refused.unwrap_err().to_string().contains("not signed with the node's key"));
     let proof = Some(JoinProof { operator: key_of(&thief.secret), signature: Bytes::new() });
-    let answer =
-        thief.ask(&Request::Join { address: address.to_string(), version: 1, proof }).await;
+    let answer = thief
+        .ask(&Request::Join { address: address.to_string(), version: 1, proof, unreached: vec![] })
+        .await;
     assert!(matches!(answer, Response::Error(ErrorReply::Invalid { .. })), "{answer:?}");
     assert!(admin.admin().cluster().await.unwrap().placement.nodes.keys().eq([&NodeId::new(1)]));
     cluster.stop().await;

@@ -41,6 +41,9 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// Warn about principals that expire within a week.
 const EXPIRY_WARNING_MS: u64 = 7 * DAY_MS;
 
+/// How long nodes that have just started get to connect to each other.
+const CONNECT_WAIT: std::time::Duration = std::time::Duration::from_secs(3);
+
 /// Queries every node and prints problems, then advice.
 pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     let observation = observe(client).await?;
@@ -49,6 +52,10 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     let metrics: Vec<&NodeMetrics> =
         metrics.iter().filter_map(|(_, it)| it.as_ref().ok()).collect();
     let mut problems = diagnosis.problems();
+    if !timing::disconnected(&diagnosis.nodes).is_empty() {
+        tokio_real::time::sleep(CONNECT_WAIT).await;
+        problems.extend(timing::disconnected(&observe(client).await?.diagnosis().nodes));
+    }
     if let Some(directory) = &options.backup {
         let files = Files::new(directory, secret_keys(options.key_file.as_deref())?);
         problems.extend(bad_backup(&files, info.cluster));
@@ -61,7 +68,6 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
         advice.extend(paused(client).await);
     }
     advice.extend(diagnosis.nodes.iter().copied().filter_map(timing::advice));
-    advice.extend(timing::disconnected(&diagnosis.nodes));
     advice.extend(zones::advice(&diagnosis));
     advice.extend(versions(&metrics));
     advice.extend(old_profiles(&Profiles::of(&diagnosis.nodes)));

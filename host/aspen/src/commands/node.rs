@@ -47,7 +47,7 @@ pub struct Node {
     #[arg(long, value_name = "HOST[:PORT]", value_parser = advertised)]
     pub advertise: Option<Address>,
     /// The node's failure domain, such as a data center or availability zone. Each shard's replicas
-    /// are spread across zones [default: the current zone; for a new node, none]
+    /// are spread across zones [default: the current zone; with --replace, that node's zone]
     #[arg(long, value_name = "NAME", value_parser = name)]
     pub zone: Option<Name>,
     /// URL of your own iroh-relay server, for nodes behind NAT, or `none`. With a relay, a new node
@@ -105,6 +105,10 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
         congestion: options.congestion_control,
     };
     let ticket = join.as_deref().map(read_ticket).transpose()?;
+    let ticket = ticket.map(|ticket| match listen_config.relay {
+        RelayChoice::Unchanged => ticket,
+        _ => ticket.with_relay(listen_config.choose_relay(None)),
+    });
     if let (Some(node), Some(ticket)) = (options.replace.map(NodeId::new), &ticket)
         && !data.join("node.json").exists()
     {

@@ -33,8 +33,12 @@ pub async fn replace_node(server: &Server, replaced: Option<NodeId>, ticket: Opt
     let own = server.node().id();
     if let (Some(node), Some(ticket)) = (replaced.filter(|node| *node != own), ticket) {
         // Replicas are only placed on nodes that the leader can reach.
-        while !server.node().is_led() {
+        while !server.node().is_led() || !server.node().map().placement.nodes.contains_key(&own) {
             sleep(POLL_INTERVAL).await;
+        }
+        let map = server.node().map();
+        if let (None, Some(zone)) = (map.placement.zone(own), map.placement.zone(node)) {
+            server.node().announce_zone(zone).await;
         }
         match remove(node, ticket).await {
             Ok(true) => eprintln!("node {node} is no longer a member; node {own} has replaced it"),

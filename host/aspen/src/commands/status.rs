@@ -277,6 +277,7 @@ fn answer_json<E: ToString>(
             let replica = |shard| replica_json(&address, status.node, shard, logs);
             let with_timing = |mut replica: Json| {
                 replica["timing"] = timing::to_json(&status.timing);
+                replica["system_term"] = json!(status.system.as_ref().map(|system| system.term));
                 replica
             };
             status.shards.iter().map(replica).map(with_timing).collect()

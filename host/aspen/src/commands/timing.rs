@@ -47,7 +47,7 @@ pub fn advice(node: &NodeStatus) -> Option<String> {
     })
 }
 
-/// Returns advice for each pair of running nodes that cannot reach each other.
+/// Returns a problem for each pair of running nodes that cannot reach each other.
 pub fn disconnected(nodes: &[&NodeStatus]) -> Vec<String> {
     let reaches = |from: &NodeStatus, to: &NodeStatus| {
         let connected = from.paths.direct.iter().chain(&from.paths.relayed);

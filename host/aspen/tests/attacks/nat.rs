@@ -46,6 +46,36 @@ fn process_cluster_forwards_to_a_node_behind_nat_without_tcp_or_third_parties() 
 }
 
 #[test]
+fn process_cluster_admits_only_a_node_that_is_connected_to_every_running_member() {
+    let Some(mut site) = Site::new(&[Public, Public, Nat, Nat, Public]) else { return };
+    site.follow("Request forwarding");
+    site.until("n1", "aspen status", |status| status.contains("n1 n2 n3"));
+    let second_nat = "aspen node --data n5 --join n1/ticket --listen 10.0.3.2:4001";
+    let expected = "this node (10.0.3.2:4001) and n3 (10.0.2.2:4001) cannot reach each other";
+    for options in ["", "--replace 3"] {
+        let refused = site.try_run("client", &format!("{second_nat} {options}")).unwrap_err();
+        assert!(refused.contains(expected) && refused.contains("--relay"), "{refused}");
+    }
+    let public = "aspen node --data n4 --join n1/ticket";
+    let loopback = site.try_run("relay", public).unwrap_err();
+    assert!(loopback.contains("this node (127.0.0.1:"), "{loopback}");
+
+    // This node cannot dial n3, but n3 can dial it. Its ID shows that the others were never added.
+    let ready = site.start("relay", &format!("{public} --listen 198.18.0.5:4001"));
+    assert!(ready.contains("(node n4 at"), "{ready}");
+    site.until("n1", "aspen cluster doctor", |advice| !advice.contains("cannot reach"));
+    site.run("relay", "ip route add blackhole 198.18.0.2");
+    let begun = Instant::now();
+    let is_reported = |problems: String| problems.contains("n2 and n4 cannot reach each other");
+    while !site.try_run("n1", "aspen cluster doctor").is_err_and(is_reported) {
+        assert!(begun.elapsed() < PATIENCE);
+    }
+    site.run("relay", "ip route del blackhole 198.18.0.2");
+    site.stop(2);
+    site.start("client", &format!("{second_nat} --replace 3"));
+}
+
+#[test]
 fn process_cluster_behind_nat_punches_holes_and_falls_back_to_the_relay() {
     let Some(mut site) = Site::new(&[Nat, Nat, SymmetricNat, SymmetricNat, Public]) else { return };
     if site.try_run("relay", "iroh-relay --version").is_err() {
@@ -76,6 +106,39 @@ fn process_cluster_behind_nat_punches_holes_and_falls_back_to_the_relay() {
     assert!(copy.contains("this directory is a copy"), "{copy}");
 }
 
+#[test]
+fn process_cluster_gains_a_relay_survives_its_outage_and_removes_it() {
+    let Some(mut site) = Site::new(&[Nat, Nat, Nat, Nat, Public]) else { return };
+    if site.try_run("relay", "iroh-relay --version").is_err() {
+        return eprintln!("skipped: iroh-relay is not installed; run `make network-tools`");
+    }
+    let section = "Using a relay";
+    std::fs::write(site.directory.path().join("relay.toml"), block(section, "toml")).unwrap();
+    let commands = block(section, "console");
+    site.execute(commands.split_once("n1$").unwrap().0);
+    site.start("n1", "aspen node --data n1 --init --shards 1");
+    site.run("n1", "aspen put greeting hello");
+    site.stop(1);
+    site.run("n1", "cp -a n1 copy");
+    let relay = "--relay 'https://198.18.0.5?token=TOKEN' --relay-ca relay.crt";
+    site.start("n1", &format!("aspen node --data n1 {relay}"));
+    site.until("client", "aspen get greeting", |value| value == "hello");
+    let copy = site.try_run("n2", &format!("aspen node --data copy {relay}")).unwrap_err();
+    assert!(copy.contains("this directory is a copy"), "{copy}");
+
+    // The node restarts while the relay is down.
+    site.stop(0);
+    site.stop(2);
+    site.start("n1", "aspen node --data n1");
+    site.execute("relay$ iroh-relay --config-path relay.toml");
+    site.until("client", "aspen get greeting", |value| value == "hello");
+
+    site.stop(3);
+    site.start("n1", "aspen node --data n1 --relay none --advertise 10.0.0.2");
+    assert_eq!(site.run("n1", "aspen get greeting"), "hello");
+    assert_eq!(site.run("n1", "ss -Ht state established"), "");
+}
+
 /// Returns the last code block of a language in a section, with the testbed's public addresses.
 fn block(section: &str, language: &str) -> String {
     let page = std::fs::read_to_string(format!("{ROOT}/docs/operations/nat.md")).unwrap();
@@ -100,13 +163,14 @@ impl Site {
 
     /// Runs a section's commands, and waits until each server is ready.
     fn follow(&mut self, section: &str) {
-        for line in block(section, "console").replace("\\\n", "").lines() {
+        self.execute(&block(section, "console"));
+    }
+
+    fn execute(&mut self, commands: &str) {
+        for line in commands.replace("\\\n", "").lines() {
             let (host, line) = line.split_once("$ ").unwrap();
             if line.starts_with("aspen node") {
-                let mut node = self.command(host, line).stdout(Stdio::piped()).spawn().unwrap();
-                let ready = BufReader::new(node.stdout.as_mut().unwrap()).lines().next();
-                self.servers.push(node);
-                assert!(ready.is_some_and(|it| it.unwrap().starts_with("ready")), "{line}");
+                self.start(host, line);
             } else if line.starts_with("iroh-relay") {
                 let mut relay = self.command(host, &format!("{line} 2> relay.log"));
                 relay.env("RUST_LOG", "iroh_relay::server::clients=trace");
@@ -116,6 +180,20 @@ impl Site {
                 self.run(host, line);
             }
         }
+    }
+
+    /// Starts a node and returns its `ready` line.
+    fn start(&mut self, host: &str, line: &str) -> String {
+        let mut node = self.command(host, line).stdout(Stdio::piped()).spawn().unwrap();
+        let ready = BufReader::new(node.stdout.as_mut().unwrap()).lines().next();
+        self.servers.push(node);
+        ready.map(Result::unwrap).filter(|it| it.starts_with("ready")).expect(line)
+    }
+
+    /// Kills a server. They are numbered in the order of their start.
+    fn stop(&mut self, server: usize) {
+        self.servers[server].kill().unwrap();
+        self.servers[server].wait().unwrap();
     }
 
     fn command(&self, host: &str, line: &str) -> Command {

@@ -83,6 +83,18 @@ fn process_placement_is_changed_by_command() {
 }
 
 #[test]
+fn process_replacement_inherits_the_zone() {
+    let directory = tempfile::tempdir().unwrap();
+    let [old, new] = ["n1", "n2"].map(|name| directory.path().join(name));
+    let init = ["node", "--data", path(&old), "--init", "--replicas", "1", "--zone", "east"];
+    let _old = Server::start(&init);
+    let join = ["node", "--data", path(&new), "--join", path(&old), "--replace", "1"];
+    let replacement = Server::start(&join);
+    replacement.says("node n1 is no longer a member; node n2 has replaced it");
+    assert_eq!(json(&new, &["cluster", "members"])["members"][0]["zone"], "east");
+}
+
+#[test]
 fn process_invalid_placement_is_rejected_with_a_reason() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("n1");

@@ -10,6 +10,7 @@ use aspen_core::ids::{Caller, Name, NodeId, ShardId};
 use aspen_core::placement::PlacementChange;
 use aspen_net::{PeerAddr, PeerId, Secret};
 use aspen_protocol::{ClusterInfo, JoinProof, PROTOCOL_VERSION, request};
+use futures::future::join_all;
 use tokio::time::sleep;
 
 use crate::error::Error;
@@ -22,12 +23,15 @@ impl Admin<'_> {
     /// Adds the node at `address` and returns its id. Under-replicated shards get a replica on the
     /// new node.
     pub async fn add_node(self, address: &PeerAddr) -> Result<NodeId, Error> {
-        Ok(self.send_join(address, None).await?.0)
+        Ok(self.send_join(address, None, vec![]).await?.0)
     }
 
     /// Like [`Self::add_node`], but called by the joining node, which proves that it holds
     /// `secret`. The `operator` key has administrator access while the node is a member. Also
     /// returns the keys that have administrator access until an access list is created.
+    ///
+    /// # Errors
+    /// `FailedPrecondition` if the node and a running member cannot connect in either direction.
     pub async fn join_node(
         self,
         address: &PeerAddr,
@@ -37,15 +41,31 @@ impl Admin<'_> {
         let operator = Caller::new(*operator.as_bytes());
         let message = JoinProof::message(self.client.cluster_id(), &address.to_string(), operator);
         let signature = secret.sign(message.as_bytes()).to_vec().into();
-        self.send_join(address, Some(JoinProof { operator, signature })).await
+        let unreached = self.unreached_from(address).await?;
+        self.send_join(address, Some(JoinProof { operator, signature }), unreached).await
+    }
+
+    /// Returns the members that a node at `own`, an address of this machine, cannot dial.
+    async fn unreached_from(self, own: &PeerAddr) -> Result<Vec<NodeId>, Error> {
+        let is_loopback = |it: &PeerAddr| it.addr.socket().is_some_and(|it| it.ip().is_loopback());
+        let members = self.cluster().await?.placement.nodes;
+        let dials = members.into_iter().map(|(id, member)| async move {
+            let member = member.address.parse().ok().filter(|it: &PeerAddr| it.id != own.id)?;
+            // Unlike this client's socket, a loopback socket cannot send to other machines.
+            let is_routable = is_loopback(&member) || !is_loopback(own);
+            (!(is_routable && self.client.can_dial(member).await)).then_some(id)
+        });
+        Ok(join_all(dials).await.into_iter().flatten().collect())
     }
 
     async fn send_join(
         self,
         address: &PeerAddr,
         proof: Option<JoinProof>,
+        unreached: Vec<NodeId>,
     ) -> Result<(NodeId, Vec<PeerId>), Error> {
-        let join = request::Join { address: address.to_string(), version: PROTOCOL_VERSION, proof };
+        let address = address.to_string();
+        let join = request::Join { address, version: PROTOCOL_VERSION, proof, unreached };
         let (epoch, node, clients) =
             self.client.send(ShardId::SYSTEM, join).await.map_err(Error::in_reconfiguration)?;
         self.client.link().observe_epoch(epoch);

@@ -148,7 +148,7 @@ fn commands() -> Vec<(Request, Vec<&'static str>)> {
 fn about_nodes() -> Vec<(Request, Vec<&'static str>)> {
     let signature =
         Box::new(Signature { component: hash(), publisher: caller(1), bytes: "s".into() });
-    let join = |proof| Request::Join { address: "a".into(), version: 3, proof };
+    let join = |proof| Request::Join { address: "a".into(), version: 3, proof, unreached: vec![] };
     vec![
         (Request::Cluster, vec![]),
         (Request::Policy, vec!["backup"]),

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use iroh::{
     Endpoint, EndpointAddr, EndpointId,
     endpoint::{
-        ConnectOptions, Connection, ConnectionError, QuicTransportConfig, SendStream, VarInt,
+        ConnectOptions, ConnectingError, Connection, ConnectionError, QuicTransportConfig,
+        SendStream, TransportErrorCode, VarInt,
     },
 };
 use tokio_real::{net::lookup_host, time::timeout};
@@ -51,10 +52,24 @@ pub(super) async fn open(
     let limit = if purpose == Purpose::Client { IDLE_TIMEOUT } else { DIAL_TIMEOUT };
     let connection = timeout(limit, connecting).await;
     let connection = connection.map_err(|_| unreachable(to, Arc::new(ConnectionEnd::Timeout)))?;
-    let connection = connection.map_err(|error| unreachable(to, Arc::new(error)))?;
+    let connection = connection.map_err(|error| unreachable(to, handshake_failure(error)))?;
     match greet(&connection, &traversal.delegation, purpose).await {
         Ok((send, frames)) => Ok((connection, send, frames)),
         Err(end) => Err(refused_or_unreachable(to, end.close(&connection))),
+    }
+}
+
+/// Reports QUIC's `CONNECTION_REFUSED` as the corresponding I/O error.
+fn handshake_failure(error: ConnectingError) -> Cause {
+    match error {
+        ConnectingError::ConnectionError {
+            source: ConnectionError::ConnectionClosed(close),
+            ..
+        } if close.error_code == TransportErrorCode::CONNECTION_REFUSED => {
+            let reason = "connection refused; the node is starting or overloaded";
+            Arc::new(io::Error::new(io::ErrorKind::ConnectionRefused, reason))
+        }
+        error => Arc::new(error),
     }
 }
 

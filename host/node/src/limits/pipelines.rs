@@ -37,7 +37,7 @@ pub const APPEND_WINDOW_BYTES: usize = 3 << 20;
 pub const BATCH_WAIT: Duration = Duration::from_millis(10);
 
 /// How long an append or a read index round waits for the previous one before it overlaps with it.
-/// On a local network, the previous one normally finishes sooner, which keeps batches large.
+/// Appends to a follower with a shorter round trip do not overlap, which keeps batches large.
 pub const PIPELINE_DELAY: Duration = Duration::from_millis(5);
 
 /// How long an append or snapshot chunk waits for an earlier one that it has overtaken. It is then

@@ -33,3 +33,7 @@ pub const PING_WAIT: Duration = Duration::from_secs(3);
 /// Number of consecutive measurements that must agree before the replicated round-trip time
 /// changes.
 pub const TIMING_CONFIRMATIONS: usize = 3;
+
+/// How long a late response to a heartbeat extends the leader's timeouts. If the delay lasts, pings
+/// have measured it by then.
+pub const LATE_HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(2);

@@ -75,6 +75,7 @@ async fn dispatch(features: &Features, from: PeerId, body: Bytes) -> Result<Byte
         }
         PeerMessage::Protocol => reply(features.protocol.load(Ordering::Relaxed)),
         PeerMessage::Ping => reply(node.timing().needed()),
+        PeerMessage::Dial { address } => reply(placement::can_dial(node, &address).await),
         PeerMessage::Clock => reply(node.clock().machine_ms()),
         PeerMessage::Access { epoch } => {
             reply(Box::pin(access::is_settled(&features.access, epoch)).await)

@@ -7,8 +7,10 @@
 
 use std::io;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
+use aspen_core::ids::NodeId;
 use aspen_net::{NetError, Purpose};
 use aspen_store::{LogId, TypeConfig, Vote};
 use openraft::async_runtime::WatchReceiver;
@@ -16,9 +18,9 @@ use openraft::errors::{NetworkError, RPCError, Unreachable};
 use openraft::raft::AppendEntriesResponse;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{LogIdOptionExt, RaftMetrics};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use crate::limits::APPEND_WAIT;
+use crate::limits::{APPEND_WAIT, ROUND_TRIP_MAX};
 use crate::peer::client::{PeerReplica, SendError};
 use crate::peer::message::PeerMessage;
 use crate::peer::pipeline::{Append, Appended, Follower};
@@ -46,13 +48,16 @@ impl Follower for RemoteFollower {
         let (acknowledged, previous) = (self.acknowledged(&request.vote), request.prev_log_id);
         let (timing, has_entries) = (self.replica.timing(), !request.entries.is_empty());
         let wait = timing.allow(APPEND_WAIT, APPEND_ROUND_TRIPS);
-        let deadline = if self.purpose == Purpose::Raft { timing.heartbeat() } else { wait };
         let message = if is_pipelined { PeerMessage::AppendNext } else { PeerMessage::Append };
-        let sent = self.replica.send(self.purpose, message(request), deadline);
-        let response = if is_injected(Bug::FixedAppendDeadline) {
-            timeout(deadline, sent).await.map_err(|error| NetworkError::new(&error))??
+        let response = if self.purpose == Purpose::Raft {
+            heartbeat(self.replica.clone(), message(request)).await?
         } else {
-            sent.await?
+            let sent = self.replica.send(self.purpose, message(request), wait);
+            if is_injected(Bug::FixedAppendDeadline) {
+                timeout(wait, sent).await.map_err(|error| NetworkError::new(&error))??
+            } else {
+                sent.await?
+            }
         };
         if matches!(response, AppendEntriesResponse::Conflict) {
             if is_pipelined {
@@ -73,6 +78,10 @@ impl Follower for RemoteFollower {
         Ok(response)
     }
 
+    fn round_trip(&self) -> Option<Duration> {
+        self.replica.timing().round_trip_to(NodeId::new(self.id))
+    }
+
     fn acknowledged(&self, vote: &Vote) -> Option<LogId> {
         let metrics = self.metrics.get()?.borrow_watched();
         *metrics.replication.as_ref().filter(|_| metrics.vote == *vote)?.get(&self.id)?
@@ -85,6 +94,24 @@ impl Follower for RemoteFollower {
                 return;
             }
         }
+    }
+}
+
+/// Sends a heartbeat, and records a late response even if Raft has stopped waiting for it.
+/// Otherwise, a leader whose link has a long queue would conclude that it has lost its quorum.
+async fn heartbeat(replica: PeerReplica, message: PeerMessage) -> Appended {
+    let (limit, begun) = (replica.timing().heartbeat(), Instant::now());
+    let mut sent = Box::pin(async move {
+        let response = replica.send(Purpose::Raft, message, limit.max(ROUND_TRIP_MAX)).await?;
+        if begun.elapsed() > limit && !is_injected(Bug::IgnoreLateHeartbeat) {
+            replica.timing().record_late_heartbeat(begun.elapsed());
+        }
+        Ok(response)
+    });
+    // Most heartbeats are answered too quickly to need a task.
+    match timeout(limit / 2, &mut sent).await {
+        Ok(response) => response,
+        Err(_) => tokio::spawn(sent).await.map_err(|error| NetworkError::new(&error))?,
     }
 }
 

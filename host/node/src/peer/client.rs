@@ -64,6 +64,12 @@ impl PeerReplica {
         self.send(Purpose::Raft, PeerMessage::Ping, PING_WAIT).await.ok()
     }
 
+    /// Returns whether the peer can dial `address`, or `None` if the peer does not respond.
+    pub async fn can_dial(&self, address: String) -> Option<bool> {
+        let wait = self.timing().allow(PING_WAIT, HEARTBEAT_ROUND_TRIPS);
+        self.send(Purpose::Raft, PeerMessage::Dial { address }, wait).await.ok()
+    }
+
     /// Requests the read index from this replica, which must be the leader.
     pub async fn read_index(&self, deadline: Duration) -> Option<u64> {
         self.send(Purpose::Raft, PeerMessage::ReadIndex, deadline).await.ok().flatten()

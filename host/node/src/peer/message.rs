@@ -91,6 +91,10 @@ pub enum PeerMessage {
     },
     /// Measures the round-trip time. Returns the node's `NetworkTiming::needed`.
     Ping,
+    /// Asks the node to dial a node that wants to join. Returns true if it answers.
+    Dial {
+        address: String,
+    },
 }
 
 /// The digests of a replica.

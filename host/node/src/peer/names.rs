@@ -15,7 +15,8 @@ fn peer_message_variants_keep_their_order() {
         names::<PeerMessage>(),
         "Append AppendNext ConfirmLeader \
          Vote PreVote TransferLeader Snapshot SnapshotPart ReadIndex Digests Map Host \
-         LeadCount Leader Compile Profiles Moved Clock Confirmed Access Protocol Reverted Ping",
+         LeadCount Leader Compile Profiles Moved Clock Confirmed Access Protocol Reverted Ping \
+         Dial",
     );
     check(names::<PeerError>(), "OtherCluster NoShard Malformed Stopped Promised NotMember");
     check(names::<LeaderRequest>(), "Propose Settle Read Members View Snapshot ChangedKeys");

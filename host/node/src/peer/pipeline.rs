@@ -1,7 +1,7 @@
 //! Pipelines a shard's appends to one follower (Ongaro 2014, section 10.2.2).
 //!
 //! ```text
-//! near follower   |-1-|-2-|-3-|          a reply arrives within PIPELINE_DELAY
+//! near follower   |-1-|-2-|-3-|          the round trip is below PIPELINE_DELAY
 //! far follower    |-------1-------|
 //!                      |-------2-------|
 //! ```
@@ -18,6 +18,7 @@
 //! the predecessor's reply is withheld.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use aspen_store::{LogId, RaftEntry, TypeConfig, Vote};
 use futures::future::BoxFuture;
@@ -43,6 +44,9 @@ pub type Progress = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>
 pub trait Follower: Sync {
     /// Sends one append. `is_pipelined` means that an earlier one is in flight.
     fn append(&self, request: Append, is_pipelined: bool) -> impl Future<Output = Appended> + Send;
+
+    /// Returns the network's round-trip time to the follower, if it has been measured.
+    fn round_trip(&self) -> Option<Duration>;
 
     /// Returns the last entry that the follower acknowledged to this leader under `vote`.
     fn acknowledged(&self, vote: &Vote) -> Option<LogId>;
@@ -105,10 +109,13 @@ impl<F: Follower, S: Stream<Item = Append> + Unpin> Pipeline<'_, F, S> {
                 self.rest = Some(next_with_commit_held(&mut self.input).await?);
                 continue;
             };
-            let may_overlap = has_capacity && !self.input.is_done();
+            // A near follower that replies late is busy, and smaller appends would add to its load.
+            let is_near = self.follower.round_trip().is_some_and(|it| it < PIPELINE_DELAY);
+            let has_entries = newest.last != newest.previous;
+            let may_overlap = has_capacity && !self.input.is_done() && !(is_near && has_entries);
             let (follower, input) = (self.follower, &mut self.input);
             let overlapping = async move {
-                if newest.last != newest.previous {
+                if has_entries {
                     sleep_until(newest.at + PIPELINE_DELAY).await;
                 }
                 follower.entries_after(newest.last).await;
@@ -206,7 +213,6 @@ fn size(entry: &RaftEntry) -> usize {
 #[cfg(test)]
 mod tests {
     use std::sync::Mutex;
-    use std::time::Duration;
 
     use aspen_store::Proposal;
     use openraft::impls::leader_id_adv::LeaderId;
@@ -214,13 +220,24 @@ mod tests {
     use super::*;
 
     /// A follower that has entry 1 and records the commit indexes that it receives.
-    struct Delayed(Duration, Mutex<Vec<u64>>);
+    struct Delayed {
+        round_trip: Duration,
+        commits: Mutex<Vec<u64>>,
+    }
+
+    /// The follower takes another 20 ms to store an entry of this size.
+    const SLOW_BYTES: usize = 2;
 
     impl Follower for Delayed {
         async fn append(&self, request: Append, _: bool) -> Appended {
-            self.1.lock().unwrap().push(request.leader_commit.unwrap().index);
-            tokio::time::sleep(self.0).await;
+            self.commits.lock().unwrap().push(request.leader_commit.unwrap().index);
+            let slow = request.entries.iter().filter(|entry| size(entry) == SLOW_BYTES).count();
+            tokio::time::sleep(self.round_trip + Duration::from_millis(20 * slow as u64)).await;
             Ok(AppendEntriesResponse::Success)
+        }
+
+        fn round_trip(&self) -> Option<Duration> {
+            Some(self.round_trip)
         }
 
         fn acknowledged(&self, _: &Vote) -> Option<LogId> {
@@ -249,18 +266,20 @@ mod tests {
             entries: (previous + 1..=last).map(entry).collect(),
             leader_commit: Some(id(commit)),
         }));
-        let follower = Delayed(Duration::from_millis(round_trip_ms), Mutex::default());
+        let round_trip = Duration::from_millis(round_trip_ms);
+        let follower = Delayed { round_trip, commits: Mutex::default() };
         let begun = Instant::now();
         let timed =
             |it: Progress| (it.unwrap().unwrap().unwrap().index, begun.elapsed().as_millis());
         let replies = pipeline(&follower, stream::iter(requests)).map(timed).collect().await;
-        (replies, follower.1.into_inner().unwrap())
+        (replies, follower.commits.into_inner().unwrap())
     }
 
     #[tokio::test(start_paused = true)]
     async fn appends_overlap_only_if_the_follower_is_far() {
         let requests = [(1, 2, 1), (2, 3, 1), (3, 4, 1), (4, 5, 1)];
         assert_eq!(run(2, 1, &requests).await.0, [(2, 2), (3, 4), (4, 6), (5, 8)]);
+        assert_eq!(run(2, SLOW_BYTES, &requests).await.0, [(2, 22), (3, 44), (4, 66), (5, 88)]);
         assert_eq!(run(80, 1, &requests).await.0, [(2, 80), (3, 160), (4, 165), (5, 170)]);
     }
 

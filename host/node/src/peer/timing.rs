@@ -1,7 +1,8 @@
 //! [`NetworkTiming`]: the round-trip time that this node allows for, and the resulting timeouts.
 //!
 //! Unless the operator has fixed it, this is the larger of the cluster's replicated value and the
-//! node's own longest measurement. The latter lets a cluster without a leader elect one.
+//! node's own longest measurement. The latter lets a cluster without a leader elect one. A late
+//! response to a heartbeat raises it briefly, because a queue can fill faster than pings notice.
 //!
 //! Guarantees that timeouts are never shorter than configured. Safety does not depend on them. Out
 //! of scope: measuring and replicating (`replication/round_trips.rs`).
@@ -14,8 +15,9 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::NodeId;
 use aspen_protocol::TimingStatus;
 use aspen_store::TimeScale;
+use tokio::time::Instant;
 
-use crate::limits::{HEARTBEAT_ROUND_TRIPS, ROUND_TRIP_MAX};
+use crate::limits::{HEARTBEAT_ROUND_TRIPS, LATE_HEARTBEAT_AGE_MAX, ROUND_TRIP_MAX};
 
 /// A node's current timeouts.
 pub struct NetworkTiming {
@@ -34,6 +36,8 @@ pub struct RoundTrips {
     pub replicated: Duration,
     /// The latest measurement of each peer that responds.
     pub peers: BTreeMap<NodeId, Measurement>,
+    /// The round-trip time of a recent late heartbeat, and when it ended.
+    late: Option<(Duration, Instant)>,
 }
 
 /// The result of pinging a peer.
@@ -51,7 +55,8 @@ impl RoundTrips {
     }
 
     fn allowed(&self) -> Duration {
-        self.fixed.unwrap_or(self.needed().max(self.replicated)).min(ROUND_TRIP_MAX)
+        let late = self.late.map(|(took, _)| took).unwrap_or_default();
+        self.fixed.unwrap_or(self.needed().max(self.replicated).max(late)).min(ROUND_TRIP_MAX)
     }
 }
 
@@ -69,10 +74,16 @@ impl NetworkTiming {
     /// Changes the known round-trip times and adjusts the timeouts of all Raft groups.
     pub fn update(&self, change: impl FnOnce(&mut RoundTrips)) {
         let mut round_trips = self.lock();
+        round_trips.late.take_if(|(_, at)| at.elapsed() > LATE_HEARTBEAT_AGE_MAX);
         change(&mut round_trips);
         if !is_injected(Bug::FixedTiming) {
             self.scale.set(self.heartbeat_min, round_trips.allowed() * HEARTBEAT_ROUND_TRIPS);
         }
+    }
+
+    /// Extends this node's timeouts briefly, because a follower responded only after `took`.
+    pub fn record_late_heartbeat(&self, took: Duration) {
+        self.update(|known| known.late = known.late.max(Some((took, Instant::now()))));
     }
 
     /// Returns the round-trip time that the timeouts allow for.
@@ -141,6 +152,16 @@ mod tests {
     use super::*;
     use crate::config::{Timing, raft_config};
 
+    #[tokio::test(start_paused = true)]
+    async fn late_heartbeat_extends_only_the_local_timeouts_and_only_briefly() {
+        let timing = NetworkTiming::new(&raft_config(&Timing::default(), 8, 1).unwrap());
+        timing.record_late_heartbeat(Duration::from_millis(300));
+        assert_eq!((timing.status().heartbeat_ms, timing.needed()), (600, Duration::ZERO));
+        tokio::time::sleep(2 * LATE_HEARTBEAT_AGE_MAX).await;
+        timing.update(|_| ());
+        assert_eq!(timing.status().heartbeat_ms, 150);
+    }
+
     #[test]
     fn timeouts_follow_the_longest_round_trip_unless_it_is_fixed() {
         let ms = Duration::from_millis;
@@ -148,7 +169,8 @@ mod tests {
         let timeouts = |measured, replicated, fixed: Option<u64>| {
             let peer = Measurement { round_trip: ms(measured), needed: ms(0) };
             let (peers, replicated) = ([(NodeId::new(2), peer)].into(), ms(replicated));
-            timing.update(|known| *known = RoundTrips { fixed: fixed.map(ms), replicated, peers });
+            let fixed = fixed.map(ms);
+            timing.update(|known| *known = RoundTrips { fixed, replicated, peers, late: None });
             (timing.status().heartbeat_ms, timing.status().election_ms)
         };
         assert_eq!(timeouts(300, 0, None), (600, 4000));

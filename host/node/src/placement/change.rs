@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use aspen_core::ids::{Caller, NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange, PlacementError};
 use aspen_core::transaction::{Read, WriteOp};
-use aspen_net::PeerAddr;
+use aspen_net::{NetError, PeerAddr, Purpose};
 use aspen_protocol::request::Join;
 use aspen_protocol::{ErrorReply, JoinProof};
 use futures::future::join_all;
@@ -49,14 +49,62 @@ pub async fn place(
 pub async fn join(
     node: &LocalNode,
     invited: Option<Caller>,
-    Join { address, version, proof }: Join,
+    Join { address, version, proof, unreached }: Join,
 ) -> Result<(u64, NodeId, Vec<Caller>), ErrorReply> {
+    check_connectivity(node, &address, &unreached).await?;
     let joining =
         Joining { invited, supported: Some(version), operator: proof.map(|it| it.operator) };
     let (epoch, added) = change(node, PlacementChange::AddNode { address }, joining).await?;
     let added = added.ok_or_else(|| ErrorReply::Invalid { reason: "no node was added".into() })?;
     let clients = node.opener().identity.clients.iter();
     Ok((epoch, added, clients.map(|key| Caller::new(*key.as_bytes())).collect()))
+}
+
+/// Fails if a running member in `unreached` cannot dial the joining node either. One direction is
+/// enough, because a node behind NAT is reachable by the peers that it has dialed.
+async fn check_connectivity(
+    node: &LocalNode,
+    address: &str,
+    unreached: &[NodeId],
+) -> Result<(), ErrorReply> {
+    synced_leader(node, ShardId::SYSTEM).await?;
+    reload_map(node);
+    let members = node.map().replicas(ShardId::SYSTEM);
+    // The retry of a join that has committed must succeed.
+    if members.iter().any(|(_, member)| member == address) {
+        return Ok(());
+    }
+    let net = &node.opener().net(ShardId::SYSTEM);
+    let asked = members.into_iter().filter(|(id, _)| unreached.contains(id));
+    let dials = asked.map(|(id, member)| async move {
+        let is_connected = if id == node.id() {
+            can_dial(node, address).await
+        } else {
+            net.peer(&member).can_dial(address.into()).await?
+        };
+        let at = parse_address(&member)?.addr;
+        (!is_connected).then(|| format!("{id} ({at})"))
+    });
+    let isolated: Vec<String> = join_all(dials).await.into_iter().flatten().collect();
+    let Some(joining) = parse_address(address).filter(|_| !isolated.is_empty()) else {
+        return Ok(());
+    };
+    let reason = format!(
+        "this node ({}) and {} cannot reach each other: check --listen, --advertise and \
+         firewalls; nodes behind different NATs need a forwarded port or --relay",
+        joining.addr,
+        isolated.join(", ")
+    );
+    Err(ErrorReply::Invalid { reason })
+}
+
+/// Returns true if a joining node answers at `address`. It does not accept connections yet.
+pub async fn can_dial(node: &LocalNode, address: &str) -> bool {
+    let Some(joining) = parse_address(address) else { return false };
+    match node.opener().transport.wire.connect(&joining, Purpose::Client).await {
+        Ok(()) | Err(NetError::Refused { .. }) => true,
+        Err(error) => error.is_declined(),
+    }
 }
 
 /// Verifies that the joining node's proof was signed by the holder of the key in `address`.

@@ -8,12 +8,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::codec::encoded_len;
 use aspen_core::ids::{LayoutId, ShardId};
+use aspen_net::limits::BULK_BYTES_MIN;
 use aspen_protocol::{Consistency, ErrorReply};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::limits::{LEADER_ATTEMPT_WAIT, LEADER_RETRY, REQUEST_ROUND_TRIPS};
+use crate::limits::{BULK_WRITE_WAIT, LEADER_ATTEMPT_WAIT, LEADER_RETRY, REQUEST_ROUND_TRIPS};
 use crate::peer::{LeaderReply, LeaderRequest, parse_address};
 use crate::replica::Replica;
 use crate::replication::local_node::LocalNode;
@@ -38,6 +41,11 @@ async fn send_until(
 ) -> Option<LeaderReply> {
     let mut hint = None;
     let layout = if shard == ShardId::SYSTEM { LayoutId::FIRST } else { node.router().layout() };
+    // The leader answers a large proposal once it commits or loses its quorum, and the connection
+    // fails if the leader does. Giving up sooner would only queue another copy on a slow link.
+    let is_bulk = matches!(request, LeaderRequest::Propose(_))
+        && encoded_len(&request) >= BULK_BYTES_MIN
+        && !is_injected(Bug::FixedPrepareDeadline);
     for turn in 0.. {
         let address = hint.take().or_else(|| next_address(node, shard, turn));
         let is_own = |address: &String| {
@@ -51,7 +59,8 @@ async fn send_until(
                 let wait = node.timing().allow(LEADER_ATTEMPT_WAIT, REQUEST_ROUND_TRIPS);
                 let left = until.saturating_duration_since(Instant::now()).min(wait);
                 let peer = node.opener().net(shard).peer(&address);
-                peer.leader(layout, request.clone(), left).await
+                peer.leader(layout, request.clone(), if is_bulk { BULK_WRITE_WAIT } else { left })
+                    .await
             }
             None => None,
         };

@@ -120,7 +120,10 @@ fn quotas_signatures_and_audit_are_pinned() {
 fn joins_and_budgets_are_pinned() {
     let prefix = || "a*".parse().unwrap();
     check(Command::Unpause, "0118");
-    check(Request::Join { address: "a".into(), version: 3, proof: None }, "012701610300");
+    check(
+        Request::Join { address: "a".into(), version: 3, proof: None, unreached: vec![] },
+        "01270161030000",
+    );
     check(Request::SetBudget { prefix: prefix(), units: 300.try_into().ok() }, "012802612a01ac02");
     check(Request::Budgets, "0129");
     let used = BudgetUsage { prefix: prefix(), budget: 300, requests: 1, units: 2, over_budget: 3 };

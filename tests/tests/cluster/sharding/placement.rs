@@ -331,7 +331,12 @@ async fn placement_rejects_a_node_with_an_older_binary() {
     let address = || format!("{}@127.0.0.1:1", "07".repeat(32));
     let older = [
         Request::Place(PlacementChange::AddNode { address: address() }),
-        Request::Join { address: address(), version: PROTOCOL_VERSION - 1, proof: None },
+        Request::Join {
+            address: address(),
+            version: PROTOCOL_VERSION - 1,
+            proof: None,
+            unreached: vec![],
+        },
     ];
     for answer in answers(older).await {
         assert!(format!("{answer:?}").contains("upgrade Aspen on this node"), "{answer:?}");
