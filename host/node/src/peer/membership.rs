@@ -1,7 +1,8 @@
 //! The cluster's members, their operators and their current addresses.
 //!
-//! A node is a member if it is in the replicated placement map or, until a map exists, if it was
-//! listed when the directory was created. Out of scope: admitting connections (`access`).
+//! A node is a member if it is in the replicated placement map or, until that map has caught up
+//! with this node's own join, if it was listed when the directory was created. Out of scope:
+//! admitting connections (`access`).
 //!
 //! A member is identified by its key. Its address comes from the latest map, unless the member has
 //! reported a newer one.
@@ -35,6 +36,7 @@ pub fn removal_notice(node: NodeId) -> String {
 
 /// This node's view of the cluster membership.
 pub struct Membership {
+    node: NodeId,
     /// This node's address, which may be newer than the one in the map.
     own: PeerAddr,
     initial_members: Members,
@@ -55,6 +57,8 @@ pub struct Membership {
 #[derive(Clone, Default)]
 pub struct Members {
     epoch: u64,
+    /// The last node that had joined, if the membership comes from a map.
+    last_node: Option<NodeId>,
     addresses: Vec<PeerAddr>,
 }
 
@@ -79,7 +83,7 @@ struct Move {
 impl Members {
     /// Creates the initial membership from `addresses`, before a map exists.
     pub fn at(addresses: impl IntoIterator<Item = PeerAddr>) -> Self {
-        Self { epoch: 0, addresses: addresses.into_iter().collect() }
+        Self { epoch: 0, last_node: None, addresses: addresses.into_iter().collect() }
     }
 
     fn find(&self, key: PeerId) -> Option<&PeerAddr> {
@@ -91,7 +95,7 @@ impl From<&PlacementMap> for Members {
     fn from(map: &PlacementMap) -> Self {
         let nodes = map.placement.nodes.values();
         let addresses = nodes.filter_map(|node| parse_address(&node.address)).collect();
-        Self { epoch: map.epoch, addresses }
+        Self { epoch: map.epoch, last_node: Some(map.placement.last_node), addresses }
     }
 }
 
@@ -103,6 +107,7 @@ impl Membership {
         let (own, members, outsider) = (identity.address, RwLock::default(), Default::default());
         let (own_operator, (operators, members_changed)) = (identity.operator, Default::default());
         Self {
+            node: identity.node,
             own,
             initial_members,
             rescuer,
@@ -174,8 +179,11 @@ impl Membership {
     fn latest<'a>(&'a self, lists: &'a MemberLists) -> &'a Members {
         let latest =
             if lists.reported.epoch > lists.own.epoch { &lists.reported } else { &lists.own };
+        // A new node replays old maps. All of their members may be gone, in which case it would
+        // reject the leader and have no one to ask for a newer map.
+        let predates_join = latest.last_node.is_some_and(|last| last < self.node);
         // Once a map defines the membership, removed bootstrap nodes lose access.
-        if latest.addresses.is_empty() { &self.initial_members } else { latest }
+        if latest.addresses.is_empty() || predates_join { &self.initial_members } else { latest }
     }
 
     /// Records `at` as a member's self-reported address.
@@ -275,8 +283,20 @@ mod tests {
     }
 
     fn map(epoch: u64, port: u16) -> Members {
-        let placement = Placement::initial([(NodeId::new(1), at(port).to_string())], 1, 1);
+        let placement = Placement::initial([(NodeId::new(2), at(port).to_string())], 1, 1);
         Members::from(&PlacementMap { epoch, placement: placement.unwrap() })
+    }
+
+    #[test]
+    fn map_from_before_the_join_does_not_replace_the_initial_members() {
+        let [own, leader] = [8, 9].map(|it| PeerAddr { id: PeerId::from_bytes([it; 32]), ..at(1) });
+        let mut identity = Identity::new(1, NodeId::new(4), 1, own);
+        identity.peers = vec![leader, own];
+        let membership = Membership::new(&identity);
+        membership.set_members(map(1, 2));
+        assert_eq!(membership.addresses(), [leader, own]);
+        membership.set_members(Members { last_node: Some(identity.node), ..map(9, 2) });
+        assert_eq!(membership.addresses(), [at(2)]);
     }
 
     #[test]
