@@ -1,8 +1,6 @@
 # Development and CI tasks. Requires rustup or nix; each target installs the other tools it needs.
 
 CARGO ?= cargo
-# The number of seeds that `make sim` runs.
-SEEDS ?= 600
 # The demo shares its artifacts with `make test`. `make demo PROFILE=release` runs faster, but takes
 # much longer to build.
 PROFILE ?= dev
@@ -36,7 +34,7 @@ FLAGS = $(if $(CHECK),--config "build.rustc-workspace-wrapper='.ci/checked'") $(
 timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s) - start)) $(1)" >> "$${STEPS:-/dev/null}"
 
 .NOTPARALLEL:
-.PHONY: demo test test-programs test-all format spelling dependencies check bench package image book sim guest-toolchain language-toolchains monitoring-tools network-tools
+.PHONY: correctness clients demo test test-programs test-all format spelling dependencies check bench bench-peers bench-scale release package image book sim sim-release guest-toolchain language-toolchains monitoring-tools network-tools
 
 ## demo: load 69,659 real purchases into a table on three nodes, add an index and kill the leader
 demo: guest-toolchain
@@ -79,12 +77,13 @@ check: format spelling dependencies
 
 ## bench: run the benchmarks with the production profile
 ## PARTS="cluster embedded" selects benchmarks; BASE=<revision> compares with that revision
-## With BASE, the default is PARTS=path: puts, gets and watches against their targets
+## With BASE, the default is PARTS=path: puts and gets against their targets
 bench: guest-toolchain
 ifdef BASE
 	test -d $(BASE_DIR) || git archive --prefix=$(BASE_DIR)/ $(BASE) | tar x
 	@# Both builds use the current load generator, which Cargo discovers in src/bin.
-	install -CD -m 644 -t $(BASE_DIR)/benches/src/bin benches/src/bin/aspen-load.rs
+	rm -f $(BASE_DIR)/benches/src/bin/aspen-load.rs
+	install -CD -m 644 -t $(BASE_DIR)/benches/src/bin/aspen-load benches/src/bin/aspen-load/*
 	cd $(BASE_DIR) && $(CARGO) build --profile dist --workspace $(LOAD_PROGRAMS) $(if $(OTHER_PARTS),--bin aspen-bench)
 	@# An older build may reject the current examples, so it runs with its own.
 	printf '#!/bin/sh\ncd $(BASE_DIR) && exec target/dist/aspen-bench "$$@"\n' > $(BASE_DIR)/target/dist/bench
@@ -93,10 +92,36 @@ endif
 	$(CARGO) build --profile dist --workspace $(LOAD_PROGRAMS) --bin aspen-bench $(if $(OTHER_PARTS),--lib)
 	target/dist/aspen-bench $(if $(BASE),--base $(BASE_DIR)/target/dist/bench) $(PARTS)
 
+## bench-peers: compare with etcd, Valkey and PostgreSQL, and write docs/performance.md
+## bench-scale: load 20 million keys, and write the results to docs/operations/sizing.md
+## ARGS passes options; `python3 benches/suite peers --help` lists them
+bench-peers bench-scale: guest-toolchain
+	$(CARGO) build --profile dist --workspace $(LOAD_PROGRAMS)
+	python3 benches/suite $(@:bench-%=%) $(ARGS)
+
+# The test crates are written for Linux.
+RELEASE_CRATES = $(if $(filter Linux,$(shell uname -s)),--workspace,-p aspen -p aspen-python -p aspen-javascript -p aspen-embedded)
+
+## release: build this platform's release files in target/artifacts, then install and test each one
+release: guest-toolchain
+	@changes=$$(git status --porcelain) && test -z "$$changes" \
+	|| { echo "$$changes"; echo "a release needs a clean clone; commit or remove these changes"; exit 1; }
+	@python3 -c 'import ensurepip, tomllib' && npm --version >/dev/null \
+	&& { test "$$(uname -s)" != Linux || dpkg-deb --version >/dev/null; } \
+	|| { echo "a release needs Python 3.11 with venv, Node.js with npm and, on Linux, dpkg-deb"; exit 1; }
+	@$(call timed,release: build,$(CARGO) build --locked --profile dist $(RELEASE_CRATES) --bin aspen --lib)
+	@$(call timed,release: assemble,rm -rf target/artifacts && release/assemble.py target/dist target/artifacts)
+	@$(call timed,release: verify,release/verify.py target/artifacts)
+
 ## package: build a Debian package in target/
 package:
 	$(CARGO) build --profile dist --bin aspen
 	host/aspen/package/debian.sh target/dist/aspen target
+
+## clients: build the Python wheels and npm tarballs in target/clients; PROFILE=dist optimizes them
+clients:
+	$(CARGO) build --profile $(PROFILE) --workspace --lib
+	python3 host/bindings/package.py target/$(if $(filter dev,$(PROFILE)),debug,$(PROFILE)) target/clients
 
 # The image builder: podman, buildah or docker.
 ENGINE ?= podman
@@ -114,9 +139,31 @@ book:
 	sed -e 's#](#](docs/#' -e 's#](docs/\.\./#](#' docs/SUMMARY.md > target/book/pages/SUMMARY.md
 	cp docs/book.toml target/book && mdbook build target/book
 
+## correctness: run five nodes under faults for 30 minutes and write docs/correctness.md; needs root
+## PROFILE=dist tests the production build; ARGS="--duration 5m --seed 7" sets options (see --help)
+correctness: guest-toolchain
+	@command -v nft >/dev/null && command -v ip >/dev/null \
+	&& find /usr/lib* /usr/local/lib -maxdepth 3 -name libfaketimeMT.so.1 | grep -q . \
+	|| { apt-get update -qq && apt-get install -y -qq --no-install-recommends nftables iproute2 libfaketime; }
+	$(CARGO) test $(PORCUPINE) && $(CARGO) build $(PORCUPINE)
+	$(CARGO) --config .cargo/bugs.toml build $(FEATURES) --workspace --bin aspen
+	mkdir -p target/correctness && rm -f $(BUG_BINARY) && mv target/debug/aspen $(BUG_BINARY)
+	$(CARGO) build $(FLAGS) --workspace --bin aspen --bin aspen-correctness
+	$(if $(BINARY),,$(CARGO) build $(FLAGS) --profile $(PROFILE) --workspace --bin aspen)
+	target/debug/aspen-correctness --bug-binary $(BUG_BINARY) --page docs/correctness.md \
+	  --binary $(or $(BINARY),target/$(PROFILE:dev=debug)/aspen \
+	  --build "commit $$(git describe --always --dirty) with the $(PROFILE) profile") $(ARGS)
+correctness: PORCUPINE = --locked --quiet --manifest-path tests/porcupine/Cargo.toml --target-dir target/porcupine
+correctness: BUG_BINARY = target/correctness/aspen-with-bugs
+
 ## sim: run the deterministic simulator; SEEDS=2000 runs more seeds, SEED=7 replays one
 sim: guest-toolchain
-	$(CARGO) sim $(if $(SEED),run $(SEED),sweep --seeds $(SEEDS))
+	$(CARGO) sim $(if $(SEED),run $(SEED),sweep --seeds $(or $(SEEDS),600))
+
+## sim-release: run or resume this commit's sweep of 10,000 seeds, and write its page; takes hours
+sim-release: guest-toolchain
+	$(CARGO) --config .cargo/sim.toml --config .cargo/sweep.toml run $(FEATURES) --package aspen-tests \
+	  --bin aspen-sim -- release $(if $(SEEDS),--seeds $(SEEDS)) $(if $(JOBS),--jobs $(JOBS))
 
 # Installs the C, JavaScript and Python toolchains from Debian, npm and PyPI. If one cannot be
 # installed, prints a warning, and its tests are skipped.
@@ -124,13 +171,13 @@ language-toolchains:
 	@examples/bank-c/build.sh --install || echo "no clang for wasm32: C is not tested"
 	@examples/bank-js/build.sh --install || echo "no componentize-js: JavaScript is not tested"
 	@examples/bank-py/build.sh --install || echo "no componentize-py: Python is not tested"
-	@test -x target/python-tools/bin/mypy || { python3 -m venv target/python-tools \
+	@test -x target/python-tools/bin/gunicorn || { python3 -m venv target/python-tools \
 	  && target/python-tools/bin/pip install --quiet --disable-pip-version-check mypy==2.4.1 fastapi==0.168.3 \
-	       uvicorn==0.58.0; } \
+	       uvicorn==0.58.0 gunicorn==27.0.1; } \
 	|| echo "no mypy or uvicorn: types and services in Python are not tested"
-	@test -d target/node-tools/node_modules/playwright-core || npm install --prefix target/node-tools --no-audit --no-fund \
+	@test -d target/node-tools/node_modules/esbuild || npm install --prefix target/node-tools --no-audit --no-fund \
 	       --loglevel error typescript@5.9.3 @types/node@20.19.43 express@5.3.0 @types/express@5.0.6 pyright@1.1.414 \
-	       playwright-core@1.64.1 \
+	       playwright-core@1.64.1 esbuild@0.28.2 \
 	|| echo "no tsc, express or pyright: types and services in JavaScript are not tested"
 	@command -v chromium >/dev/null || { apt-get update -qq && DEBIAN_FRONTEND=noninteractive \
 	  apt-get install -y -qq --no-install-recommends chromium fonts-dejavu-core >/dev/null 2>&1; } \
@@ -156,7 +203,7 @@ network-tools:
 # Functions are built for wasm32-unknown-unknown. Where rustup cannot add that target, Debian's
 # packages can build it from source (see host/toolchain/src/build.rs).
 guest-toolchain:
-	@rustup target list --installed 2>/dev/null | grep -q wasm32-unknown-unknown \
+	@test -d "$$(rustc --print target-libdir --target wasm32-unknown-unknown 2>/dev/null)" \
 	|| dpkg -s rustc-web rust-web-src cargo-web lld-22 >/dev/null 2>&1 \
 	|| rustup target add wasm32-unknown-unknown 2>/dev/null \
 	|| { echo "installing Debian's toolchain for WebAssembly guests"; \

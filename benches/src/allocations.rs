@@ -19,10 +19,9 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use tokio_real as tokio;
 
-use crate::dev::Dev;
+use crate::dev::{Dev, Servers};
 use crate::failure::Failure;
 use crate::load;
-use crate::peers::Servers;
 
 const KEYS: u64 = 10_000;
 const IN_FLIGHT: u64 = 256;

@@ -11,10 +11,9 @@ use aspen_client::{Client, TransactionBuilder};
 use tokio_real as tokio;
 
 use crate::cluster::Cluster;
-use crate::dev::aspen;
+use crate::dev::{Servers, aspen};
 use crate::failure::Failure;
 use crate::load;
-use crate::peers::Servers;
 
 /// Number of keys, each holding 1,000 bytes.
 const KEYS: u64 = 1_000_000;

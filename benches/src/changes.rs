@@ -126,7 +126,7 @@ async fn watch(
 }
 
 /// Returns the median time in milliseconds from a put until all watches are notified.
-pub async fn until_reported(client: &Client, mut watches: Vec<Watch>) -> Result<f64, Failure> {
+async fn until_reported(client: &Client, mut watches: Vec<Watch>) -> Result<f64, Failure> {
     let mut took = vec![];
     for _ in 0..(DELIVERED * 100 / watches.len()).clamp(5, DELIVERED) {
         let asked = Instant::now();
@@ -139,10 +139,7 @@ pub async fn until_reported(client: &Client, mut watches: Vec<Watch>) -> Result<
 }
 
 /// Opens watches on one key, 1,000 per connection.
-pub async fn open(
-    cluster: &Cluster,
-    watchers: usize,
-) -> Result<(Vec<Client>, Vec<Watch>), Failure> {
+async fn open(cluster: &Cluster, watchers: usize) -> Result<(Vec<Client>, Vec<Watch>), Failure> {
     let (mut clients, mut watches) = (vec![], vec![]);
     while watches.len() < watchers {
         let client = cluster.client().await?;

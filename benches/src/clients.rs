@@ -29,8 +29,8 @@ pub fn measure(bank: &[u8], time: Duration) -> Result<(), Failure> {
     println!("\nclient libraries, one process with {IN_FLIGHT} requests in flight ({THREE_NODES})");
     let (directory, packages) = (tempfile::tempdir_in("target")?, tempfile::tempdir_in("target")?);
     let built = dev::aspen()?.with_file_name("");
-    let mut assemble = Command::new("sh");
-    assemble.arg("host/bindings/assemble.sh").arg(built).arg(packages.path());
+    let mut assemble = Command::new("python3");
+    assemble.args(["host/bindings/package.py", "--unpacked"]).arg(built).arg(packages.path());
     if !assemble.status()?.success() {
         return Err("the client packages are not built; run `cargo build --workspace --lib`".into());
     }

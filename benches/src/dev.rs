@@ -81,3 +81,15 @@ pub fn megabytes(id: u32, what: &str) -> Option<f64> {
     let kilobytes: f64 = line.trim().strip_suffix(" kB")?.trim().parse().ok()?;
     Some(kilobytes / 1e3)
 }
+
+/// Processes that are killed on drop.
+pub struct Servers(pub Vec<Child>);
+
+impl Drop for Servers {
+    fn drop(&mut self) {
+        for member in &mut self.0 {
+            // The process may already have exited.
+            let _ = member.kill().and_then(|()| member.wait());
+        }
+    }
+}

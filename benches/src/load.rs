@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use aspen_client::{Client, ErrorKind, Val};
+use aspen_client::{Client, Val};
 use futures::future::join_all;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
@@ -39,18 +39,6 @@ pub fn get(client: Client, n: u64) -> Done {
     Box::pin(async move {
         client.get(format!("key-{:012}", spread(n) % 100_000)).await?;
         Ok(())
-    })
-}
-
-/// Conflicts are rare in this workload and are counted as completed requests.
-pub fn get_then_transaction(client: Client, n: u64) -> Done {
-    Box::pin(async move {
-        let key = format!("key-{:012}", spread(n) % 100_000);
-        let seen = client.get(&key).await?;
-        match client.transaction().expect(&key, &seen).put(&key, [b'v'; 100]).commit().await {
-            Err(error) if error.kind() != ErrorKind::Conflict => Err(error.into()),
-            _ => Ok(()),
-        }
     })
 }
 

@@ -1,4 +1,5 @@
-//! The benchmarks that produce the results in `docs/performance.md`. Run them with `make bench`.
+//! Benchmarks of individual features. Run them with `make bench`. The published results come from
+//! `benches/suite`.
 //!
 //! Each output line gives the operation, concurrency, node count and durability. Nodes and clients
 //! share this machine, so results reflect their combined cost; compare ratios within a single run.
@@ -34,7 +35,6 @@ mod moving;
 mod open_loop;
 mod path;
 mod throttled;
-mod peers;
 mod plot;
 mod scale;
 mod scan;
@@ -46,7 +46,6 @@ mod tenants;
 mod timeline;
 mod timers;
 mod transactions;
-mod valkey;
 mod wan;
 
 use std::path::{Path, PathBuf};
@@ -110,9 +109,7 @@ enum Part {
     Unauthenticated,
     /// A tenant's throughput while a hostile tenant is limited by a budget.
     Tenants,
-    /// Puts, gets and watches compared with etcd, if it is installed.
-    Peers,
-    /// Function calls compared with Valkey, if it is installed, and with --base.
+    /// Function calls against their targets. Needs --base.
     Transfers,
     /// Puts on 3 million keys compared with puts on 10,000.
     LargeState,
@@ -154,15 +151,13 @@ enum Part {
     Scale,
     /// An idle cluster of three nodes.
     Idle,
-    /// Puts, gets, watches and allocations against their targets. The default with --base, and
+    /// Puts, gets and allocations against their targets. The default with --base, and
     /// otherwise not run by default.
     Path,
     /// Distance, loss and NAT in network namespaces. Needs root. Not run by default.
     Wan,
     /// CPU time per unit of fuel for hostile calls. Not run by default.
     Attacks,
-    /// Generate the charts for docs/performance.md without measuring. Not run by default.
-    Plots,
 }
 
 fn main() -> ExitCode {
@@ -183,7 +178,7 @@ fn compare_with(base: &Path, options: &Options) -> Result<(), Failure> {
         path::measure(Some(base), Duration::from_secs(options.seconds))?;
     }
     if options.only.contains(&Part::Transfers) {
-        path::transfers(Some(base), Duration::from_secs(options.seconds))?;
+        path::transfers(base, Duration::from_secs(options.seconds))?;
     }
     let others = Vec::from_iter(
         options
@@ -203,13 +198,10 @@ fn compare_with(base: &Path, options: &Options) -> Result<(), Failure> {
 fn run(options: &Options) -> Result<(), Failure> {
     let wanted = |part| options.only.is_empty() || options.only.contains(&part);
     let time = Duration::from_secs(options.seconds);
-    if options.only.contains(&Part::Plots) {
-        plot::tables()?;
-    }
     if options.only.contains(&Part::Wan) {
         wan::measure(options.base.as_deref(), &options.cases)?;
     }
-    if matches!(options.only[..], [Part::Plots | Part::Wan]) {
+    if matches!(options.only[..], [Part::Wan]) {
         return Ok(());
     }
     // Hundreds of clients need several sockets each. If the open file limit cannot be raised, only
@@ -218,6 +210,9 @@ fn run(options: &Options) -> Result<(), Failure> {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
     if let Some(base) = &options.base {
         return compare_with(base, options);
+    }
+    if options.only.contains(&Part::Transfers) {
+        return Err("`transfers` needs --base; `make bench-peers` compares other stores".into());
     }
     machine::measure()?;
     if options.only.contains(&Part::Path) {
@@ -329,7 +324,7 @@ fn measure_large(
     Ok(())
 }
 
-/// Runs the benchmarks that vary the client's language, permissions or target store.
+/// Runs the benchmarks that vary the client's language, permissions or connections.
 fn measure_clients(
     wanted: &dyn Fn(Part) -> bool,
     bank: &[u8],
@@ -347,14 +342,8 @@ fn measure_clients(
     if wanted(Part::Tenants) {
         tenants::measure(bank, time)?;
     }
-    if wanted(Part::Peers) {
-        peers::measure(time)?;
-    }
     if wanted(Part::Connections) {
         connections::measure(time)?;
-    }
-    if wanted(Part::Transfers) {
-        path::transfers(None, time)?;
     }
     if wanted(Part::OpenLoop) {
         open_loop::measure(bank, time)?;

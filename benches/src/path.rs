@@ -8,9 +8,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use crate::allocations;
 use crate::compare::{ROUNDS, median, number_after, output};
 use crate::failure::Failure;
-use crate::{allocations, peers, valkey};
 
 /// The expected variation between identical runs. A result within this fraction of its target
 /// passes.
@@ -37,7 +37,6 @@ const BACKLOG_MAX: f64 = 4096.0;
 /// The minimum duration of a run on a large state, which must span several flushes and a snapshot.
 const LARGE_STATE_TIME: Duration = Duration::from_secs(30);
 
-const WATCH_TARGET: Target = Target::AtMost(1.5);
 const ALLOCATIONS_TARGET: Target = Target::AtMost(15.0);
 const NO_WORSE: Target = Target::AtMost(1.0);
 
@@ -54,11 +53,6 @@ pub fn measure(base: Option<&Path>, time: Duration) -> Result<(), Failure> {
     print_heading(&format!("medians of {ROUNDS} alternating runs"));
     for (runs, metric, target) in &loads {
         print_ratio(&runs.name, *metric, runs.medians(*metric)?, Some(*target));
-    }
-    let name = "put until one watcher has it; base is etcd";
-    match peers::one_watcher(time)? {
-        Some([aspen, etcd]) => print_ratio(name, P50, [etcd, aspen], Some(WATCH_TARGET)),
-        None => println!("{name}: NOT RUN, etcd is not installed"),
     }
     print_allocations(time)?;
     if loads.is_empty() {
@@ -77,28 +71,17 @@ pub fn measure(base: Option<&Path>, time: Duration) -> Result<(), Failure> {
 }
 
 /// Prints the results for function calls. `base` is as in [`measure`].
-pub fn transfers(base: Option<&Path>, time: Duration) -> Result<(), Failure> {
+pub fn transfers(base: &Path, time: Duration) -> Result<(), Failure> {
     let mut rows = vec![];
-    match valkey::version() {
-        Some(version) => {
-            print!("{version}");
-            let ours = || rate("transfer --nodes 1 --connections 4", time);
-            let rates = alternate(valkey::transfer_rate, ours)?;
-            rows.push(("transfer, one node; base is Valkey", rates, 1.0));
-        }
-        None => println!("Aspen vs. Valkey: NOT RUN, Valkey is not installed"),
-    }
-    if let Some(base) = base {
-        let name = "transfer, three nodes, 256 in flight";
-        let rates = Runs::measure(name, "transfer", base, time)?.medians(RATE)?;
-        rows.push((name, rates, 3.0));
-        let own = std::env::current_exe()?;
-        let rates = alternate(
-            || sustained_rate(base, rates[0], time),
-            || sustained_rate(&own, rates[1], time),
-        )?;
-        rows.push(("open loop, Zipf, 100,000 accounts", rates, 3.0));
-    }
+    let name = "transfer, three nodes, 256 in flight";
+    let rates = Runs::measure(name, "transfer", base, time)?.medians(RATE)?;
+    rows.push((name, rates, 3.0));
+    let own = std::env::current_exe()?;
+    let rates = alternate(
+        || sustained_rate(base, rates[0], time),
+        || sustained_rate(&own, rates[1], time),
+    )?;
+    rows.push(("open loop, Zipf, 100,000 accounts", rates, 3.0));
     print_heading(&format!("medians of {ROUNDS} alternating runs"));
     for (name, rates, target) in rows {
         print_ratio(name, RATE, rates, Some(Target::AtLeast(target)));

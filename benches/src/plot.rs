@@ -1,4 +1,4 @@
-//! SVG charts of benchmark results and of the tables in `docs/performance.md`.
+//! SVG charts of benchmark results.
 
 use std::fs;
 use std::path::Path;
@@ -13,28 +13,6 @@ const FONT: (&str, u32) = ("sans-serif", 16);
 
 /// A panel's title and its labeled values.
 type Bars<'a> = (&'a str, Vec<(String, f64)>);
-
-/// Draws a bar chart for each table in `docs/performance.md` that is followed by an image link.
-/// The first column provides the labels, and each numeric column becomes a panel.
-pub fn tables() -> Result<(), Failure> {
-    let page = fs::read_to_string("docs/performance.md")
-        .map_err(|error| format!("cannot read docs/performance.md: {error}"))?;
-    let paragraphs = page.split("\n\n").map(str::trim);
-    for (table, next) in paragraphs.clone().zip(paragraphs.skip(1)) {
-        let Some(path) = image_path(next).filter(|_| table.starts_with('|')) else { continue };
-        let table = table.replace(['*', '`'], "");
-        let cells = table.lines().map(|line| line.split('|').skip(1).map(str::trim).collect());
-        let rows: Vec<Vec<&str>> = cells.collect();
-        let panel = |column: usize| {
-            let bar = |row: &Vec<&str>| number(row.get(column)?).map(|it| (row[0].into(), it));
-            let bars: Vec<_> = rows.iter().skip(2).filter_map(bar).collect();
-            (!bars.is_empty()).then_some((rows[0][column], bars))
-        };
-        let panels: Vec<_> = (1..rows[0].len()).filter_map(panel).collect();
-        bars(&format!("docs/{path}"), &panels)?;
-    }
-    Ok(())
-}
 
 /// Draws horizontal bar charts, one below the other.
 pub fn bars(path: &str, panels: &[Bars<'_>]) -> Result<(), Failure> {
@@ -86,13 +64,4 @@ fn canvas(path: &str, height: usize) -> Result<DrawingArea<SVGBackend<'_>, Shift
     let root = SVGBackend::new(path, (900, height as u32)).into_drawing_area();
     root.fill(&WHITE)?;
     Ok(root)
-}
-
-fn image_path(paragraph: &str) -> Option<&str> {
-    paragraph.strip_prefix("![")?.split_once("](")?.1.split(')').next()
-}
-
-/// Parses the number at the start of a cell, such as `12,500/s`.
-fn number(cell: &str) -> Option<f64> {
-    cell.replace(',', "").split(|it: char| !it.is_ascii_digit() && it != '.').next()?.parse().ok()
 }

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Renders top.svg, a screenshot of `aspen top` on a dev cluster under load. Requires tmux and a
-# Python interpreter (PYTHON) with rich and the package in host/bindings/python.
+# Python interpreter (PYTHON) with rich and the aspen wheel from `make clients`.
 # Usage: docs/pictures/top.sh ASPEN_BINARY
 set -eu
 

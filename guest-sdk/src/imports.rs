@@ -24,7 +24,7 @@ mod wasm {
     use self::aspen::function::{store, tables};
     use crate::record::{Item, Page, Versioned};
 
-    wit_bindgen::generate!({ world: "imports", path: "../wit" });
+    wit_bindgen::generate!({ world: "imports", path: "wit" });
 
     pub(crate) use self::aspen::function::context::{
         caller, log, principal, revision, roles, seed, time_ms,

@@ -3,8 +3,8 @@
 //! The tests themselves are in `tests/tests`, one file or directory for each area.
 //!
 //! Modules in dependency order; each may import only earlier ones:
-//! - `fuzz`, `guests`, `serialized`, `share`, `small_disk`, `sweep`, `tables`, `typed`: standalone
-//!   inputs and tools
+//! - `fuzz`, `guests`, `share`, `small_disk`, `sweep`, `tables`, `typed`: standalone inputs and
+//!   tools
 //! - `history`: recording the reads and writes of clients, and checking them for strict
 //!   serializability
 //! - `hostile`: arbitrary well-formed requests from an authenticated client
@@ -19,7 +19,6 @@ extern crate madsim_tokio as tokio;
 #[cfg(not(madsim))]
 pub mod fuzz;
 pub mod guests;
-pub mod serialized;
 pub mod share;
 #[cfg(not(madsim))]
 pub mod small_disk;

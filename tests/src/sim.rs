@@ -27,6 +27,7 @@ mod backlog;
 mod boot;
 mod cluster;
 mod comeback;
+pub mod components;
 mod connection;
 mod disk;
 mod diverge;

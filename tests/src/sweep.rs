@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Read, Write};
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -14,11 +15,37 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-/// Timeout for one run. Runs normally take under a second, so exceeding it indicates a hang.
+/// Timeout for one run. Runs normally take a few seconds, so exceeding it indicates a hang.
 const RUN_LIMIT: Duration = Duration::from_secs(180);
 
 /// Interval between progress lines when the output is not a terminal.
 const PROGRESS_EVERY: Duration = Duration::from_secs(20);
+
+/// Makes glibc's allocator keep freed memory for reuse. Other allocators read the clock, which
+/// would call into madsim.
+const ALLOCATOR: &str = "glibc.malloc.tcache_count=4096:glibc.malloc.top_pad=16777216:\
+    glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_threshold=268435456";
+
+/// SIGHUP, SIGINT, SIGKILL and SIGTERM, which a run never sends to itself.
+const INTERRUPTS: [i32; 4] = [1, 2, 9, 15];
+
+/// Everything that determines a run.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Run {
+    pub seed: u64,
+    /// The options of `aspen-sim run`, separated by spaces.
+    pub options: String,
+}
+
+impl Run {
+    /// Returns the command that replays the run.
+    pub fn replay(&self) -> String {
+        format!("cargo sim run {} {}", self.seed, self.options).trim_end().to_string()
+    }
+}
+
+/// The result of one run.
+pub type Outcome = Result<Summary, Failure>;
 
 /// The last line that one run prints, as JSON.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -37,9 +64,11 @@ pub struct Summary {
 }
 
 /// A seed that did not pass.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Failure {
-    pub seed: u64,
+    pub run: Run,
+    /// False if the process did not start, timed out or was killed.
+    pub is_finished: bool,
     /// The run's error output, which names the violated guarantee.
     pub what: String,
 }
@@ -60,11 +89,11 @@ pub struct SweepReport {
 /// The configuration of a sweep.
 #[derive(Clone, Debug)]
 pub struct Sweep {
-    /// The binary that runs one seed; the seed becomes its last argument.
+    /// The `aspen-sim` binary.
     pub program: PathBuf,
-    /// The arguments passed to the binary before the seed.
-    pub args: Vec<String>,
-    pub seeds: std::ops::Range<u64>,
+    /// A directory that [`prepare`] has filled.
+    pub components: PathBuf,
+    pub runs: Vec<Run>,
     /// Number of concurrent processes.
     pub jobs: usize,
     /// True if the sweep stops at the first failure.
@@ -73,27 +102,30 @@ pub struct Sweep {
     pub is_shown: bool,
 }
 
+type Record<'a> = dyn Fn(&Run, &Outcome) + Sync + 'a;
+
 /// The progress of a sweep.
 struct State {
-    next: u64,
+    next: usize,
     report: SweepReport,
     shown: Instant,
 }
 
 impl Sweep {
-    /// Runs all seeds, optionally stopping at the first failure.
-    pub fn run(&self) -> SweepReport {
+    /// Runs all seeds, optionally stopping at the first failure. Calls `record` for one outcome at
+    /// a time.
+    pub fn run(&self, record: &Record<'_>) -> SweepReport {
         let started = Instant::now();
         let report = SweepReport::default();
-        let state = Mutex::new(State { next: self.seeds.start, report, shown: started });
+        let state = Mutex::new(State { next: 0, report, shown: started });
         let stop = AtomicBool::new(false);
         thread::scope(|scope| {
             for _ in 0..self.jobs {
-                scope.spawn(|| self.work(&state, &stop, started));
+                scope.spawn(|| self.work(&state, &stop, started, record));
             }
         });
         let mut report = state.into_inner().unwrap_or_else(|poisoned| poisoned.into_inner()).report;
-        report.failures.sort_by_key(|failure| failure.seed);
+        report.failures.sort_by_key(|failure| failure.run.seed);
         report.took = started.elapsed();
         if self.is_shown && io::stderr().is_terminal() {
             eprintln!();
@@ -101,28 +133,26 @@ impl Sweep {
         report
     }
 
-    fn work(&self, state: &Mutex<State>, stop: &AtomicBool, started: Instant) {
+    fn work(&self, state: &Mutex<State>, stop: &AtomicBool, started: Instant, record: &Record<'_>) {
         loop {
-            let seed = {
+            let run = {
                 let mut state = state.lock().expect("no worker panics");
-                if stop.load(Ordering::Relaxed) || state.next >= self.seeds.end {
+                if stop.load(Ordering::Relaxed) || state.next >= self.runs.len() {
                     return;
                 }
                 state.next += 1;
-                state.next - 1
+                &self.runs[state.next - 1]
             };
-            let result = self.run_one(seed);
+            let outcome = self.run_one(run);
             let mut state = state.lock().expect("no worker panics");
-            match result {
-                Ok(summary) => state.report.add(&summary),
-                Err(what) => {
-                    if self.is_shown {
-                        eprintln!("seed {seed}: {}", headline(&what));
-                    }
-                    state.report.failures.push(Failure { seed, what });
-                    stop.fetch_or(self.stops_at_failure, Ordering::Relaxed);
+            record(run, &outcome);
+            if let Err(failure) = &outcome {
+                if self.is_shown {
+                    eprintln!("`{}` fails: {}", run.replay(), headline(&failure.what));
                 }
+                stop.fetch_or(self.stops_at_failure, Ordering::Relaxed);
             }
+            state.report.add(&outcome);
             self.show(&mut state, started);
         }
     }
@@ -135,7 +165,7 @@ impl Sweep {
         }
         state.shown = Instant::now();
         let done = state.report.passed + state.report.failures.len() as u64;
-        let all = self.seeds.end - self.seeds.start;
+        let all = self.runs.len() as u64;
         let rate = done as f64 / started.elapsed().as_secs_f64();
         let left = (all - done) as f64 / rate;
         let line = format!(
@@ -152,23 +182,41 @@ impl Sweep {
     }
 
     /// Runs one seed in a process of its own.
-    pub fn run_one(&self, seed: u64) -> Result<Summary, String> {
+    fn run_one(&self, run: &Run) -> Outcome {
+        let failure = |is_finished, what| Failure { run: run.clone(), is_finished, what };
         let mut command = Command::new(&self.program);
-        command.args(&self.args).arg(seed.to_string());
+        command.args(["run", "--brief", "--components"]).arg(&self.components);
+        command.args(run.options.split_whitespace()).arg(run.seed.to_string());
+        command.env("GLIBC_TUNABLES", ALLOCATOR).env_remove("RUST_LOG");
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let child = command.spawn().map_err(|error| format!("cannot start a process: {error}"))?;
-        let (is_ended, printed, errors) = wait(child)?;
-        let summary = printed.lines().rev().find_map(|line| serde_json::from_str(line).ok());
-        match (is_ended, summary) {
-            (true, Some(summary)) => Ok(summary),
-            (true, None) => Err(errors),
-            (false, _) => Err(format!("hangs: still running after {RUN_LIMIT:?}\n{errors}")),
+        let ended = command.spawn().and_then(wait);
+        let (status, printed, errors) =
+            ended.map_err(|error| failure(false, format!("cannot run a process: {error}")))?;
+        let Some(status) = status else {
+            return Err(failure(
+                false,
+                format!("{errors}hangs: still running after {RUN_LIMIT:?}"),
+            ));
+        };
+        if let Some(signal) = status.signal() {
+            return Err(failure(!INTERRUPTS.contains(&signal), format!("{errors}{status}")));
         }
+        let summary = printed.lines().rev().find_map(|line| serde_json::from_str(line).ok());
+        summary.filter(|_| status.success()).ok_or_else(|| failure(true, errors))
     }
 }
 
-/// Waits for a process. Returns whether it exited on its own, and its stdout and stderr.
-fn wait(mut child: Child) -> Result<(bool, String, String), String> {
+/// Builds and compiles the components into `directory`. A separate process does the work, so that
+/// it cannot affect a run in this one.
+pub fn prepare(program: &Path, directory: &Path) -> io::Result<()> {
+    if Command::new(program).arg("prepare").arg(directory).status()?.success() {
+        return Ok(());
+    }
+    Err(io::Error::other("cannot build the components; run `make guest-toolchain`"))
+}
+
+/// Waits for a process. Returns its status unless it timed out, and its stdout and stderr.
+fn wait(mut child: Child) -> io::Result<(Option<ExitStatus>, String, String)> {
     let (out, err) = (child.stdout.take(), child.stderr.take());
     let reader = |stream: Option<Box<dyn Read + Send>>| {
         thread::spawn(move || {
@@ -181,20 +229,20 @@ fn wait(mut child: Child) -> Result<(bool, String, String), String> {
     let out = reader(out.map(|out| Box::new(out) as _));
     let err = reader(err.map(|err| Box::new(err) as _));
     let started = Instant::now();
-    let is_ended = loop {
-        match child.try_wait().map_err(|error| error.to_string())? {
-            Some(_) => break true,
+    let status = loop {
+        match child.try_wait()? {
+            Some(status) => break Some(status),
             None if started.elapsed() > RUN_LIMIT => {
                 // The process may have just exited.
                 let _ = child.kill();
                 let _ = child.wait();
-                break false;
+                break None;
             }
             None => thread::sleep(Duration::from_millis(5)),
         }
     };
     let text = |thread: thread::JoinHandle<String>| thread.join().unwrap_or_default();
-    Ok((is_ended, text(out), text(err)))
+    Ok((status, text(out), text(err)))
 }
 
 /// Returns the line that names the violated guarantee.
@@ -207,7 +255,12 @@ pub fn headline(what: &str) -> String {
 }
 
 impl SweepReport {
-    fn add(&mut self, summary: &Summary) {
+    /// Counts one run.
+    pub fn add(&mut self, outcome: &Outcome) {
+        let summary = match outcome {
+            Ok(summary) => summary,
+            Err(failure) => return self.failures.push(failure.clone()),
+        };
         self.passed += 1;
         self.sum.messages += summary.messages;
         self.sum.simulated_ms += summary.simulated_ms;

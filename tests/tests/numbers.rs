@@ -268,6 +268,7 @@ fn documents_on_data() -> Vec<Phrase> {
         ("{}, {} or {} replicas", factors()),
         ("new cluster ({}, {} or {})", factors()),
         ("| replicas per shard | {}, {} or {}", factors()),
+        ("nodes and at most {} shards", vec![n(SHARDS_MAX)]),
         ("up to {} nodes", vec![n(NODES_MAX)]),
         ("| nodes | {} |", vec![n(NODES_MAX)]),
         ("client connections per node | {} |", vec![n(aspen_net::limits::CLIENT_CONNECTIONS_MAX)]),
@@ -302,6 +303,9 @@ fn on_disk() -> Vec<Phrase> {
             ],
         ),
         ("twice the size of the logs plus {}", vec![bytes(2 * store("LOG_SEGMENT_BYTES"))]),
+        ("memtables, per replica | two of {}", vec![bytes(store("MEMTABLE_BYTES_MAX"))]),
+        ("caches, per replica | two of {}", vec![bytes(store("STATE_PAGE_CACHE_KIB") << 10)]),
+        ("log entries, per replica | {}", vec![bytes(store("LOG_CACHE_BYTES_MAX"))]),
         ("segment files of {}", vec![bytes(store("LOG_SEGMENT_BYTES"))]),
     ]
 }

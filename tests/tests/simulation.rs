@@ -9,16 +9,19 @@
 //! replay a seed. For long sweeps, use `make sim SEEDS=2000`.
 #![cfg(madsim)]
 
+#[path = "simulation/command_line.rs"]
+mod command_line;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Once;
 
 use aspen_core::bug::Bug;
-use aspen_tests::guests::component;
 use aspen_tests::share::Share;
-use aspen_tests::sweep::{Sweep, SweepReport, headline, scratch};
+use aspen_tests::sweep::{Run, Sweep, SweepReport, headline, prepare, scratch};
 
 const SIM: &str = env!("CARGO_BIN_EXE_aspen-sim");
 
@@ -56,18 +59,17 @@ const SUBSCRIPTIONS: &str = "--workload subscriptions --nodes 5 --shards 4 --los
 /// The arguments for the scenario in which one tenant attacks the others.
 const HOSTILE: &str = "--scenario hostile";
 
-/// The simulator, with the components that its runs upload, built once per test.
+/// The simulator, with the components that its runs upload, built once for all tests.
 struct Simulator {
-    components: tempfile::TempDir,
+    components: PathBuf,
     share: Share,
 }
 
 impl Simulator {
     fn build() -> Simulator {
-        let components = scratch().unwrap();
-        for name in ["bank", "purchases", "echo", "probe"] {
-            fs::write(components.path().join(name), component(name)).unwrap();
-        }
+        static PREPARED: Once = Once::new();
+        let components = Path::new(env!("CARGO_TARGET_TMPDIR")).join("sim-components");
+        PREPARED.call_once(|| prepare(Path::new(SIM), &components).unwrap());
         Simulator { components, share: Share::of_this_run() }
     }
 
@@ -78,26 +80,22 @@ impl Simulator {
         println!("seeds {} to {} ({share}): {args}", seeds.start, seeds.end - 1);
         let report = self.sweep(&args, seeds);
         if let Some(failure) = report.failures.first() {
-            let (seed, message) = (failure.seed, &failure.what);
-            panic!("seed {seed} fails, replay with `cargo sim run {seed} {args}`:\n{message}");
+            panic!("`{}` fails:\n{}", failure.run.replay(), failure.what);
         }
         println!("{} seeds passed in {:.0} s", report.passed, report.took.as_secs_f64());
     }
 
     /// Runs seeds until one fails. Arguments are separated by spaces.
     fn sweep(&self, args: &str, seeds: Range<u64>) -> SweepReport {
-        let components = self.components.path().to_str().unwrap();
-        let fixed = ["run", "--brief", "--components", components];
-        let args = fixed.into_iter().chain(args.split_whitespace());
         let sweep = Sweep {
             program: PathBuf::from(SIM),
-            args: args.map(String::from).collect(),
-            seeds,
+            components: self.components.clone(),
+            runs: seeds.map(|seed| Run { seed, options: args.into() }).collect(),
             jobs: std::thread::available_parallelism().map_or(1, usize::from),
             stops_at_failure: true,
             is_shown: false,
         };
-        sweep.run()
+        sweep.run(&|_, _| {})
     }
 }
 
@@ -108,7 +106,7 @@ fn simulation_is_deterministic_for_a_seed() {
     let trace = |seed: u64, name: &str| {
         let path = directory.path().join(name);
         let mut command = Command::new(SIM);
-        command.args(["run", "--brief", "--components"]).arg(simulator.components.path());
+        command.args(["run", "--brief", "--components"]).arg(&simulator.components);
         command.arg("--trace").arg(&path).arg(seed.to_string());
         assert!(command.status().unwrap().success(), "seed {seed}");
         fs::read_to_string(path).unwrap()
@@ -289,7 +287,9 @@ fn simulation_revision_time_and_seed_are_safe_as_keys() {
 
 #[test]
 fn simulation_cross_shard_queries_read_one_recent_snapshot() {
-    Simulator::build().must_pass(&[QUERIES, "--scenario skew"], SCENARIO_SEEDS);
+    for args in [QUERIES, "--scenario skew"] {
+        Simulator::build().must_pass(&[args], SCENARIO_SEEDS);
+    }
 }
 
 #[test]
@@ -320,7 +320,7 @@ fn simulation_finds_every_injected_bug() {
         };
         let seeds = report.passed + 1;
         println!("{} found after {seeds} seeds: {}", bug.name(), headline(&failure.what));
-        assert!(!failure.what.contains("hangs"), "expected a violation, not a timeout");
+        assert!(failure.is_finished, "expected a violation, not a timeout");
     }
 }
 
@@ -455,14 +455,4 @@ fn simulation_mixed_version_cluster_upgrades_to_the_newer_profile() {
 #[test]
 fn simulation_copied_removed_incomplete_and_moved_directories_are_safe() {
     Simulator::build().must_pass(&["--scenario", "directories"], SCENARIO_SEEDS);
-}
-
-#[test]
-fn simulation_rejects_unknown_arguments() {
-    for args in [&["run", "--bug", "none", "1"][..], &["run", "--workload", "chess", "1"]] {
-        let output = Command::new(SIM).args(args).output().unwrap();
-        assert_eq!(output.status.code(), Some(2), "{args:?}");
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(said.contains("no bug") || said.contains("is not one of"), "{said}");
-    }
 }

@@ -3,8 +3,9 @@
 # [DPKG_DEB_OPTION...]
 #
 # The package contains the binary, man pages, shell completions and a systemd service, which starts
-# only if the data directory has been initialized.
+# only if the data directory has been initialized. NOTICES may name a file of third-party licenses.
 set -euo pipefail
+umask 022
 program=$1 directory=$2
 shift 2
 here=$(cd "$(dirname "$0")" && pwd)
@@ -15,6 +16,7 @@ chmod 755 "$root"
 install -D -m 755 "$program" "$root/usr/bin/aspen"
 strip --strip-debug "$root/usr/bin/aspen"
 install -D -m 644 "$here/../../../LICENSE" "$root/usr/share/doc/aspen/copyright"
+install -m 644 "$here"/../../../LICENSE-* ${NOTICES:+"$NOTICES"} "$root/usr/share/doc/aspen"
 "$program" debug manual "$root/usr/share/man/man1"
 gzip -9n "$root"/usr/share/man/man1/*
 complete() {

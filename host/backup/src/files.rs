@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{File, TryLockError};
-use std::io::{BufReader, BufWriter, Read, Stdout, Write};
+use std::io::{BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -36,8 +36,10 @@ pub struct Files {
     directory: PathBuf,
     keys: Arc<Keys>,
     /// The archive that completed files are moved into.
-    stream: Option<Arc<Mutex<tar::Builder<Stdout>>>>,
+    stream: Option<Arc<Mutex<Archive>>>,
 }
+
+type Archive = tar::Builder<Box<dyn Write + Send>>;
 
 /// A file open for writing.
 pub enum Sink {
@@ -51,9 +53,9 @@ impl Files {
         Files { directory: directory.to_path_buf(), keys: Arc::new(keys), stream: None }
     }
 
-    /// Streams completed files to standard output as a tar archive.
-    pub fn streamed(self) -> Files {
-        let archive = tar::Builder::new(std::io::stdout());
+    /// Streams completed files to `output` as a tar archive.
+    pub fn streamed(self, output: impl Write + Send + 'static) -> Files {
+        let archive = Archive::new(Box::new(output));
         Files { stream: Some(Arc::new(Mutex::new(archive))), ..self }
     }
 

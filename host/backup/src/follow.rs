@@ -170,6 +170,12 @@ fn open(files: &Files, cluster: &str) -> Result<(File, Files), BackupError> {
         .is_ok_and(|mut all| all.all(|it| it.is_ok_and(|it| is_lost_and_found(&it))));
     ensure!(is_new || changes.directory().exists(), NotFollowedSnafu { path });
     std::fs::create_dir_all(changes.directory()).context(IoSnafu { what: "create", path })?;
+    // A newer format is not corruption, so do not start a new chain after it.
+    if let Some(last) = numbers(&changes)?.last()
+        && let Err(error @ BackupError::Format { .. }) = Segment::read(&changes, *last)
+    {
+        return Err(error);
+    }
     let of_base = |number: u64| {
         let base = files.inside(&format!("{BASE}{number}"));
         let found =

@@ -1,8 +1,12 @@
 //! Bugs that the simulator injects, one at a time, to show that it can detect them.
 //!
 //! Each bug is a realistic mistake, injected where it would naturally occur. Guarantees that none
-//! exists outside the simulator: without `--cfg madsim`, [`is_injected`] is the constant `false`
-//! and the code is compiled out.
+//! exists in a normal build: [`is_injected`] is the constant `false`, and the code is compiled out.
+//! The exceptions are the simulator (`--cfg madsim`) and the server with which the correctness
+//! report tests itself (`--cfg injected_bugs`, see .cargo/bugs.toml).
+
+#[cfg(all(injected_bugs, not(debug_assertions)))]
+compile_error!("`--cfg injected_bugs` is only for the dev profile, so that it is never released");
 
 /// A bug that the simulator can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -320,8 +324,18 @@ pub fn is_injected(bug: Bug) -> bool {
     INJECTED.load(std::sync::atomic::Ordering::Relaxed) == bug as u8
 }
 
-/// Always returns false, because bugs are injected only in the simulator.
-#[cfg(not(madsim))]
+/// True if the environment variable `ASPEN_INJECTED_BUG` names the bug.
+#[cfg(injected_bugs)]
+pub fn is_injected(bug: Bug) -> bool {
+    static INJECTED: std::sync::LazyLock<Option<Bug>> = std::sync::LazyLock::new(|| {
+        let name = std::env::var("ASPEN_INJECTED_BUG").ok()?;
+        Bug::ALL.into_iter().find(|bug| bug.name() == name)
+    });
+    *INJECTED == Some(bug)
+}
+
+/// Always returns false, because a normal build has no injected bugs.
+#[cfg(not(any(madsim, injected_bugs)))]
 pub const fn is_injected(_: Bug) -> bool {
     false
 }

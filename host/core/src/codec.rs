@@ -4,8 +4,7 @@
 //! (typed values have their own decoder, `val.rs`), and every length is checked against the
 //! remaining bytes. Source: the postcard wire specification, version 1.
 //!
-//! The golden vectors in `host/protocol/tests/codec` pin field order and variant numbers. If one of
-//! those tests fails, stored logs can no longer be read.
+//! Field order, field types and variant numbers are frozen by `tests/golden`.
 
 use bytes::Bytes;
 use byteview::ByteView;

@@ -1,6 +1,6 @@
 //! Log entries: the commands that they contain, their outcomes, and batches of entries.
 //!
-//! Golden vectors in `host/protocol/tests/codec` pin their encoding.
+//! Their encoding is frozen by `tests/golden`.
 
 mod claim;
 mod command;

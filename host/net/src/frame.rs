@@ -231,23 +231,6 @@ mod tests {
     }
 
     #[test]
-    fn wire_format_is_stable() {
-        let bytes = bytes_of(&[
-            frame(0, FrameKind::Hello, &[3]),
-            frame(0, FrameKind::Welcome, b""),
-            frame(0x0102, FrameKind::Request, b"hi"),
-            frame(0x0102, FrameKind::Response, b""),
-            frame(7, FrameKind::Failure, &[1]),
-        ]);
-        let mut expect = b"\0\0\0\x0a\0\0\0\0\0\0\0\0\x01\x03".to_vec();
-        expect.extend(b"\0\0\0\x09\0\0\0\0\0\0\0\0\x02");
-        expect.extend(b"\0\0\0\x0b\0\0\0\0\0\0\x01\x02\x03hi");
-        expect.extend(b"\0\0\0\x09\0\0\0\0\0\0\x01\x02\x04");
-        expect.extend(b"\0\0\0\x0a\0\0\0\0\0\0\0\x07\x05\x01");
-        assert_eq!(bytes, expect);
-    }
-
-    #[test]
     fn invalid_headers_are_rejected_immediately() {
         let check = |bytes: &[u8], expect: &str| {
             assert_eq!(decode(bytes, 1).unwrap_err().to_string(), expect);

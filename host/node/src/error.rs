@@ -51,14 +51,6 @@ pub enum DirectoryError {
         path.display()
     ))]
     Format { path: PathBuf, format: u32, expected: u32 },
-    /// Another development build wrote the directory.
-    #[snafu(display(
-        "{} was written by an older development build of Aspen, whose format this binary cannot \
-         read; export the data with that build and run `aspen data import` on a new cluster, or \
-         delete the directory",
-        path.display()
-    ))]
-    PreRelease { path: PathBuf },
     /// Part of the directory is missing.
     #[snafu(display(
         "{} is missing; remove the node from the cluster and rejoin with an empty \

@@ -62,7 +62,7 @@ mod offline;
 mod tests;
 
 pub use aspen_functions::WasmFunctions;
-pub use config::directory::{Directory, Identity, SCHEMA, replace as replace_file, secret_file};
+pub use config::directory::{Directory, Identity, replace as replace_file, secret_file};
 pub use config::{Clock, NodeConfig, Timing};
 pub use error::{DirectoryError, NodeError};
 pub use limits::ROUND_TRIP_MAX;
@@ -73,6 +73,8 @@ pub use offline::recovery::{
     InDoubtKind, InDoubtTransaction, LogEnd, Recovered, RecoveredShard, RecoverySource, recover,
 };
 pub use offline::replay::{ReplayError, ReplayReport, replay};
+#[doc(hidden)]
+pub use peer::PeerFormats;
 pub use peer::PlacementMap;
 #[cfg(madsim)]
 pub use peer::contested_shard;

@@ -6,19 +6,19 @@
 
 mod append;
 mod client;
+mod formats;
 #[cfg(all(test, not(madsim)))]
 mod fuzz_envelopes;
 mod leader_message;
 mod membership;
 mod message;
-#[cfg(all(test, not(madsim)))]
-mod names;
 mod pipeline;
 mod raft_network;
 mod snapshot_message;
 mod timing;
 
 pub use client::{PeerReplica, SendError, ShardNetwork, parse_address};
+pub use formats::PeerFormats;
 pub use leader_message::{
     ChangedKeys, LeaderReply, LeaderRequest, SnapshotReply, SnapshotStep, ViewReply, ViewStep,
     Viewer,

@@ -1,6 +1,6 @@
 //! The client protocol: requests and replies, and the access rules for each request.
 //!
-//! Messages use the codec of `aspen-core`, and golden vectors in `tests/codec` pin their encoding.
+//! Messages use the codec of `aspen-core`, and their encoding is frozen by `tests/golden`.
 //! Out of scope: I/O (`aspen-net`) and Raft messages (`aspen-node`).
 //!
 //! Modules in dependency order; each may import only earlier ones:

@@ -6,12 +6,11 @@
 
 use std::fmt;
 
-use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use snafu::{OptionExt, Snafu, ensure};
 
-use aspen_core::codec::{decode, encode};
+use aspen_core::codec::{CodecError, decode, encode};
 use aspen_core::error_text::debug_is_text;
 
 /// Why a token was rejected.
@@ -24,6 +23,9 @@ pub enum TokenError {
     /// The token belongs to another cluster.
     #[snafu(display("the token belongs to a different cluster ({of:032x})"))]
     OtherCluster { of: u128 },
+    /// The token is intact, but another version of Aspen issued it.
+    #[snafu(display("the token has format {format}; use the version of Aspen that issued it"))]
+    Format { format: u8 },
 }
 
 debug_is_text!(TokenError);
@@ -56,5 +58,8 @@ pub(super) fn parse<T: DeserializeOwned>(
     let bytes = pairs.iter().map(byte).collect::<Option<Vec<u8>>>().context(CorruptSnafu)?;
     let (checksum, content) = bytes.split_first_chunk::<8>().context(CorruptSnafu)?;
     ensure!(seahash::hash(content).to_be_bytes() == *checksum, CorruptSnafu);
-    decode(&Bytes::copy_from_slice(content)).ok().context(CorruptSnafu)
+    decode(content).map_err(|error| match error {
+        CodecError::Format { format } => TokenError::Format { format },
+        _ => TokenError::Corrupt,
+    })
 }

@@ -33,6 +33,7 @@
 //! - `read`: reads that run concurrently with apply
 //! - `apply`: the state machine and its worker
 //! - `replay`: offline log replay
+//! - `formats`: the list of stored types
 
 // The simulator's runtime is a drop-in replacement for tokio.
 #[cfg(madsim)]
@@ -72,6 +73,8 @@ mod apply;
 
 mod replay;
 
+mod formats;
+
 #[cfg(test)]
 mod tests;
 
@@ -81,6 +84,8 @@ pub use error::{Identity, StoreError, is_disk_full};
 #[cfg(madsim)]
 pub use files::sim_files;
 pub use files::{directory_of, remove_directory};
+#[doc(hidden)]
+pub use formats::StoreFormats;
 pub use limits::{APPLY_STACK_BYTES, UNDO_BYTES_MAX};
 pub use log::{EntryError, Log, LogDirectory, ShardLog, decode_entry, encode_entry};
 pub use memtable::RecordCache;

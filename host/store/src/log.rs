@@ -34,7 +34,9 @@ pub use directory::LogDirectory;
 #[cfg(test)]
 pub use directory::LogFiles;
 pub use entry_codec::{EntryError, decode_entry, encode_entry};
+pub use manifest::ShardManifest;
 pub use node_log::Log;
+pub use segment::SegmentHeader;
 #[cfg(test)]
 pub use segment::{BLOCKS, ENTRIES, HEADER};
 pub use shard_log::ShardLog;

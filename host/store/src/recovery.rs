@@ -8,7 +8,7 @@ mod examine;
 mod install;
 mod recover;
 
-pub use divergence::{Divergence, mark, recorded_divergence};
+pub use divergence::{Divergence, DivergenceMarker, mark, recorded_divergence};
 pub use examine::{ReplicaFiles, examine};
 pub use install::{create, install};
 pub use recover::{mark_closed, recover};

@@ -15,6 +15,6 @@ mod snapshots;
 pub use confirmation::Confirmation;
 pub use due::SnapshotDue;
 pub use file::{Snapshot, SnapshotFile};
-pub use manifest::{current, read};
+pub use manifest::{SnapshotManifest, current, read};
 pub use receiver::SnapshotReceiver;
 pub use snapshots::Snapshots;

@@ -31,6 +31,7 @@ pub use error::StateFileError;
 pub use meta::{MEMBERSHIP, Owner, PROGRESS, Progress, get};
 pub use resident_store::ResidentStore;
 pub use schema::{close, create, open_for_apply, open_read_only};
+pub use session_store::RetainedOutcome;
 pub use sqlite_state::{Flush, RemoveOldFile, SqliteState, StateBytes, sync};
 pub use state_file::{StateFile, find_newest, newest};
 pub use vacuum::vacuum;

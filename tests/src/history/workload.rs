@@ -98,7 +98,8 @@ impl Workload {
         Operation::Set { key: self.key(), value, version: None }
     }
 
-    async fn get(&mut self) {
+    /// Performs and records a read of one key.
+    pub async fn get(&mut self) {
         let key = self.key();
         self.get_key(key).await;
     }

@@ -12,6 +12,7 @@ use aspen_net::{PeerAddr, PeerId, Transport};
 use aspen_node::{Clock, Identity, NodeConfig, NodeHandler, ShardedRaftNode, Timing};
 
 use super::addresses::{node_address, socket_of};
+use super::components::CODE;
 use super::disk::SimDisk;
 use super::network::Network;
 use super::running_nodes::RunningNodes;
@@ -57,7 +58,7 @@ impl Boot {
         let transport = SimTransport::bind(address, network, trace).await;
         let transport = transport.expect("the address is free");
         let options = aspen_functions::Options {
-            cache: Some(aspen_functions::CodeCache::at(self.states.join("modules"))),
+            cache: Some(aspen_functions::CodeCache::at(self.states.with_file_name(CODE))),
             // Replicas must compute the same digests with and without instance reuse.
             fresh_instances: self.number % 3 == 2,
             ..aspen_functions::Options::default()

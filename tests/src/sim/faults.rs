@@ -17,6 +17,7 @@ use madsim::time::{Instant, sleep, sleep_until, timeout};
 
 use super::background::DRIFT_MS_MAX;
 use super::cluster::SimCluster;
+use super::components::CODE;
 use super::disk::Trouble;
 use super::fault_kind::FaultKind;
 use super::join::join;
@@ -201,7 +202,7 @@ impl<'a> Attack<'a> {
             FaultKind::ModulesLost => {
                 self.begin(fault, machine);
                 cluster.crash(number).await;
-                remove_directory(&cluster.states(number).join("modules"));
+                remove_directory(&cluster.states(number).with_file_name(CODE));
                 self.later(Heal::Restart(number));
             }
             FaultKind::Members => self.change_members(client).await,

@@ -6,11 +6,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use aspen_net::{PeerAddr, Purpose};
 use madsim::time::TimeHandle;
 
+use super::addresses::socket_of;
 use super::fault_kind::FaultKind;
 
 /// The trace of a run. Clones share the same state.
@@ -50,11 +52,12 @@ impl Trace {
 
     /// Records a request or reply.
     pub fn message(&self, from: &PeerAddr, to: &PeerAddr, purpose: Purpose, bytes: &[u8]) {
-        let way = format!("{} {} {} {purpose:?}", now_us(), from.addr, to.addr);
         let mut events = self.events();
         events.messages += 1;
-        let before = events.wire;
-        events.wire = seahash::hash_seeded(way.as_bytes(), before, seahash::hash(bytes), 0, 0);
+        let mut wire = seahash::SeaHasher::new();
+        (events.wire, now_us(), socket_of(from), socket_of(to), purpose.to_byte()).hash(&mut wire);
+        wire.write_u64(seahash::hash(bytes));
+        events.wire = wire.finish();
     }
 
     /// Logs the current message hash.

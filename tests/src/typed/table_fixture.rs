@@ -30,11 +30,16 @@ pub fn source() -> Vec<u8> {
     component("unregistered", 2)
 }
 
+/// Registers the tables and writes only the rows of `sample`.
+pub async fn load_sample(client: &Client) {
+    client.functions().upload("tables", component("undeclared", 1)).await.unwrap();
+    import(client, "sample", vectors()["rows"].as_array().unwrap().clone()).await;
+}
+
 /// Registers the tables and writes their rows. Returns the value of `tables/time`.
 pub async fn load(client: &Client) -> Timestamp {
-    client.functions().upload("tables", component("undeclared", 1)).await.unwrap();
+    load_sample(client).await;
     let class = |id: u32, case| json!({"self": -1, "from": id, "at": case, "unitPrice": id % 3});
-    import(client, "sample", vectors()["rows"].as_array().unwrap().clone()).await;
     import(client, "class", (0..=300).map(|id| class(id, "2nd")).collect()).await;
     import(client, "moving", [1, 2].map(|id| json!({"id": id, "price": 5})).into()).await;
     let time = client.watermark(KeyRange::all()).await.unwrap().time;

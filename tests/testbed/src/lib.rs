@@ -1,4 +1,4 @@
-//! An emulated wide-area network for real processes: delay, bandwidth, loss and NAT.
+//! An emulated wide-area network for real processes: delay, bandwidth, loss, partitions and NAT.
 //!
 //! ```text
 //! host 0, 198.18.0.1 ── TUN ──┐
@@ -125,6 +125,16 @@ impl Testbed {
         let rule = format!("iifname {DEVICE} numgen random mod 100 < {percent} drop");
         let script = format!("flush chain ip wan loss; add rule ip wan loss {rule}");
         self.hosts.iter().try_for_each(|host| host.edge.nft(&script))
+    }
+
+    /// Drops all packets from one host to another if `is_cut`. Replaces the previous partition.
+    pub fn partition(&self, is_cut: impl Fn(usize, usize) -> bool) {
+        self.router.configure(|from, to, link| link.is_cut = is_cut(from, to));
+    }
+
+    /// Returns the number of packets that partitions have dropped.
+    pub fn packets_cut(&self) -> u64 {
+        self.router.packets_cut()
     }
 
     /// Silently drops IP packets that are longer than `bytes`.

@@ -36,6 +36,8 @@ pub struct Link {
     pub delay: Duration,
     pub bits_per_second: u64,
     pub mtu: usize,
+    pub is_cut: bool,
+    packets_cut: u64,
     bytes_sent: u64,
     busy_until: Instant,
     /// Packets with their delivery times.
@@ -53,6 +55,8 @@ impl Router {
             delay: Duration::ZERO,
             bits_per_second: 200_000_000,
             mtu: ETHERNET_MTU,
+            is_cut: false,
+            packets_cut: 0,
             bytes_sent: 0,
             busy_until: Instant::now(),
             in_flight: VecDeque::new(),
@@ -81,6 +85,10 @@ impl Router {
 
     pub fn bytes_sent(&self, from: usize, to: usize) -> u64 {
         self.lock().links[from][to].bytes_sent
+    }
+
+    pub fn packets_cut(&self) -> u64 {
+        self.lock().links.iter().flatten().map(|link| link.packets_cut).sum()
     }
 
     pub fn foreign_destinations(&self) -> Vec<Ipv4Addr> {
@@ -132,7 +140,8 @@ impl Link {
     fn send(&mut self, packet: &[u8]) {
         let (now, bytes) = (Instant::now(), packet.len() as u64);
         self.bytes_sent += bytes;
-        if packet.len() > self.mtu || self.busy_until > now + QUEUE_TIME {
+        self.packets_cut += u64::from(self.is_cut);
+        if self.is_cut || packet.len() > self.mtu || self.busy_until > now + QUEUE_TIME {
             return;
         }
         let transmission = Duration::from_nanos(bytes * 8_000_000_000 / self.bits_per_second);

@@ -15,6 +15,7 @@ const CYCLE_FILES_MAX: usize = 3;
 fn roots(sources: &CrateSources) -> Vec<&str> {
     let is_root = |file: &&str| {
         matches!(*file, "lib.rs" | "main.rs")
+            || file.ends_with("/main.rs")
             || file.strip_prefix("bin/").is_some_and(|name| !name.contains('/'))
     };
     sources.files.keys().map(String::as_str).filter(is_root).collect()

@@ -15,6 +15,7 @@ mod edges;
 mod headers;
 mod lengths;
 mod links;
+mod results;
 mod sdk_reference;
 mod weight;
 mod vocabulary;

@@ -1,5 +1,5 @@
 //! Limits the client's dependency footprint: the crates that an application must compile to use
-//! `aspen-client`.
+//! `aspen-client`, and the crates that the Python and Node.js clients link.
 //!
 //! Enforces the bound in `docs/guides/rust-client.md`. Most crates come from iroh, whose relays
 //! and name services cannot be disabled. Out of scope: build scripts and tests.
@@ -14,11 +14,11 @@ use crate::sources::root;
 /// limit must be justified.
 const CRATES_MAX: usize = 252;
 
-/// Returns the name and version of each crate that the client needs on this platform, including the
-/// client itself.
-fn crates_of_the_client() -> BTreeSet<String> {
+/// Returns the name and version of each crate that a package needs on this platform, including the
+/// package itself.
+fn crates_of(package: &str) -> BTreeSet<String> {
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".into());
-    let args = "tree --offline --locked --package aspen-client --edges normal --prefix none";
+    let args = format!("tree --offline --locked --package {package} --edges normal --prefix none");
     let tree = Command::new(cargo).args(args.split(' ')).current_dir(root()).output().unwrap();
     assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
     let text = String::from_utf8(tree.stdout).unwrap();
@@ -28,7 +28,7 @@ fn crates_of_the_client() -> BTreeSet<String> {
 
 #[test]
 fn client_dependency_count_is_within_the_documented_limit() {
-    let crates = crates_of_the_client();
+    let crates = crates_of("aspen-client");
     let simulator = crates.iter().find(|name| name.starts_with("madsim"));
     assert_eq!(simulator, None, "the simulator requires `--cfg madsim`");
     // Also enforce a lower bound, because a limit far above the actual count would hide new crates.
@@ -39,4 +39,18 @@ fn client_dependency_count_is_within_the_documented_limit() {
         page.contains(&format!("compiles {CRATES_MAX} crates at most")),
         "docs/guides/rust-client.md"
     );
+}
+
+#[test]
+fn only_the_embedded_library_links_the_node() {
+    let node = ["aspen-node", "aspen-store", "aspen-functions", "wasmtime", "rusqlite", "openraft"];
+    for (package, links_node) in
+        [("aspen-python", false), ("aspen-javascript", false), ("aspen-embedded", true)]
+    {
+        let crates = crates_of(package);
+        for name in node {
+            let is_linked = crates.iter().any(|it| it.split(' ').next() == Some(name));
+            assert_eq!(is_linked, links_node, "see `cargo tree -p {package} -i {name}`");
+        }
+    }
 }

@@ -172,8 +172,10 @@ async fn stream(client: &Client, options: &Backup) -> Result<(), Failure> {
         return Err(Failure::usage(message));
     }
     let spool = tempfile::tempdir().map_err(|error| Failure::at(&std::env::temp_dir(), error))?;
-    let (bar, files) =
-        (Bar::new("copied"), options.copying.encryption.files(spool.path()).streamed());
+    let (bar, files) = (
+        Bar::new("copied"),
+        options.copying.encryption.files(spool.path()).streamed(std::io::stdout()),
+    );
     let made = backup::create(client, &files, options.copying.rate, |size| bar.add(size));
     let manifest =
         interruptible(made, INTERRUPTED).await.inspect_err(|_| remove_spool(spool.path()))??;

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::server::{ASPEN, guests};
+use crate::server::{ASPEN, guests, is_here, path, reported};
 
 /// Prepended to every script to stop background processes on exit.
 pub const PRELUDE: &str = r#"set -e
@@ -31,7 +31,6 @@ macro_rules! pages {
 
 pages! {
     readme: "README.md", "";
-    getting_started: "docs/getting-started.md", "";
     command_line: "docs/guides/command-line.md", "";
     testing_functions: "docs/guides/testing-functions.md", "";
     edit_loop: "docs/guides/edit-loop.md", "";
@@ -144,6 +143,27 @@ fn process_runbook_for_a_corrupt_backup_runs_as_printed() {
     let disaster = "follow; saved; good=$before; aspen put k v; saved; stop 0; before=$good
         rm \"$(ls -t all/changes/*.changes.gz | head -1)\"";
     run("docs/operations/runbooks/corrupt-backup.md", &nodes(1, disaster));
+}
+
+/// Assembles release files from this build, and installs them as "docs/operations/install.md"
+/// describes. Only `make release` runs the tests that need a compiler, which take minutes. They
+/// include "docs/getting-started.md".
+#[test]
+fn process_release_files_install_without_rust() {
+    let tools = "python3 -c 'import ensurepip, tomllib' && command -v npm && command -v dpkg-deb";
+    let found = Command::new("sh").args(["-c", tools]).output().unwrap().status.success();
+    if !is_here(found, "Python 3.11 with venv, npm or dpkg-deb") {
+        return;
+    }
+    // Cargo leaves the libraries that it builds for tests in `deps`.
+    let script = r#"ln -s "$1" "$(dirname "$1")"/deps/lib*aspen*.so "$2"
+        release/assemble.py --trial "$2" "$2/files"
+        release/verify.py "$2/files" checksums debian client"#;
+    let directory = tempfile::tempdir().unwrap();
+    let mut sh = Command::new("sh");
+    sh.args(["-ec", script, "sh", ASPEN, path(directory.path())]).current_dir(root());
+    let (code, output, errors) = reported(sh.output().unwrap());
+    assert_eq!(code, 0, "{output}{errors}");
 }
 
 /// Every page with shell blocks must be listed in this file; `tests/documents` runs the guides'

@@ -50,6 +50,10 @@ fn process_javascript_package_passes_its_tests() {
         check_types(program.path(), &[&options[..], &[path(&generated)]].concat());
         command.arg("tests/tables.test.js");
     }
+    let esbuild = Path::new(TOOLS).join(".bin/esbuild");
+    if is_here(esbuild.exists(), "esbuild, see `make language-toolchains`") {
+        command.arg("tests/bundle.test.js").env("ESBUILD", esbuild);
+    }
     command.env("ASPEN_CONNECT", &node.dir).env("ASPEN_COMPONENTS", &node.dir);
     let (code, output, errors) = reported(command.output().unwrap());
     assert_eq!(code, 0, "{output}{errors}");

@@ -46,6 +46,10 @@ fn process_python_package_passes_its_tests() {
     assemble(packages.path());
     python(&["-B", "-m", "unittest", "discover", "-s", "tests"], packages.path(), &node.dir);
     python(&["-B", "unasync.py", "--check"], packages.path(), &node.dir);
+    let gunicorn = Path::new(TOOLS).join("gunicorn");
+    if is_here(gunicorn.exists(), "gunicorn, see `make language-toolchains`") {
+        python(&["-B", "tests/prefork.py", path(&gunicorn)], packages.path(), &node.dir);
+    }
     let uvicorn = Path::new(TOOLS).join("uvicorn");
     if is_here(uvicorn.exists(), "uvicorn, see `make language-toolchains`") {
         let env =
@@ -56,11 +60,16 @@ fn process_python_package_passes_its_tests() {
 
 /// Assembles all language packages in a directory, using the libraries built for this test.
 pub fn assemble(directory: &Path) {
-    let script = Path::new(PACKAGE).join("../assemble.sh");
+    let script = Path::new(PACKAGE).join("../package.py");
     let built = PathBuf::from(ASPEN).with_file_name("deps");
-    let (code, _, errors) =
-        reported(Command::new("sh").arg(script).arg(built).arg(directory).output().unwrap());
+    let mut command = Command::new("python3");
+    command.arg(script).arg("--unpacked").arg(built).arg(directory);
+    let (code, _, errors) = reported(command.output().unwrap());
     assert_eq!(code, 0, "{errors}");
+    // Node.js resolves packages relative to the test files.
+    let mut command = Command::new("cp");
+    command.arg("-R").arg(Path::new(PACKAGE).join("../nodejs/tests"));
+    assert!(command.arg(directory.join("node_modules/aspen")).status().unwrap().success());
 }
 
 /// Runs the `shop` example with its service implemented in the given language.
@@ -87,12 +96,13 @@ fn process_python_package_type_checks() {
         "python/aspen",
         "tests",
         "unasync.py",
+        "../package.py",
         shop,
     ]);
     let (code, output, errors) =
         reported(command.current_dir(PACKAGE).env("MYPYPATH", "python").output().unwrap());
     assert_eq!(code, 0, "{output}{errors}");
-    // Check the type hints. Pyright is configured in pyproject.toml.
+    // Check the type hints. Pyright is configured in pyrightconfig.json.
     let pyright = Path::new(crate::javascript::TOOLS).join(".bin/pyright");
     if is_here(pyright.exists(), "pyright, see `make language-toolchains`") {
         let mut command = Command::new(pyright);

@@ -1,16 +1,15 @@
 //! [`Connection`]: a client of a cluster, or of a store in this process.
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::Arc;
 
-use aspen_client::{Client, Error, ErrorKind, Options, Ticket};
-use aspen_core::error_text::text_of;
-use aspen_node::{Embedded, NodeError};
+use aspen_client::{Client, Error, Options, Ticket};
 use tokio_real::runtime::Handle;
 use tokio_real::spawn;
 use tokio_real::sync::{Mutex, watch};
 
 use crate::arguments::{invalid, milliseconds};
+use crate::embedded::Embedded;
 
 /// A client and, optionally, an embedded store that is closed along with the client.
 pub struct Connection {
@@ -44,19 +43,15 @@ impl Connection {
         Ok(Connection::new(client, None))
     }
 
-    /// Opens the store in a directory, creating it with `shards` shards if necessary.
-    pub async fn open(directory: PathBuf, shards: u16) -> Result<Connection, Error> {
+    /// Opens the store in a directory, creating it with `shards` shards if necessary. `library` is
+    /// the shared library of the `aspen-embedded` package.
+    pub async fn open(library: &Path, directory: &Path, shards: u16) -> Result<Connection, Error> {
         // Use an absolute path, since the working directory may change. An empty path is rejected.
         let directory = std::path::absolute(directory);
         let directory =
             directory.map_err(|error| invalid(format!("invalid directory: {error}")))?;
-        // Use a separate task, so that the store finishes opening and is then closed even if the
-        // caller cancels.
-        let opened = spawn(async move {
-            let store = aspen_node::open_sharded(directory, shards).await.map_err(open_error)?;
-            Ok(Connection::new(store.client(), Some(store)))
-        });
-        opened.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
+        let store = Embedded::open(library, &directory, shards).await?;
+        Ok(Connection::new(store.client(), Some(store)))
     }
 
     /// Returns a handle to the same connection whose writes carry an idempotency key.
@@ -110,12 +105,5 @@ impl Drop for Connection {
         {
             self.runtime.spawn(store.close());
         }
-    }
-}
-
-fn open_error(error: NodeError) -> Error {
-    match error {
-        NodeError::Shards { .. } => invalid(text_of(&error)),
-        _ => Error::new(ErrorKind::FailedPrecondition, text_of(&error)),
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! Out of scope: language-specific objects, threading and async support.
 
+pub mod abi;
+mod embedded;
 mod arguments;
 mod calls;
 mod transaction;

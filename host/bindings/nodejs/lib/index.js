@@ -17,7 +17,7 @@ import { join } from 'node:path';
 
 import { checkOptions, pathOf } from './arguments.js';
 import { Client } from './client.js';
-import { native, run } from './native.js';
+import { embeddedLibrary, native, run } from './native.js';
 
 export { Client } from './client.js';
 export * from './component.js';
@@ -55,6 +55,7 @@ export async function connect(ticket = '.aspen', options = {}, ...extra) {
 
 /**
  * Opens an embedded store, creating it if necessary. Only one client can have it open at a time.
+ * Requires the `aspen-embedded` package.
  *
  * @param {string | URL} directory
  * @param {Abortable & { shards?: number }} [options] `shards` (1 to 256, default 1) sets the shard
@@ -67,5 +68,6 @@ export async function open(directory, options = {}, ...extra) {
   const path = pathOf(directory, 'directory');
   if (!(Number.isInteger(shards) && shards >= 1 && shards <= 256))
     throw new RangeError(`shards is ${shards}; it must be an integer from 1 to 256`);
-  return new Client(await run(signal, (abort) => native.open(path, shards, abort)));
+  const library = embeddedLibrary();
+  return new Client(await run(signal, (abort) => native.open(library, path, shards, abort)));
 }

@@ -8,14 +8,56 @@ import { createRequire } from 'node:module';
 
 import * as errors from './errors.js';
 
+// Bundlers do not follow this function. In a bundle it resolves from the output file, and a
+// CommonJS bundle has no `import.meta`.
+const requireAtRunTime = createRequire(import.meta.url ?? __filename);
+
+// Minifiers rename classes, and an error takes its name from its class.
+for (const [value, kind] of Object.entries(errors)) Object.defineProperty(kind, 'name', { value });
+
 export const native = load();
 
 function load() {
+  const path = locate('aspen', 'aspen.node');
+  if (!path)
+    throw new Error(
+      "cannot find Aspen's native module; install the aspen package from a release tarball, or " +
+        'copy node_modules/aspen/lib/aspen.node next to your bundle',
+    );
   try {
-    return createRequire(import.meta.url)('./aspen.node');
+    return requireAtRunTime(path);
   } catch (cause) {
-    throw new Error('cannot load the native module; run `npm install` to build it', { cause });
+    const platform = `${process.platform}-${process.arch}`;
+    throw new Error(`cannot load ${path}; install the aspen package for ${platform}`, { cause });
   }
+}
+
+/** Returns the path of the embedded store's library. */
+export function embeddedLibrary() {
+  const path = locate('aspen-embedded', 'libaspen_embedded.so');
+  if (path) return path;
+  throw new errors.FailedPrecondition(
+    'the embedded store requires the aspen-embedded package; install its tarball from the same ' +
+      'release as this client (npm install ./aspen-embedded-*.tgz), or copy its ' +
+      'libaspen_embedded.so next to your bundle',
+  );
+}
+
+/**
+ * Finds a native library next to this file, which may be a bundle, or else in its package.
+ *
+ * @param {string} packageName
+ * @param {string} file
+ */
+function locate(packageName, file) {
+  for (const directory of ['.', packageName]) {
+    try {
+      return requireAtRunTime.resolve(`${directory}/${file}`);
+    } catch (error) {
+      if (/** @type {any} */ (error).code !== 'MODULE_NOT_FOUND') throw error;
+    }
+  }
+  return undefined;
 }
 
 /**

@@ -42,12 +42,13 @@ pub fn connect<'env>(
 #[napi]
 pub fn open<'env>(
     env: &'env Env,
+    library: String,
     directory: String,
     shards: u16,
     abort: Option<&Abort>,
 ) -> Reply<'env, Client> {
     run(env, abort, async move {
-        Ok(Client(Arc::new(Connection::open(directory.into(), shards).await?)))
+        Ok(Client(Arc::new(Connection::open(library.as_ref(), directory.as_ref(), shards).await?)))
     })
 }
 

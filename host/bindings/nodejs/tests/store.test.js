@@ -89,3 +89,32 @@ test('an unclean exit loses no data', async () => {
   assert.equal((await client.get('a'))?.version, 2);
   await client.close();
 });
+
+test('worker threads release their store when they exit or are terminated', () => {
+  // The main thread does not load the package, so the addon's runtime stops with each worker.
+  const worker = `
+    const { parentPort, workerData } = require('node:worker_threads');
+    const { setTimeout: sleep } = require('node:timers/promises');
+    import('aspen').then(async ({ open }) => {
+      const retry = (error) => (/is in use/.test(error) ? sleep(10) : Promise.reject(error));
+      let client;
+      while (!client) client = await open(workerData.directory).catch(retry);
+      if (workerData.waits) (await client.watch('quiet')).next();
+      parentPort.postMessage((await client.put('a', '1')).version);
+    });`;
+  const main = `(async () => {
+    const { once } = require('node:events');
+    const { Worker } = require('node:worker_threads');
+    const [, text, directory] = process.argv;
+    for (const waits of [false, true, false]) {
+      const worker = new Worker(text, { eval: true, workerData: { directory, waits } });
+      const exited = once(worker, 'exit');
+      console.log(String(await once(worker, 'message')));
+      if (waits) worker.terminate();
+      await exited;
+    }
+  })()`;
+  const args = ['-e', main, worker, directory];
+  const run = spawnSync(process.execPath, args, { timeout: 60_000, encoding: 'utf8' });
+  assert.deepEqual([run.status, run.stdout, run.stderr], [0, '1\n2\n3\n', '']);
+});

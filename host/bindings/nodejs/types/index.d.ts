@@ -12,6 +12,7 @@ export function connect(ticket?: string | URL, options?: Abortable & {
 }): Promise<Client>;
 /**
  * Opens an embedded store, creating it if necessary. Only one client can have it open at a time.
+ * Requires the `aspen-embedded` package.
  *
  * @param {string | URL} directory
  * @param {Abortable & { shards?: number }} [options] `shards` (1 to 256, default 1) sets the shard

@@ -1,3 +1,5 @@
+/** Returns the path of the embedded store's library. */
+export function embeddedLibrary(): string;
 /**
  * Converts a native error, whose message is a JSON object, to the class named after its kind.
  *

@@ -49,18 +49,17 @@ static OPENED_BY: AtomicU32 = AtomicU32::new(0);
 
 /// Opens the store in a directory, or creates one with the given shard count.
 #[pyfunction]
-pub fn open(directory: PathBuf, shards: u16, event_loop: Loop<'_, '_>) -> Reply {
+pub fn open(library: PathBuf, directory: PathBuf, shards: u16, event_loop: Loop<'_, '_>) -> Reply {
     let process = std::process::id();
     let first = OPENED_BY.compare_exchange(0, process, Ordering::Relaxed, Ordering::Relaxed);
     if first.is_err_and(|first| first != process) {
         let message = "cannot open a store in a forked process whose parent has opened one; \
-            use the \"spawn\" start method of multiprocessing";
+            open it only after the fork, or use the \"spawn\" start method of multiprocessing";
         return Err(exception(Error::new(ErrorKind::FailedPrecondition, message)));
     }
-    run(
-        event_loop,
-        async move { Ok(plain(Client(shared(Connection::open(directory, shards).await?)))) },
-    )
+    run(event_loop, async move {
+        Ok(plain(Client(shared(Connection::open(&library, &directory, shards).await?))))
+    })
 }
 
 #[pymethods]

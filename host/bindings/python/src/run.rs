@@ -84,8 +84,8 @@ impl<T> ProcessLocal<T> {
 
     /// Returns the object, or an error in a forked process.
     pub fn get(&self) -> PyResult<&T> {
-        let text =
-            "the process was forked after the client connected; reconnect in the child process";
+        let text = "the process was forked after the client connected; reconnect in the child \
+            process (with gunicorn, connect in each worker or remove --preload)";
         self.here().ok_or_else(|| exception(Error::new(ErrorKind::Closed, text)))
     }
 }
@@ -164,7 +164,10 @@ where
 {
     let threads = threads()?;
     match event_loop {
-        Some(event_loop) => EventLoop::begin(event_loop, &threads, Box::pin(work)),
+        Some(event_loop) => {
+            let running = event_loop.get().running(event_loop.py())?;
+            Completions::begin(&running, &threads, Box::pin(work))
+        }
         None => Python::attach(|py| wait(py, &threads, Box::pin(work))),
     }
 }
@@ -198,9 +201,43 @@ fn finish(py: Python<'_>, done: Result<Deferred, Error>) -> PyResult<Py<PyAny>> 
     done.map_err(exception)?(py)
 }
 
-/// An asyncio event loop and its pending results.
+/// Stands for whichever event loop is running, so that a client is not bound to one loop.
 #[pyclass(frozen, module = "aspen._aspen")]
 pub struct EventLoop {
+    get_running_loop: Py<PyAny>,
+    /// The queue of the loop that started the last operation. Each operation keeps its own
+    /// reference, so replacing the queue loses no result.
+    last: Mutex<Option<Py<Completions>>>,
+}
+
+#[pymethods]
+impl EventLoop {
+    #[new]
+    fn new(py: Python<'_>) -> PyResult<EventLoop> {
+        let get_running_loop = py.import("asyncio")?.getattr("get_running_loop")?.unbind();
+        Ok(EventLoop { get_running_loop, last: Mutex::default() })
+    }
+}
+
+impl EventLoop {
+    /// Returns a queue for the loop that is running on this thread.
+    fn running<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, Completions>> {
+        let event_loop = self.get_running_loop.call0(py)?;
+        if let Some(last) = &*lock(&self.last)
+            && last.get().event_loop.is(&event_loop)
+        {
+            return Ok(last.bind(py).clone());
+        }
+        let queue = Bound::new(py, Completions { event_loop, done: Mutex::default() })?;
+        // Dropping a loop runs Python code, which must not happen while the lock is held.
+        let _previous = lock(&self.last).replace(queue.clone().unbind());
+        Ok(queue)
+    }
+}
+
+/// An asyncio event loop and its pending results.
+#[pyclass(frozen, module = "aspen._aspen")]
+struct Completions {
     event_loop: Py<PyAny>,
     done: Mutex<Vec<Completion>>,
 }
@@ -209,12 +246,7 @@ pub struct EventLoop {
 type Completion = (Py<PyAny>, Result<Deferred, Error>);
 
 #[pymethods]
-impl EventLoop {
-    #[new]
-    fn new(event_loop: Py<PyAny>) -> EventLoop {
-        EventLoop { event_loop, done: Mutex::default() }
-    }
-
+impl Completions {
     /// Completes the asyncio futures whose results have arrived. Runs on the event loop's thread.
     fn drain(&self, py: Python<'_>) -> PyResult<()> {
         let done = mem::take(&mut *lock(&self.done));
@@ -232,8 +264,8 @@ impl EventLoop {
     }
 }
 
-impl EventLoop {
-    fn begin(this: &Bound<'_, EventLoop>, threads: &Handle, work: Work) -> Reply {
+impl Completions {
+    fn begin(this: &Bound<'_, Completions>, threads: &Handle, work: Work) -> Reply {
         let py = this.py();
         let future = this.get().event_loop.call_method0(py, "create_future")?;
         let (this, task_future) = (this.clone().unbind(), future.clone_ref(py));
@@ -267,13 +299,14 @@ impl AbortTask {
     }
 }
 
-fn wake(py: Python<'_>, this: &Py<EventLoop>) {
+fn wake(py: Python<'_>, this: &Py<Completions>) {
     let call = || {
         let drain = this.getattr(py, "drain")?;
         this.get().event_loop.call_method1(py, "call_soon_threadsafe", (drain,))
     };
     if call().is_err() {
-        // The event loop is closed, so nothing is waiting for these results.
-        drop(mem::take(&mut *lock(&this.get().done)));
+        // The event loop is closed, so nothing is waiting for these results. Dropping them runs
+        // Python code, so release the lock first.
+        let _results = mem::take(&mut *lock(&this.get().done));
     }
 }

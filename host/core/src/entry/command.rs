@@ -1,7 +1,7 @@
 //! [`Entry`]: an entry in a shard's log. [`Command`]: the operation that the entry performs.
 //!
-//! These types are serialized. Their field order and variant numbers are pinned by the golden
-//! vectors in `host/protocol/tests/codec`, so add new variants at the end.
+//! These types are serialized. Their field order and variant numbers are frozen by
+//! `tests/golden`, so add new variants at the end.
 
 use std::fmt;
 

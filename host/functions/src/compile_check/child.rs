@@ -67,7 +67,11 @@ fn limit(seconds: u64, mib: u64) -> io::Result<()> {
     // The soft limit sends a signal. If the process survives it, the hard limit kills the process a
     // second later.
     setrlimit(Resource::Cpu, at_most(seconds, seconds + 1))?;
-    setrlimit(Resource::As, at_most(mib << 20, mib << 20))?;
+    // A new macOS process has already reserved more address space than any useful limit, which the
+    // kernel therefore rejects.
+    if !cfg!(target_os = "macos") {
+        setrlimit(Resource::As, at_most(mib << 20, mib << 20))?;
+    }
     setrlimit(Resource::Core, at_most(0, 0))?;
     nice(10)?;
     Ok(())

@@ -32,15 +32,12 @@ use snafu::{IntoError, OptionExt, ResultExt, ensure};
 
 use crate::error::{
     BadKeySnafu, CorruptSnafu, DirectoryError, EmptySnafu, FormatSnafu, HalfRestoredSnafu,
-    InUseSnafu, IoSnafu, LostSnafu, NoDirectorySnafu, NodeError, OccupiedSnafu, PreReleaseSnafu,
+    InUseSnafu, IoSnafu, LostSnafu, NoDirectorySnafu, NodeError, OccupiedSnafu,
 };
 
+/// The format version of the directory as a whole. It is checked before the log or any state file
+/// is opened, so every incompatible change to those files must increment it.
 const FORMAT: u32 = 1;
-
-/// A fingerprint of the stored types. While format 1 may still change, it is used to reject
-/// directories written by other development builds. A test derives it from
-/// `tests/golden/names-1.txt` and a revision number for hand-written encodings.
-pub const SCHEMA: u32 = 0x2b41_7d06;
 
 /// The identity of a node. Only its address ever changes. Cluster membership is replicated data and
 /// is not stored here.
@@ -48,8 +45,6 @@ pub const SCHEMA: u32 = 0x2b41_7d06;
 pub struct Identity {
     /// The format version of the data directory.
     pub format: u32,
-    /// The [`SCHEMA`] of the binary that created the directory.
-    pub schema: u32,
     /// The cluster id, as 32 hex digits.
     #[serde(with = "hex_cluster")]
     pub cluster: u128,
@@ -89,9 +84,7 @@ pub struct Identity {
 /// The fields of the identity file that every version of Aspen can read.
 #[derive(Deserialize)]
 struct Format {
-    /// `None` in directories of development builds that predate format 1.
-    format: Option<u32>,
-    schema: Option<u32>,
+    format: u32,
 }
 
 mod hex_cluster {
@@ -114,7 +107,6 @@ impl Identity {
         let (format, listen, has_log, is_restoring) = (FORMAT, None, false, false);
         Self {
             format,
-            schema: SCHEMA,
             cluster,
             node,
             shards,
@@ -143,7 +135,7 @@ pub struct Directory {
     /// Newly created files and directories, innermost first.
     made: Vec<PathBuf>,
     is_kept: AtomicBool,
-    _lock: File,
+    lock: File,
 }
 
 impl Directory {
@@ -164,7 +156,7 @@ impl Directory {
         let file = private(OpenOptions::new().create(true).truncate(false)).open(&lock);
         let file = file.context(IoSnafu { what: "create", path: &lock })?;
         match file.try_lock() {
-            Ok(()) => Ok(Directory { path, made, is_kept: AtomicBool::new(false), _lock: file }),
+            Ok(()) => Ok(Directory { path, made, is_kept: AtomicBool::new(false), lock: file }),
             Err(std::fs::TryLockError::WouldBlock) => InUseSnafu { path }.fail(),
             Err(std::fs::TryLockError::Error(source)) => {
                 Err(IoSnafu { what: "lock", path: lock }.into_error(source))
@@ -248,11 +240,9 @@ impl Directory {
         ensure!(path.exists(), EmptySnafu { path: &self.path });
         let text = std::fs::read(&path).context(IoSnafu { what: "read", path: &path })?;
         // Check the format first, because other formats may have different fields.
-        let Format { format, schema } =
+        let Format { format } =
             serde_json::from_slice(&text).context(CorruptSnafu { path: &path })?;
-        let format = format.context(PreReleaseSnafu { path: &self.path })?;
         ensure!(format == FORMAT, FormatSnafu { path, format, expected: FORMAT });
-        ensure!(schema == Some(SCHEMA), PreReleaseSnafu { path: &self.path });
         serde_json::from_slice(&text).context(CorruptSnafu { path })
     }
 
@@ -300,13 +290,15 @@ impl Directory {
 impl Drop for Directory {
     fn drop(&mut self) {
         if self.is_occupied() || self.is_kept.load(Ordering::Relaxed) {
-            return;
+            self.made.clear();
         }
         for path in &self.made {
             // Ignore errors: the path may be missing, or may contain unrelated files.
             let _ =
                 if path.is_dir() { std::fs::remove_dir(path) } else { std::fs::remove_file(path) };
         }
+        // Closing the file would not release the lock while a forked child has a copy of it.
+        let _ = self.lock.unlock();
     }
 }
 

@@ -58,3 +58,7 @@ pub const SNAPSHOT_CHUNK_WAIT: Duration = Duration::from_secs(10);
 /// Rate limit for sending a snapshot, so that shards on both nodes keep making progress. At this
 /// rate, sending a gigabyte takes 16 seconds.
 pub const SNAPSHOT_BYTES_PER_SECOND: u64 = 64 << 20;
+
+/// The slowest rate at which a replica is expected to install a snapshot. The response to the last
+/// chunk follows the installation, and a timeout makes the leader send the whole snapshot again.
+pub const SNAPSHOT_INSTALL_BYTES_PER_SECOND: u64 = 8 << 20;

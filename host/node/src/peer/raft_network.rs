@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::limits::{
     SNAPSHOT_BYTES_PER_SECOND, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_WAIT,
-    SNAPSHOT_CHUNKS_IN_FLIGHT_MAX,
+    SNAPSHOT_CHUNKS_IN_FLIGHT_MAX, SNAPSHOT_INSTALL_BYTES_PER_SECOND,
 };
 use crate::peer::append::{Metrics, RemoteFollower};
 use crate::peer::client::ShardNetwork;
@@ -113,9 +113,10 @@ impl RaftPeer {
         let data = self.reader.snapshot_chunk(file, offset, SNAPSHOT_CHUNK_BYTES);
         let (data, meta) = (data.map_err(unreachable)?, meta.clone());
         let (bytes, checksum) = (file.bytes, file.checksum);
+        let wait = chunk_wait(offset + data.len() as u64, bytes);
         let chunk = SnapshotChunk { vote, meta, bytes, checksum, offset, data };
         let (replica, message) = (&self.member.replica, PeerMessage::Snapshot(chunk));
-        replica.send(Purpose::Snapshot, message, SNAPSHOT_CHUNK_WAIT).await.map_err(unreachable)
+        replica.send(Purpose::Snapshot, message, wait).await.map_err(unreachable)
     }
 }
 
@@ -189,9 +190,22 @@ fn snapshot_time(bytes: u64) -> Duration {
     Duration::from_micros(bytes * 1_000_000 / SNAPSHOT_BYTES_PER_SECOND)
 }
 
+/// Returns the timeout for the chunk that ends at `end` in a snapshot of `bytes`.
+fn chunk_wait(end: u64, bytes: u64) -> Duration {
+    let installed = if end < bytes { 0 } else { bytes };
+    SNAPSHOT_CHUNK_WAIT + Duration::from_secs(installed / SNAPSHOT_INSTALL_BYTES_PER_SECOND)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_last_chunk_waits_for_the_installation() {
+        let bytes = 100 * SNAPSHOT_INSTALL_BYTES_PER_SECOND;
+        assert_eq!(chunk_wait(bytes - 1, bytes), SNAPSHOT_CHUNK_WAIT);
+        assert_eq!(chunk_wait(bytes, bytes), SNAPSHOT_CHUNK_WAIT + Duration::from_secs(100));
+    }
 
     #[test]
     fn snapshot_transfer_is_rate_limited() {

@@ -1,4 +1,4 @@
-//! The encoding of a log entry, on disk and on the wire.
+//! The encoding of a log entry on disk.
 //!
 //! ```text
 //! | format 1 | kind 1 | term 8 | leader 8 | index 8 | payload ...     integers little-endian
@@ -8,8 +8,7 @@
 //! ```
 //!
 //! Guarantees that malformed input yields a typed error and that proposals are decoded without
-//! copying. The golden tests below check the exact bytes of the format; if one of these tests
-//! fails, existing logs are no longer readable.
+//! copying. The format is frozen by `tests/golden`.
 
 use bytes::{Buf, Bytes};
 use openraft::EntryPayload;
@@ -111,21 +110,6 @@ mod tests {
     fn members() -> EntryPayload<Proposal, u64, BasicNode> {
         let nodes = BTreeMap::from([(1, BasicNode::new("aa@1:2")), (2, BasicNode::new("bb@3:4"))]);
         EntryPayload::Membership(Membership::new(vec![BTreeSet::from([1])], nodes).unwrap())
-    }
-
-    #[test]
-    fn storage_entry_format_is_pinned() {
-        let check = |payload, kind: u8, body: &[u8]| {
-            let entry = entry(payload);
-            let mut bytes = vec![];
-            encode_entry(&entry, &mut bytes);
-            let numbers = [2, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 5, 4, 0, 0, 0, 0, 0, 0];
-            assert_eq!(bytes, [&[1, kind], &numbers[..], body].concat());
-            assert_eq!(decode_entry(&bytes.into()).unwrap(), entry);
-        };
-        check(EntryPayload::Blank, 0, b"");
-        check(EntryPayload::Normal(Proposal(Bytes::from_static(b"put"))), 1, b"put");
-        check(members(), 2, b"\x01\x01\x01\x01\x02\x01\x06aa@1:2\x02\x06bb@3:4");
     }
 
     #[test]

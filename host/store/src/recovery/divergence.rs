@@ -70,7 +70,7 @@ impl std::error::Error for Divergence {}
 
 /// The contents of the marker file.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct DivergenceMarker {
+pub struct DivergenceMarker {
     divergence: Divergence,
     /// True if the diverged files have been discarded but the state has not yet been rebuilt.
     cleansed: bool,

@@ -20,7 +20,7 @@ pub const NEW_NAME: &str = "snapshot.meta.new";
 
 /// The content of the file.
 #[derive(Serialize, Deserialize)]
-struct SnapshotManifest {
+pub struct SnapshotManifest {
     file: String,
     bytes: u64,
     checksum: [u8; 32],

@@ -91,6 +91,8 @@ pub fn open(path: &Path) -> Result<Connection, StateFileError> {
     check_format(&db)?;
     db.pragma_update(None, "journal_mode", "wal")?;
     db.pragma_update(None, "synchronous", "normal")?;
+    // On macOS, a plain fsync does not flush the drive's cache. Other systems ignore this setting.
+    db.pragma_update(None, "fullfsync", true)?;
     db.pragma_update(None, "wal_autocheckpoint", 0)?;
     // Truncate the WAL after a checkpoint, so that its length reflects the amount of data not yet
     // checkpointed.

@@ -23,7 +23,7 @@ use super::row::{blob, compare, execute, first_row, number, sum};
 use crate::limits::{OUTCOME_ROW_BYTES, UNCLEANED_OUTCOME_BYTES};
 
 /// A session ID, a request's sequence number, and the request's encoded outcome.
-type RetainedOutcome = (SessionId, u64, Bytes);
+pub type RetainedOutcome = (SessionId, u64, Bytes);
 
 /// The bookkeeping needed to persist changes.
 #[derive(Debug, Default)]

@@ -19,7 +19,7 @@ macro_rules! files {
 
 /// The files of the SDK, by their path inside `aspen/`.
 const SDK: &[(&str, &str)] = files![
-    "wit/aspen.wit",
+    "guest-sdk/wit/aspen.wit",
     "guest-sdk/macros/src/column.rs",
     "guest-sdk/macros/src/component.rs",
     "guest-sdk/macros/src/lib.rs",

@@ -22,7 +22,7 @@ impl Order {
         if failed.is_some() || *term == 0 {
             return;
         }
-        let at = format!("order: {node} {shard} {applied}");
+        let at = format_args!("order: {node} {shard} {applied}");
         assert!(applied <= last, "{at}: the log ends at {last}");
         assert!(snapshot <= applied, "{at}: there is a snapshot of {snapshot}");
         let revisions = self.revisions.entry(*shard).or_default();

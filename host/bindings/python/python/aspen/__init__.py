@@ -6,13 +6,14 @@
 ...     client.get("greeting").value
 b'hello'
 
-``aspen.open("data")`` returns the same client for an embedded store.
+``aspen.open("data")`` returns the same client for an embedded store, if the optional
+``aspen-embedded`` package is installed.
 """
 
 from __future__ import annotations
 
-import asyncio
 import atexit
+import importlib
 
 from . import _arguments, _aspen, errors
 from ._arguments import ReadAt, StrPath, WatchFrom
@@ -141,23 +142,33 @@ async def connect_async(
     ticket: StrPath = ".aspen", *, timeout: Duration | None = None
 ) -> AsyncClient:
     """Like :func:`connect`, but returns an asyncio client."""
-    loop = _aspen.EventLoop(asyncio.get_running_loop())
+    loop = _aspen.EventLoop()
     timeout_ms = _arguments.optional_milliseconds("timeout", timeout)
     return AsyncClient(await _aspen.connect(_arguments.ticket(ticket), timeout_ms, loop), loop)
 
 
 def open(directory: StrPath, *, shards: int = 1) -> Client:
-    """Opens an embedded store, creating it if necessary.
+    """Opens an embedded store, creating it if necessary. Requires the ``aspen-embedded`` package.
 
     Only one client can have ``directory`` open at a time. ``shards`` (1 to 256) sets the shard
     count of a new store; shards apply writes and run functions in parallel.
     """
-    return Client(_aspen.open(directory, _arguments.integer("shards", shards), None), None)
+    shards = _arguments.integer("shards", shards)
+    return Client(_aspen.open(_embedded_library(), directory, shards, None), None)
 
 
 async def open_async(directory: StrPath, *, shards: int = 1) -> AsyncClient:
     """Like :func:`open`, but returns an asyncio client."""
-    loop = _aspen.EventLoop(asyncio.get_running_loop())
-    return AsyncClient(
-        await _aspen.open(directory, _arguments.integer("shards", shards), loop), loop
-    )
+    loop = _aspen.EventLoop()
+    shards = _arguments.integer("shards", shards)
+    return AsyncClient(await _aspen.open(_embedded_library(), directory, shards, loop), loop)
+
+
+def _embedded_library() -> object:
+    try:
+        return importlib.import_module("aspen_embedded").LIBRARY
+    except ModuleNotFoundError:
+        raise errors.FailedPrecondition(
+            "the embedded store requires the aspen-embedded package; install its wheel from the "
+            "same release as this client: pip install ./aspen_embedded-*.whl"
+        ) from None

@@ -24,7 +24,7 @@ _Key = Data | None
 
 
 class AsyncClient:
-    """A client for a cluster or an embedded store. It is bound to the event loop that created it.
+    """A client for a cluster or an embedded store. Any asyncio event loop can use it.
 
     Requests are retried until the client's timeout, and a retry never applies a write twice. If
     you cancel or interrupt a write that was already sent, it may still be applied.

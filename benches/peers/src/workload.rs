@@ -1,0 +1,1 @@
+../../src/bin/aspen-load/workload.rs

@@ -1,0 +1,102 @@
+"""Runs the benchmarks whose results are published, and generates their pages.
+
+The load comes from aspen-load and benches/peers; this only controls processes. Requires Linux.
+"""
+
+import argparse
+import json
+import signal
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+import pages
+import peers
+import scale
+from system import ROOT, Failure, describe, log
+
+
+def parse():
+    def path(text):
+        return Path(text).resolve()
+
+    def positive(kind):
+        def number(text):
+            if kind(text) <= 0:
+                raise argparse.ArgumentTypeError("must be greater than 0")
+            return kind(text)
+        return number
+
+    def command(name, summary, *options):
+        inner = commands.add_parser(name, help=summary, description=summary)
+        output = ("--output", path, ROOT, "directory that receives the results and pages")
+        for flag, kind, default, text in (*options, output):
+            suffix = "" if default is None else " [default: %(default)s]"
+            inner.add_argument(flag, type=kind, default=default, help=text + suffix)
+
+    parser = argparse.ArgumentParser(prog="benches/suite", description=__doc__)
+    commands = parser.add_subparsers(dest="command", required=True)
+    common = [
+        ("--aspen", path, ROOT / "target/dist/aspen", "the server"),
+        ("--load", path, ROOT / "target/dist/aspen-load", "Aspen's load generator"),
+        ("--build", str, None, "commit and profile of those binaries; required if either is given"),
+        ("--data", path, "/var/tmp", "a directory on the disk to measure"),
+    ]
+    command(
+        "peers", "compare Aspen with etcd, Valkey and PostgreSQL", *common,
+        ("--keys", positive(int), 100_000, "number of keys, and of accounts"),
+        ("--rounds", positive(int), 3, "number of rounds"),
+        ("--seconds", positive(float), 1.5, "duration of a concurrent workload"),
+        ("--peers", path, None, "directory of the other stores' binaries [default: install them]"),
+        ("--peer-load", path, None, "their load generator [default: build it]"),
+        ("--bank", path, None, "the component of examples/bank [default: build it]"),
+    )
+    command(
+        "scale", "measure three nodes that have more data than memory", *common,
+        ("--keys", positive(int), 20_000_000, "number of keys"),
+        ("--memory", positive(int), 2048, "each node's memory in MiB, including the page cache"),
+        ("--shards", positive(int), 8, "number of shards"),
+        ("--seconds", positive(float), 90, "duration of a put workload on the large database"),
+        ("--cgroup", path, None, "parent of the nodes' cgroups [default: this process's cgroup]"),
+    )
+    command("render", "generate the pages again from the saved results")
+    command("check", "fail if a page differs from the saved results")
+    return parser.parse_args()
+
+
+def measure(options):
+    results, begun = describe(options), time.monotonic()
+    with tempfile.TemporaryDirectory(prefix="aspen-bench-", dir=options.data) as directory:
+        benchmark = peers if options.command == "peers" else scale
+        results.update(benchmark.measure(options, Path(directory)))
+    results["minutes"] = round((time.monotonic() - begun) / 60, 1)
+    write(pages.results_file(options.output, options.command), json.dumps(results, indent=1) + "\n")
+
+
+def write(path, text):
+    log(f"writing {path}")
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(text)
+
+
+def main():
+    options = parse()
+    if options.command in ("peers", "scale"):
+        measure(options)
+    for name, text in pages.generate(options.output):
+        if options.command != "check":
+            write(options.output / name, text)
+        elif (options.output / name).read_text() != text:
+            raise Failure(f"{name} is out of date; run `python3 benches/suite render`")
+
+
+for stop in (signal.SIGTERM, signal.SIGHUP):
+    signal.signal(stop, signal.default_int_handler)
+try:
+    main()
+except (Failure, OSError) as error:
+    sys.exit(f"error: {error}")
+except KeyboardInterrupt:
+    log("interrupted; the servers are stopped and their data is deleted")
+    sys.exit(130)

@@ -1,0 +1,247 @@
+//! Injects one fault, holds it, and repairs it.
+//!
+//! Guarantees that a fault is reported only with a measurement that shows its effect.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::time::Duration;
+
+use aspen_client::NodeStatus;
+use aspen_tests::history::Choices;
+use clap::ValueEnum;
+use rustix::process::Signal;
+
+use crate::check::Result;
+use crate::cluster::{
+    Cluster, Connection, DISK_MEGABYTES, MINORITY_CLIENTS, NODES, OPERATOR, SHARDS, eventually,
+};
+
+/// The comments appear in the help text and in the report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Fault {
+    /// SIGKILL of a leader and up to two other nodes
+    Kill,
+    /// SIGKILL of all nodes at once
+    KillAll,
+    /// SIGSTOP of a leader and up to one other node
+    Pause,
+    /// A leader and one client host are cut off from the rest
+    Isolate,
+    /// A leader, another node and one client host are cut off from the rest
+    Split,
+    /// A leader can send to the other nodes, but receives nothing from them
+    OneWay,
+    /// Two pairs of nodes cannot reach each other, but both reach the fifth node
+    Bridge,
+    /// Each node reaches only its two neighbors in a ring
+    Ring,
+    /// The clocks of a leader and another node jump forward or back by 5 s to 23 h
+    Clock,
+    /// A leader's disk fills up; the node is restarted after space is freed
+    FullDisk,
+    /// A leader is drained and removed, a new node joins, and replicas are rebalanced
+    Remove,
+    /// A leader is killed and loses its disk, and a new node replaces it
+    Replace,
+    /// Kills during a ring partition, with two wrong clocks
+    Combined,
+}
+
+impl Fault {
+    pub fn name(self) -> String {
+        self.to_possible_value().map(|it| it.get_name().into()).unwrap_or_default()
+    }
+
+    pub fn description(self) -> String {
+        self.to_possible_value().and_then(|it| Some(it.get_help()?.to_string())).unwrap_or_default()
+    }
+
+    /// Returns the unit of the number that [`inject`] returns.
+    pub fn evidence(self) -> &'static str {
+        use Fault::*;
+        match self {
+            Kill | KillAll | Pause | Combined => "nodes stopped responding",
+            Isolate | Split | OneWay | Bridge | Ring => "packets dropped",
+            Clock => "nodes reported the offset",
+            FullDisk => "replicas halted for lack of space",
+            Remove | Replace => "replicas copied to new nodes",
+        }
+    }
+}
+
+/// Injects a fault into a healthy cluster, and returns the size of its effect once it is repaired.
+pub fn inject(
+    fault: Fault,
+    cluster: &mut Cluster,
+    operator: &Connection,
+    seed: u64,
+) -> Result<u64> {
+    let mut choices = Choices::new(seed);
+    let shard = choices.below(SHARDS.into()) as u16;
+    let leader = eventually("a leader", || {
+        let leads = |node: &NodeStatus| {
+            node.shards.iter().any(|it| it.shard.get() == shard && it.leader == Some(node.node))
+        };
+        let id = operator.status().into_iter().find(leads).map(|it| it.node);
+        Ok(cluster.nodes.iter().position(|it| Some(it.id) == id).ok_or("no node leads")?)
+    })?;
+    let mut hosts: Vec<_> = (0..NODES).collect();
+    hosts.sort_by_cached_key(|host| (*host != leader, choices.below(u64::MAX)));
+    match (Injection { cluster, operator, choices, hosts }).run(fault)? {
+        0 => Err(format!("the fault had no effect: 0 {}", fault.evidence()).into()),
+        effect => Ok(effect),
+    }
+}
+
+struct Injection<'a, 'b> {
+    cluster: &'a mut Cluster<'b>,
+    operator: &'a Connection,
+    choices: Choices,
+    /// The nodes' hosts by rank: a shard's leader, and then the others in random order.
+    hosts: Vec<usize>,
+}
+
+impl Injection<'_, '_> {
+    fn run(&mut self, fault: Fault) -> Result<u64> {
+        use Fault::*;
+        let some = 1 + self.choices.below(3) as usize;
+        match fault {
+            Kill => self.kill(some),
+            KillAll => self.kill(NODES),
+            Pause => self.pause(some.min(2)),
+            Isolate | Split | OneWay | Bridge | Ring => Ok(self.partition(fault, Self::hold)?.0),
+            Clock => Ok(self.skew(Self::hold)?.0),
+            FullDisk => self.fill_disk(),
+            Remove | Replace => self.change_member(fault),
+            Combined => {
+                let kill = |it: &mut Self| it.partition(Ring, |it| it.kill(some));
+                let (_, (_, killed)) = self.skew(kill)?;
+                Ok(killed)
+            }
+        }
+    }
+
+    /// Waits for longer than an election and a client's timeout together.
+    fn hold(&mut self) -> Result<()> {
+        std::thread::sleep(Duration::from_millis(6_000 + self.choices.below(4_000)));
+        Ok(())
+    }
+
+    fn status(&self, host: usize) -> Result<NodeStatus> {
+        let id = self.cluster.nodes[host].id;
+        Ok(self.operator.status().into_iter().find(|it| it.node == id).ok_or("no response")?)
+    }
+
+    fn count_silent(&self, hosts: &[usize]) -> u64 {
+        let alive: Vec<_> = self.operator.status().iter().map(|it| it.node).collect();
+        hosts.iter().filter(|host| !alive.contains(&self.cluster.nodes[**host].id)).count() as u64
+    }
+
+    fn kill(&mut self, count: usize) -> Result<u64> {
+        let victims = self.hosts[..count].to_vec();
+        self.cluster.kill(&victims)?;
+        let silent = self.count_silent(&victims);
+        self.hold()?;
+        victims.iter().try_for_each(|host| self.cluster.start(*host, &[]))?;
+        Ok(silent)
+    }
+
+    fn pause(&mut self, count: usize) -> Result<u64> {
+        let victims = self.hosts[..count].to_vec();
+        victims.iter().try_for_each(|host| self.cluster.signal(*host, Signal::STOP))?;
+        let silent = self.count_silent(&victims);
+        self.hold()?;
+        victims.iter().try_for_each(|host| self.cluster.signal(*host, Signal::CONT))?;
+        Ok(silent)
+    }
+
+    fn partition<T>(
+        &mut self,
+        shape: Fault,
+        during: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> Result<(u64, T)> {
+        let network = self.cluster.network;
+        let before = network.packets_cut();
+        let rank = |host| self.hosts.iter().position(|it| *it == host).unwrap_or(host);
+        network.partition(|from, to| is_cut(shape, rank(from), rank(to)));
+        let result = during(self);
+        network.partition(|_, _| false);
+        Ok((network.packets_cut() - before, result?))
+    }
+
+    /// Skews a minority of the clocks, which is the most that Aspen tolerates.
+    fn skew<T>(&mut self, during: impl FnOnce(&mut Self) -> Result<T>) -> Result<(u64, T)> {
+        let offsets = [self.hosts[0], self.hosts[1]].map(|host| {
+            (host, [5i64, -5][self.choices.below(2) as usize] << self.choices.below(15))
+        });
+        offsets.iter().try_for_each(|(host, seconds)| self.cluster.set_clock(*host, *seconds))?;
+        for (host, seconds) in offsets {
+            eventually("a node to report its skew", || match self.status(host)?.clock_ahead_ms {
+                ahead if ahead.abs_diff(seconds * 1000) < 2000 => Ok(()),
+                ahead => Err(format!("it reports {ahead} ms instead of {seconds} s").into()),
+            })?;
+        }
+        let result = during(self);
+        offsets.iter().try_for_each(|(host, _)| self.cluster.set_clock(*host, 0))?;
+        Ok((offsets.len() as u64, result?))
+    }
+
+    fn fill_disk(&mut self) -> Result<u64> {
+        let host = self.hosts[0];
+        let disk = &self.cluster.nodes[host].disk;
+        let (usage, path) = (rustix::fs::statvfs(disk.path())?, disk.path().join("filler"));
+        // Shrinking the disk first saves memory.
+        disk.resize((((usage.f_blocks - usage.f_bfree) * usage.f_frsize) >> 20) as u32 + 64);
+        let (mut filler, Connection { client, runtime }) = (File::create(&path)?, self.operator);
+        let halted = eventually("a replica to run out of space", || {
+            while filler.write_all(&[0; 1 << 16]).is_ok() {}
+            // Uses up the space that the node's files have preallocated. These writes may fail.
+            let ballast = (0..8).map(|key| client.put(format!("ballast/{key}"), vec![0u8; 30_000]));
+            runtime.block_on(futures::future::join_all(ballast));
+            let reasons = self.status(host)?.shards.into_iter().filter_map(|it| it.failed);
+            match reasons.filter(|it| it.contains("No space") || it.contains("is full")).count() {
+                0 => Err("no replica reports a full disk".into()),
+                count => Ok(count as u64),
+            }
+        })?;
+        self.hold()?;
+        self.cluster.kill(&[host])?;
+        fs::remove_file(path)?;
+        self.cluster.nodes[host].disk.resize(DISK_MEGABYTES);
+        self.cluster.start(host, &[])?;
+        Ok(halted)
+    }
+
+    fn change_member(&mut self, fault: Fault) -> Result<u64> {
+        let host = self.hosts[0];
+        let old = self.cluster.nodes[host].id.get().to_string();
+        if fault == Fault::Remove {
+            self.cluster.administer(&["remove-node", &old])?;
+            self.cluster.destroy(host)?;
+            self.cluster.join(host, &[])?;
+            self.cluster.administer(&["rebalance"])?;
+        } else {
+            self.cluster.destroy(host)?;
+            self.cluster.join(host, &["--replace", &old])?;
+        }
+        eventually("the replicas to move", || {
+            self.cluster.health(self.operator)?;
+            Ok(self.status(host)?.shards.len() as u64)
+        })
+    }
+}
+
+/// True if a partition drops the packets between two hosts. Nodes are numbered by rank.
+fn is_cut(shape: Fault, from: usize, to: usize) -> bool {
+    let in_minority = |host, nodes| host < nodes || host == MINORITY_CLIENTS;
+    match shape {
+        _ if from == OPERATOR || to == OPERATOR => false,
+        Fault::Isolate => in_minority(from, 1) != in_minority(to, 1),
+        Fault::Split => in_minority(from, 2) != in_minority(to, 2),
+        _ if from.max(to) >= NODES => false,
+        Fault::OneWay => to == 0,
+        Fault::Bridge => from.min(to) < 2 && from.max(to) > 2,
+        Fault::Ring => matches!(from.abs_diff(to), 2 | 3),
+        _ => false,
+    }
+}

@@ -1,0 +1,147 @@
+//! Released backups pass their check and restore what the original cluster held.
+//!
+//! The continuous backups start at the `stopped` directory and record further writes and catalog
+//! changes. The full backup is streamed afterward, so all three restore `backup.txt`. The key in
+//! `backup-key.txt` protects nothing but this test data.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::time::Duration;
+
+use age::secrecy::ExposeSecret;
+use age::x25519::Identity;
+use aspen_backup::{BackupError, Files, FollowOptions, Keys, Restorable, check, follow, latest};
+use aspen_client::{KeyRange, LeaseId, ScanOptions, ttl};
+use aspen_tests::lone_node::{NO_SNAPSHOTS, Store, until};
+use futures::FutureExt;
+use serde_json::json;
+use tempfile::{TempDir, tempdir};
+
+use crate::content::{self, BASE, DAY, MINUTE, SHARDS};
+use crate::generate::Kind;
+use crate::{assert_same, directories, newest, pack, read, reading, sets};
+
+const FULL: &str = "backup-full.tar";
+const CONTINUOUS: &str = "backup-continuous.pack";
+const ENCRYPTED: &str = "backup-encrypted.pack";
+
+const FOLLOW: FollowOptions = FollowOptions {
+    every: Duration::from_secs(2),
+    base_interval: Duration::MAX,
+    keep: None,
+    rate: None,
+};
+
+pub async fn create(set: &Path) {
+    let [data, spool, plain, encrypted] = [(); 4].map(|()| tempdir().unwrap());
+    directories::unpack(set, Kind::Stopped, data.path());
+    let store = Store::open(data.path(), BASE + MINUTE, NO_SNAPSHOTS).await;
+    store.clock.set_frozen(false);
+    let (client, key) = (&store.client, Identity::generate());
+    let keys = Keys { recipients: vec![key.to_public()], identities: vec![] };
+    let both = [Files::new(plain.path(), Keys::default()), Files::new(encrypted.path(), keys)];
+    let writes = async {
+        until("base backups", async || both.iter().all(|files| latest(files).is_ok())).await;
+        content::write_tail(&store).await;
+        client.put_expiring("late", "v", ttl(Duration::from_millis(DAY))).await.unwrap();
+        client.functions().canary("bank", None).await.unwrap();
+        content::set_quota(&store, 60).await;
+    };
+    let writes = writes.shared();
+    let followers = both.iter().map(|files| follow(client, files, FOLLOW, writes.clone(), |_| {}));
+    let followers = futures::future::try_join_all(followers);
+    futures::future::join(followers, writes).await.0.unwrap();
+    fs::write(set.join(CONTINUOUS), pack::pack(&pack::files(plain.path()))).unwrap();
+    fs::write(set.join(ENCRYPTED), pack::pack(&pack::files(encrypted.path()))).unwrap();
+    fs::write(set.join("backup-key.txt"), key.to_string().expose_secret()).unwrap();
+
+    let archive = File::create(set.join(FULL)).unwrap();
+    let streamed = Files::new(spool.path(), Keys::default()).streamed(archive);
+    aspen_backup::create(client, &streamed, None, drop).await.unwrap();
+    let policy = json!(client.admin().policy().await.unwrap());
+    fs::write(set.join("backup.txt"), format!("{policy}\n{}", listing(&store).await)).unwrap();
+    store.node.stop().await;
+}
+
+/// Lists what a restore preserves.
+async fn listing(store: &Store) -> String {
+    let (client, mut lines) = (&store.client, vec![]);
+    for item in client.scan_all(KeyRange::all(), ScanOptions::default()).await.unwrap() {
+        let (key, record) = (item.key.as_bytes().escape_ascii(), item.record);
+        let value = reading::shown(record.value.as_bytes());
+        let lease = if record.lease == LeaseId::NONE { "" } else { ", leased" };
+        lines.push(format!("{key} = {value}, {}, {}{lease}", record.version, record.mod_revision));
+    }
+    for it in client.functions().list().await.unwrap() {
+        lines.push(format!("{} -> {}, canary {}", it.name, it.component, it.canary.is_some()));
+    }
+    for it in client.timers().list(Default::default(), usize::MAX).await.unwrap() {
+        lines.push(format!("timer {} calls {}", it.call.key, it.call.function));
+    }
+    lines.push(reading::table_and_quota(store).await);
+    lines.join("\n")
+}
+
+fn unpack(set: &Path, name: &str) -> (TempDir, Files) {
+    let (dir, bytes) = (tempdir().unwrap(), fs::read(set.join(name)).unwrap());
+    if name == FULL {
+        tar::Archive::new(&bytes[..]).unpack(dir.path()).unwrap();
+    } else {
+        pack::unpack(&bytes, dir.path());
+    }
+    let identities = vec![read(set, "backup-key.txt").parse().unwrap()];
+    let files = Files::new(dir.path(), Keys { recipients: vec![], identities });
+    (dir, files)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn released_backups_restore() {
+    for set in sets() {
+        for name in [FULL, CONTINUOUS, ENCRYPTED] {
+            let ((backup, files), data) = (unpack(&set, name), tempdir().unwrap());
+            check(&files, drop).expect(name);
+            let keyless = Restorable::find(&Files::new(backup.path(), Keys::default()), None);
+            assert_eq!(matches!(keyless, Err(BackupError::Encrypted { .. })), name == ENCRYPTED);
+
+            aspen_node::open_sharded(data.path(), SHARDS).await.unwrap().close().await;
+            let store = Store::open(data.path(), BASE + 5 * MINUTE, NO_SNAPSHOTS).await;
+            let restorable = Restorable::find(&files, None).expect(name);
+            let policy = json!(restorable.policy());
+            restorable.restore(&store.node, true, drop).await.expect(name);
+            let found = format!("{policy}\n{}", listing(&store).await);
+            assert_same(name, &read(&set, "backup.txt"), &found);
+            content::transfer(&store, &content::tags()[0], 1).await;
+            store.close().await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_of_a_newer_format_are_refused() {
+    let is_format = |error: &BackupError| matches!(error, BackupError::Format { format: 77, .. });
+    let newer = |name: &str, prefix: &str| {
+        let (dir, files) = unpack(&newest(), name);
+        for (name, bytes) in pack::files(dir.path()) {
+            if name.starts_with(prefix) && name.ends_with(".json") {
+                let mut manifest: serde_json::Value = serde_json::from_slice(&bytes).unwrap();
+                manifest["format"] = json!(77);
+                fs::write(dir.path().join(name), manifest.to_string()).unwrap();
+            }
+        }
+        (dir, files)
+    };
+    let (_dir, files) = newer(FULL, "manifest");
+    assert!(is_format(&Restorable::find(&files, None).err().unwrap()));
+    assert!(is_format(&check(&files, drop).err().unwrap()));
+
+    // A newer binary has added segments to a base backup that this one can read.
+    let ((dir, files), data) = (newer(CONTINUOUS, "changes/segment"), tempdir().unwrap());
+    let error = Restorable::find(&files, None).err().unwrap();
+    assert!(matches!(&error, BackupError::PartiallyRestorable { source, .. } if is_format(source)));
+    directories::unpack(&newest(), Kind::Stopped, data.path());
+    let store = Store::open(data.path(), BASE + MINUTE, NO_SNAPSHOTS).await;
+    let before = pack::files(dir.path());
+    let error = follow(&store.client, &files, FOLLOW, async {}, |_| {}).await.unwrap_err();
+    assert!(is_format(&error) && before == pack::files(dir.path()), "{error}");
+    store.close().await;
+}
