@@ -146,8 +146,8 @@ fn process_runbook_for_a_corrupt_backup_runs_as_printed() {
 }
 
 /// Assembles release files from this build, and installs them as "docs/operations/install.md"
-/// describes. Only `make release` runs the tests that need a compiler, which take minutes. They
-/// include "docs/getting-started.md".
+/// describes, then follows "docs/getting-started.md". Only `make release` tests the crates and new
+/// Rust and TypeScript projects, which takes minutes.
 #[test]
 fn process_release_files_install_without_rust() {
     let tools = "python3 -c 'import ensurepip, tomllib' && command -v npm && command -v dpkg-deb";
@@ -158,7 +158,7 @@ fn process_release_files_install_without_rust() {
     // Cargo leaves the libraries that it builds for tests in `deps`.
     let script = r#"ln -s "$1" "$(dirname "$1")"/deps/lib*aspen*.so "$2"
         release/assemble.py --trial "$2" "$2/files"
-        release/verify.py "$2/files" checksums debian client"#;
+        release/verify.py "$2/files" checksums debian client getting_started"#;
     let directory = tempfile::tempdir().unwrap();
     let mut sh = Command::new("sh");
     sh.args(["-ec", script, "sh", ASPEN, path(directory.path())]).current_dir(root());
