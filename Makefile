@@ -152,8 +152,10 @@ correctness: guest-toolchain
 	$(if $(BINARY),,$(CARGO) build $(FLAGS) --profile $(PROFILE) --workspace --bin aspen)
 	target/debug/aspen-correctness --bug-binary $(BUG_BINARY) --page docs/correctness.md \
 	  --binary $(or $(BINARY),target/$(PROFILE:dev=debug)/aspen \
-	  --build "commit $$(git describe --always --dirty) with the $(PROFILE) profile") $(ARGS)
+	  --build "commit $(COMMIT) with the $(PROFILE) profile") $(ARGS)
 correctness: PORCUPINE = --locked --quiet --manifest-path tests/porcupine/Cargo.toml --target-dir target/porcupine
+# The other evidence commands modify only their results.
+correctness: COMMIT = $$(git rev-parse --short HEAD)$$(git diff --quiet HEAD -- . ':!docs' ':!*.md' ':!benches/results' || echo -dirty)
 correctness: BUG_BINARY = target/correctness/aspen-with-bugs
 
 ## sim: run the deterministic simulator; SEEDS=2000 runs more seeds, SEED=7 replays one
@@ -163,7 +165,7 @@ sim: guest-toolchain
 ## sim-release: run or resume this commit's sweep of 10,000 seeds, and write its page; takes hours
 sim-release: guest-toolchain
 	$(CARGO) --config .cargo/sim.toml --config .cargo/sweep.toml run $(FEATURES) --package aspen-tests \
-	  --bin aspen-sim -- release $(if $(SEEDS),--seeds $(SEEDS)) $(if $(JOBS),--jobs $(JOBS))
+	  --bin aspen-sim -- release --first $(if $(SEEDS),--seeds $(SEEDS)) $(if $(JOBS),--jobs $(JOBS))
 
 # Installs the C, JavaScript and Python toolchains from Debian, npm and PyPI. If one cannot be
 # installed, prints a warning, and its tests are skipped.

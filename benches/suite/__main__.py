@@ -47,7 +47,7 @@ def parse():
         "peers", "compare Aspen with etcd, Valkey and PostgreSQL", *common,
         ("--keys", positive(int), 100_000, "number of keys, and of accounts"),
         ("--rounds", positive(int), 3, "number of rounds"),
-        ("--seconds", positive(float), 1.5, "duration of a concurrent workload"),
+        ("--seconds", positive(float), 5, "duration of a concurrent workload"),
         ("--peers", path, None, "directory of the other stores' binaries [default: install them]"),
         ("--peer-load", path, None, "their load generator [default: build it]"),
         ("--bank", path, None, "the component of examples/bank [default: build it]"),

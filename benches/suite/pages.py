@@ -106,6 +106,7 @@ def readme(results):
         throughput(results, 3, False),
         f"Each store ({', '.join(versions)}) has three replicas, and fsyncs a write on two before "
         "acknowledging it. Only Aspen and etcd confirm gets with a quorum. "
+        "Aspen uses one shard and a batching client. "
         f"Up to 256 operations are in flight. {score(results)}",
         provenance(results),
     ]

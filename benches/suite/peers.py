@@ -37,6 +37,9 @@ def measure(options, directory):
                             cell = {**name, "operation": operation, "pattern": pattern}
                             runs.append(measure_cell(store, cell, number, trials))
                     store.audit("accounts", "transfer")
+                    # The audit of puts compares versions, which Valkey and PostgreSQL lack.
+                    if kind.NAME == "Aspen":
+                        store.audit("keys", "put")
     return {
         "rounds": options.rounds, "zipf": ZIPF, "servers": list(servers.values()), "runs": runs,
         "trials": trials}

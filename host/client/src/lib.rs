@@ -1,6 +1,6 @@
 //! The Aspen client library. See [`Client`].
 //!
-//! Guarantees that every operation returns a result or a typed error within its timeout. The client
+//! Guarantees that every request returns a result or a typed error within its timeout. The client
 //! follows the leader and reconnects automatically. A write or call is applied exactly once,
 //! however many replies are lost. The crate does not depend on wasmtime or SQLite.
 //!

@@ -14,8 +14,11 @@ pub const SCAN_BUFFER_BYTES: usize = 16 << 20;
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Options {
-    /// Timeout for an operation, including retries. The default is 30 s. Finishing a large upload
+    /// Timeout for a request, including retries. The default is 30 s. Finishing a large upload
     /// may take longer, and a transfer that is making progress gets one more second.
+    ///
+    /// Opening a session, fetching a function's routing and binding an idempotency key are separate
+    /// requests, so one operation can take several timeouts.
     ///
     /// A client has at most 1,024 writes in flight per shard, counted from the oldest unfinished
     /// one. Further writes wait (backpressure), and their timeout starts when they are sent.

@@ -115,8 +115,8 @@ impl Injection<'_, '_> {
             Remove | Replace => self.change_member(fault),
             Combined => {
                 let kill = |it: &mut Self| it.partition(Ring, |it| it.kill(some));
-                let (_, (_, killed)) = self.skew(kill)?;
-                Ok(killed)
+                let (_, (dropped, killed)) = self.skew(kill)?;
+                Ok(if dropped == 0 { 0 } else { killed })
             }
         }
     }
