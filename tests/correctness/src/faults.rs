@@ -219,6 +219,8 @@ impl Injection<'_, '_> {
             self.cluster.administer(&["remove-node", &old])?;
             self.cluster.destroy(host)?;
             self.cluster.join(host, &[])?;
+            // A node writes its ticket before it serves, and only live nodes receive replicas.
+            eventually("the new node to serve", || self.cluster.health(self.operator))?;
             self.cluster.administer(&["rebalance"])?;
         } else {
             self.cluster.destroy(host)?;
