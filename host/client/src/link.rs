@@ -403,6 +403,9 @@ impl Link {
                 tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.5))).await;
                 Box::pin(self.refresh(target, &tried)).await;
             }
+            if let Some(shard) = target.shard() {
+                Box::pin(self.discover_new_members(shard)).await;
+            }
         }
     }
 

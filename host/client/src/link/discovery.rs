@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use aspen_core::ids::ShardId;
 use aspen_net::{Backoff, PeerAddr, Purpose};
 use aspen_protocol::{ClusterInfo, Request, Response};
 use bytes::Bytes;
@@ -71,6 +72,17 @@ impl Link {
             }
             before = Some(error);
             sleep(backoff.pause().mul_f64(rand::random_range(0.5..1.5))).await;
+        }
+    }
+
+    /// Fetches the map after a redirect to an unknown node. A client that only followed redirects
+    /// would have no node left to ask once the members that it knows had all been replaced.
+    pub(super) async fn discover_new_members(&self, shard: ShardId) {
+        let Some(new) = self.table().unlisted(shard) else { return };
+        if let Ok(_guard) = self.leader_lookup.try_lock() {
+            let nodes = [vec![new], self.table().nodes_from_current()].concat();
+            // The next redirect repeats a failed lookup.
+            let _ = self.discover_hedged(&nodes, 1, self.attempt / 4).await;
         }
     }
 

@@ -83,6 +83,13 @@ impl RoutingTable {
         &self.nodes
     }
 
+    /// Returns a leader or replica of the shard that a redirect named, but the cached map lacks.
+    pub fn unlisted(&self, shard: ShardId) -> Option<PeerAddr> {
+        let replicas = self.replicas.get(&shard).into_iter().flatten();
+        let mut named = self.leaders.get(&shard).into_iter().chain(replicas);
+        named.find(|node| self.nodes.iter().all(|listed| listed.id != node.id)).copied()
+    }
+
     /// Returns true if a leader of the shard is known.
     pub fn has_leader(&self, shard: ShardId) -> bool {
         self.leaders.contains_key(&shard)

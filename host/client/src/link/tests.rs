@@ -1,7 +1,8 @@
 //! Tests of a link to distant nodes, in simulated time.
 
 use aspen_core::entry::{Command, Upload};
-use aspen_core::ids::ViewId;
+use aspen_core::ids::{NodeId, ViewId};
+use aspen_core::placement::Placement;
 use aspen_net::{BoxFuture, NetError, Secret};
 use tokio::time::sleep;
 
@@ -141,4 +142,47 @@ async fn timeout_ends_a_transfer_that_is_making_progress() {
     network.is_progressing.store(true, Ordering::Relaxed);
     let error = link.send_to_leader(SHARD, Duration::ZERO, &Request::Cluster).await.err().unwrap();
     assert_eq!(error.in_write().kind(), ErrorKind::OutcomeUnknown);
+}
+
+/// A cluster whose only member is this node. Every other node redirects to it.
+struct Replaced(PeerAddr);
+
+impl Transport for Replaced {
+    fn local(&self) -> PeerAddr {
+        node(0)
+    }
+
+    fn request(
+        &self,
+        to: &PeerAddr,
+        _: Purpose,
+        _: Bytes,
+        _: Duration,
+    ) -> BoxFuture<Result<Bytes, NetError>> {
+        let (node, address) = (NodeId::new(2), self.0.to_string());
+        let message = if *to == self.0 {
+            let (placement, leaders) =
+                (Placement::initial([(node, address)], 1, 1).unwrap(), vec![]);
+            Response::Cluster(ClusterInfo {
+                cluster: 1,
+                shards: 1,
+                node,
+                epoch: 2,
+                placement,
+                leaders,
+            })
+        } else {
+            Response::Error(ErrorReply::NotLeader { leader: Some((node, address)) })
+        };
+        let reply = Timed { time: Timestamp::default(), layout: Default::default(), message };
+        Box::pin(std::future::ready(Ok(encode(&reply))))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn redirect_to_an_unknown_node_updates_the_members() {
+    let new = node(2);
+    let link = Link::new(Arc::new(Replaced(new)), vec![node(1)], TIMEOUT, TIMEOUT);
+    link.send(Target::Leader(SHARD), TIMEOUT, &Request::Status, None).await.unwrap();
+    assert_eq!(link.nodes(), [new]);
 }
