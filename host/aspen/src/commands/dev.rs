@@ -45,9 +45,10 @@ pub async fn run(options: &Dev) -> Result<(), Failure> {
         cluster.servers().len()
     ));
     loop {
+        let mut client = None;
         let reload = async {
             let Some(project) = &project else { return std::future::pending().await };
-            Box::pin(project.watch(cluster.ticket())).await
+            Box::pin(project.watch(cluster.ticket(), &mut client)).await
         };
         let ended = tokio_real::select! {
             biased;
@@ -55,6 +56,10 @@ pub async fn run(options: &Dev) -> Result<(), Failure> {
             () = space_reclaimed(cluster.servers()) => None,
             failed = reload => Some(failed),
         };
+        // Dropping the client would close its socket under open connections, which log an error.
+        if let Some(client) = client {
+            client.close().await;
+        }
         cluster.stop().await;
         if let Some(ended) = ended {
             return ended;

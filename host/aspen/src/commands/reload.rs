@@ -76,15 +76,16 @@ impl Project {
     }
 
     /// Deploys the function now and after every save. Returns only if it cannot keep watching.
-    pub async fn watch(&self, ticket: &Path) -> Result<(), Failure> {
+    /// The caller must close the client that this leaves in `client`, even after canceling.
+    pub async fn watch(&self, ticket: &Path, client: &mut Option<Client>) -> Result<(), Failure> {
         let ticket = std::path::absolute(ticket).map_err(|error| Failure::at(ticket, error))?;
-        let client = connect(&ticket.to_string_lossy(), None).await?;
+        let client = &*client.insert(connect(&ticket.to_string_lossy(), None).await?);
         let mut position = LogPosition::default();
         // A restart replays earlier calls. If skipping their logs fails, they are printed again.
         let _ = client.functions().logs(None, &mut position).await;
         tokio::select! {
-            failed = self.follow_sources(&client) => failed,
-            failed = follow_logs(&client, position) => failed,
+            failed = self.follow_sources(client) => failed,
+            failed = follow_logs(client, position) => failed,
         }
     }
 
