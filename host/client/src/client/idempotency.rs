@@ -70,6 +70,11 @@ impl Client {
         Ok(Client { idempotency, ..self.clone() })
     }
 
+    /// Returns a client on the same connection, for a request that must not use the key.
+    pub(crate) fn without_idempotency_key(&self) -> Client {
+        Client { idempotency: None, ..self.clone() }
+    }
+
     /// Submits a call or transaction, with this client's idempotency key if it has one.
     pub(crate) async fn submit(
         &self,

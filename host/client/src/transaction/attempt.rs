@@ -202,8 +202,25 @@ impl Transaction {
     }
 
     /// Takes the current records if an earlier read was invalidated.
-    pub(super) fn take_changed(&self) -> Option<CurrentRecords> {
-        self.locked().changed.take()
+    ///
+    /// A closure may fail because its reads on different shards contradict each other, so those
+    /// reads are validated first. If the validation cannot run, the closure's error stands.
+    pub(super) async fn take_changed(&self, has_failed: bool) -> Option<CurrentRecords> {
+        let router = self.client.router();
+        let reads = {
+            let mut set = self.locked();
+            if set.changed.is_some() || !has_failed {
+                return set.changed.take();
+            }
+            set.read_set(|_| true, router)
+        };
+        if reads.windows(2).all(|pair| pair[0].shard(router) == pair[1].shard(router)) {
+            return None;
+        }
+        let client = self.client.without_idempotency_key();
+        let validate = Transact { reads, return_values: true, ..Transact::default() };
+        let validated = Box::pin(client.commit(validate)).await;
+        self.retry_on_conflict(validated).ok()?.err()
     }
 
     /// Commits the closure's writes. On conflict, the inner `Err` holds the current records.

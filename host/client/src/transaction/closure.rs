@@ -44,7 +44,8 @@ impl Client {
     /// Runs `work` until it commits without a conflict.
     ///
     /// `work` may run several times. It should read and write only through its [`Transaction`], and
-    /// propagate errors.
+    /// propagate errors. Its reads on different shards may be inconsistent; it then runs again,
+    /// even if it returned an error.
     ///
     /// ```no_run
     /// # async fn example(client: aspen_client::Client)
@@ -153,7 +154,7 @@ impl Attempts {
         result: Result<T, Error>,
     ) -> Result<Option<TransactionReply<T>>, Error> {
         let attempts = self.started;
-        let changed = transaction.take_changed();
+        let changed = transaction.take_changed(result.is_err()).await;
         let ended = match (changed, result) {
             (Some(changed), _) => Err(changed),
             (None, Err(error)) => return Err(error),
@@ -177,7 +178,8 @@ impl Attempts {
         result: Result<Bytes, E>,
     ) -> Result<Option<Result<TransactionReply<Bytes>, E>>, Error> {
         let (attempts, arguments) = (self.started, Fingerprint::of(&("closure", arguments)));
-        let ended = match (transaction.take_changed(), result) {
+        let changed = transaction.take_changed(result.is_err()).await;
+        let ended = match (changed, result) {
             (Some(changed), _) => Err(changed),
             // The first request's own writes may be the reason that this one failed.
             (None, Err(error)) => Ok(self.client.recall(arguments).await?.ok_or(error)),

@@ -251,6 +251,33 @@ async fn cluster_cross_shard_call_behaves_like_a_single_shard_call() {
     cluster.stop().await;
 }
 
+/// Two keys are created together between a closure's reads. No state has only one of them, so the
+/// resulting error must not reach the caller.
+#[tokio::test]
+async fn cluster_closure_that_fails_on_inconsistent_reads_is_retried() {
+    let (cluster, client) = cluster().await;
+    for name in ["plain", "once"] {
+        let (client, first, second) = (&client, &key(0, name), &key(1, name));
+        let work = move |t: aspen_client::Transaction| async move {
+            let before = t.get(first).await?;
+            if before.is_none() {
+                client.transaction().put(first, "1").put(second, "1").commit().await?;
+            }
+            let is_equal = before == t.get(second).await?;
+            Err::<&'static str, Error>(t.abort(if is_equal { "equal" } else { "different" }))
+        };
+        let keyed = client.with_idempotency_key(name).unwrap();
+        let error = match name {
+            "plain" => client.transact(work).await.unwrap_err(),
+            _ => keyed.transact_once("", work).await.unwrap_err(),
+        };
+        assert!(error.to_string().contains("equal"), "{error}");
+        keyed.put(first, "the key is still unused").await.unwrap();
+    }
+    nothing_locked(&cluster).await;
+    cluster.stop().await;
+}
+
 /// Workers insert keys as long as a cross-shard range holds fewer than a target number. Each writes
 /// a different key, but none may miss another's write.
 #[tokio::test(flavor = "multi_thread")]
