@@ -8,7 +8,7 @@
 //! record             mapping or object with the fields; returned as dict. `a-b` becomes `a_b`
 //! variant            (case, value), or just the case if it has no value
 //! enum, flags        str, set of str
-//! option             the value or None; Some(value) when nested in another option
+//! option             the value or None; Some(value) if the value is also an option
 //! result             Ok(value) or Err(value)
 //! ```
 //!

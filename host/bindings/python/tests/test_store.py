@@ -44,6 +44,9 @@ class Store(unittest.TestCase):
                 self.assertRaises(errors.IdempotencyMismatch, booking.transact_once, "ben", book)
                 self.assertRaises(LookupError, once("late").transact_once, "ben", book)
                 self.assertRaises(errors.InvalidArgument, once, "")
+                leases = once("lease").leases
+                self.assertEqual(leases.grant("a", 3600), leases.grant("a", 3600))
+                self.assertRaises(errors.InvalidArgument, once("timer").timers.cancel, "bank", "t")
 
     def test_data_survives_reopening(self) -> None:
         def fill(t: aspen.Transaction) -> None:

@@ -59,6 +59,8 @@ class AsyncClient:
         client = copy.copy(self)
         retention_ms = _arguments.optional_milliseconds("retention", retention)
         client._inner = self._inner.with_idempotency_key(key, retention_ms)
+        client.leases = AsyncLeases(client._inner, self._loop)
+        client.timers = AsyncTimers(client._inner, self._loop, self.functions._invoke)
         return client
 
     async def get(self, key: Data, *, at: ReadAt = None) -> Record | None:

@@ -59,6 +59,8 @@ class Client:
         client = copy.copy(self)
         retention_ms = _arguments.optional_milliseconds("retention", retention)
         client._inner = self._inner.with_idempotency_key(key, retention_ms)
+        client.leases = Leases(client._inner, self._loop)
+        client.timers = Timers(client._inner, self._loop, self.functions._invoke)
         return client
 
     def get(self, key: Data, *, at: ReadAt = None) -> Record | None:
