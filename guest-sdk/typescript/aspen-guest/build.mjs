@@ -41,7 +41,7 @@ const MIGRATE = {
   result: { Result: [{ List: 'U8' }, 'String'] },
 };
 
-/** The world that includes the project's own, and adds what tables need. */
+/** The world that includes the project's own, and adds what the SDK needs. */
 const FULL_WORLD = 'aspen-guest-world';
 
 process.chdir(fileURLToPath(new URL('..', import.meta.url)));
@@ -219,8 +219,7 @@ await import('./without-host.mjs');
 function extendWorld(world, schemas) {
   rmSync('build/wit', { recursive: true, force: true });
   cpSync('wit', 'build/wit', { recursive: true, dereference: true });
-  const items = [`include %${world};`, 'import aspen:function/tables@0.1.0;'];
-  items.push('import aspen:function/timers@0.1.0;');
+  const items = [`include %${world};`, 'include aspen:function/imports@0.1.0;'];
   if (schemas.some((schema) => schema.previous))
     items.push(`export ${MIGRATE.name}: func(rows: list<u8>) -> result<list<u8>, string>;`);
   writeFileSync(`build/wit/${FULL_WORLD}.wit`, `world ${FULL_WORLD} { ${items.join(' ')} }\n`);

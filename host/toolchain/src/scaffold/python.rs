@@ -1,6 +1,6 @@
 //! The Python project template: a module, its tests, and the SDK as the `aspen_guest` package.
 
-use super::template::{Template, WIT_WITH_IMPORTS};
+use super::template::{Template, WIT};
 
 /// The files of the `aspen_guest` package.
 const SDK: &[(&str, &str)] = &[
@@ -73,7 +73,7 @@ pub(super) fn template(name: &str) -> Template {
     let own = [
         ("app.py".into(), CODE.into()),
         ("test_app.py".into(), TESTS.into()),
-        (format!("wit/{name}.wit"), WIT_WITH_IMPORTS.into()),
+        (format!("wit/{name}.wit"), WIT.into()),
         (
             "wit/deps/aspen-function/aspen.wit".into(),
             include_str!("../../../../wit/aspen.wit").into(),

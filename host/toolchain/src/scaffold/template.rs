@@ -1,13 +1,10 @@
 //! The language-independent parts of a project template.
 
-/// The WIT for a new function in a language whose tools require explicit imports.
-pub(super) const WIT_WITH_IMPORTS: &str = "/// A starter function that maintains named counters.
+/// The WIT for a new Python or TypeScript function. The build adds the SDK's imports.
+pub(super) const WIT: &str = "/// A starter function that maintains named counters.
 package example:NAME;
 
 world NAME {
-    import aspen:function/store@0.1.0;
-    import aspen:function/context@0.1.0;
-
     /// Adds `amount` to the named counter and returns the new value.
     /// @tag name
     export add: func(name: string, amount: u64) -> result<u64, string>;

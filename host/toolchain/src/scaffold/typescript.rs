@@ -1,6 +1,6 @@
 //! The TypeScript project template: a module, its tests, and the SDK in `aspen-guest/`.
 
-use super::template::{Template, WIT_WITH_IMPORTS};
+use super::template::{Template, WIT};
 
 /// The files in the `aspen-guest` directory.
 const SDK: &[(&str, &str)] = &[
@@ -107,7 +107,7 @@ pub(super) fn template(name: &str) -> Template {
     let own = [
         ("app.ts".into(), CODE.into()),
         ("app.test.ts".into(), TESTS.into()),
-        (format!("wit/{name}.wit"), WIT_WITH_IMPORTS.into()),
+        (format!("wit/{name}.wit"), WIT.into()),
         (
             "wit/deps/aspen-function/aspen.wit".into(),
             include_str!("../../../../wit/aspen.wit").into(),
