@@ -79,6 +79,18 @@ impl Segment {
         [&manifest].into_iter().chain(others).try_for_each(|name| files.remove(name))
     }
 
+    /// Removes a segment whose manifest cannot be read, and therefore does not list its files.
+    pub fn remove_unreadable(files: &Files, number: u64) -> Result<(), BackupError> {
+        let (path, prefix) = (files.directory(), format!("segment-{number}."));
+        for file in path.read_dir().context(IoSnafu { what: "read", path })? {
+            let name = file.context(IoSnafu { what: "read", path })?.file_name();
+            if let Some(name) = name.to_str().filter(|name| name.starts_with(&prefix)) {
+                files.remove(name)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns true if `next` starts where this segment ends.
     pub fn is_before(&self, next: &Segment) -> bool {
         (self.number + 1, self.until, &self.cluster) == (next.number, next.after, &next.cluster)

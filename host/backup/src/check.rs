@@ -16,7 +16,7 @@ use super::hash::RecordsHash;
 use super::manifest::{Manifest, Totals};
 use super::part::PartReader;
 use super::restore::Restorable;
-use super::restore_point::{all_bases, find, ranges, with_ranges};
+use super::restore_point::{Base, all_bases, find, ranges, valid_ranges, with_ranges};
 
 /// The report for a successfully verified backup.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub fn check(files: &Files, progress: impl Fn(Totals)) -> Result<CheckReport, Ba
     };
     let totals = newest.totals();
     for (base, manifest) in &bases {
-        check_base(base, manifest, &progress)?;
+        check_base(base, manifest, &progress).map_err(|error| with_valid_ranges(files, error))?;
     }
     let changes = files.inside(CHANGES);
     let numbers = numbers(&changes)?;
@@ -58,7 +58,8 @@ pub fn check(files: &Files, progress: impl Fn(Totals)) -> Result<CheckReport, Ba
             segment.cluster == newest.cluster,
             CorruptSnafu { path: changes.directory(), reason }
         );
-        check_segment(&changes, &segment, &progress)?;
+        check_segment(&changes, &segment, &progress)
+            .map_err(|error| with_valid_ranges(files, error))?;
     }
     let differences = match Restorable::find(files, None) {
         Err(_) if is_trusted => vec![],
@@ -74,6 +75,20 @@ pub fn check(files: &Files, progress: impl Fn(Totals)) -> Result<CheckReport, Ba
 /// with the expected sizes. No decryption key is needed.
 pub fn latest(files: &Files) -> Result<(String, Timestamp), BackupError> {
     find(files, None).map(|restore_point| (restore_point.manifest.cluster, restore_point.time))
+}
+
+/// Annotates an error in a file's contents with the ranges that can still be restored. Reads the
+/// entire backup, because other files may be corrupt too.
+fn with_valid_ranges(files: &Files, error: BackupError) -> BackupError {
+    let (changes, progress) = (files.inside(CHANGES), |_: Totals| ());
+    let base = |(base, manifest): &Base| check_base(base, manifest, &progress).is_ok();
+    let segment = |segment: &Segment| check_segment(&changes, segment, &progress).is_ok();
+    match valid_ranges(files, base, segment) {
+        Ok(ranges) if !ranges.is_empty() => {
+            BackupError::PartiallyRestorable { source: Box::new(error), ranges }
+        }
+        _ => error,
+    }
 }
 
 fn check_base(

@@ -402,27 +402,32 @@ async fn base(
     Ok(manifest)
 }
 
-/// Removes files that are not needed to restore to `first` or later.
+/// Removes files that are not needed to restore to `first` or later. This includes corrupt ones,
+/// which would otherwise fail every later check.
 fn prune(files: &Files, first: u64) -> Result<(), BackupError> {
-    let mut bases = bases(files)?;
-    let Some(needed) = bases.iter().rposition(|(_, manifest)| manifest.time <= first) else {
+    let bases = bases(files)?;
+    let Some((needed, manifest)) = bases.iter().rfind(|(_, it)| it.time <= first) else {
         return Ok(());
     };
-    let time = bases[needed].1.time;
-    bases.truncate(needed);
-    for (base, _) in bases {
-        Manifest::remove(&base)?;
-    }
+    let named = |number: u64| files.inside(&format!("{BASE}{number}"));
+    let all: Vec<Files> = numbered(files, BASE, "")?.into_iter().map(named).collect();
+    let expired = all.iter().position(|base| base.directory() == needed.directory());
+    all[..expired.unwrap_or(0)].iter().try_for_each(Manifest::remove)?;
     let changes = files.inside(CHANGES);
     let mut numbers = numbers(&changes)?;
     // Keep the last segment, from which the next run resumes.
     numbers.pop();
     let mut before: Option<Segment> = None;
+    let mut unreadable = vec![];
     for number in numbers {
-        let Ok(segment) = Segment::read(&changes, number) else { continue };
-        if segment.until > time {
+        let Ok(segment) = Segment::read(&changes, number) else {
+            unreadable.push(number);
+            continue;
+        };
+        if segment.until > manifest.time {
             break;
         }
+        unreadable.drain(..).try_for_each(|it| Segment::remove_unreadable(&changes, it))?;
         // The last segment that ends before the full backup may contain changes made after that
         // backup.
         if let Some(before) = before.replace(segment) {

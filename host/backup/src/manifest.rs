@@ -168,13 +168,12 @@ impl Manifest {
         files.move_to_stream(COMPLETE)
     }
 
-    /// Removes a complete backup.
+    /// Removes a full backup, even if some of its files are missing.
     pub fn remove(files: &Files) -> Result<(), BackupError> {
         let path = files.directory();
         // Remove the manifest first so that a crash cannot leave a backup that looks complete.
-        let removed = std::fs::remove_file(path.join(COMPLETE));
-        let removed = removed.and_then(|()| std::fs::remove_dir_all(path));
-        removed.context(IoSnafu { what: "remove", path })
+        files.remove(COMPLETE)?;
+        std::fs::remove_dir_all(path).context(IoSnafu { what: "remove", path })
     }
 
     /// Returns the shards that have not been copied yet. Every copied shard has at least one file,

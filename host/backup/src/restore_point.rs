@@ -83,10 +83,20 @@ fn ensure_complete(changes: &Files, segment: &Segment) -> Result<(), BackupError
 /// Returns the inclusive time ranges that can be restored, oldest first. A missing or truncated
 /// file ends a range. File contents are not read.
 pub fn ranges(files: &Files) -> Result<Vec<(Timestamp, Timestamp)>, BackupError> {
+    valid_ranges(files, |_| true, |_| true)
+}
+
+/// Like [`ranges`], but also omits the times that depend on an invalid full backup or segment.
+pub fn valid_ranges(
+    files: &Files,
+    is_valid_base: impl Fn(&Base) -> bool,
+    is_valid_segment: impl Fn(&Segment) -> bool,
+) -> Result<Vec<(Timestamp, Timestamp)>, BackupError> {
     let changes = files.inside(CHANGES);
     let mut runs: Vec<Segment> = vec![];
     let mut last: Option<Segment> = None;
-    for segment in readable(&changes)?.filter(|it| ensure_complete(&changes, it).is_ok()) {
+    let is_usable = |it: &Segment| ensure_complete(&changes, it).is_ok() && is_valid_segment(it);
+    for segment in readable(&changes)?.filter(is_usable) {
         match runs.last_mut() {
             Some(run) if last.is_some_and(|last| last.is_before(&segment)) => {
                 run.until = segment.until;
@@ -101,9 +111,13 @@ pub fn ranges(files: &Files) -> Result<Vec<(Timestamp, Timestamp)>, BackupError>
         last = Some(segment);
     }
     let mut ranges: Vec<(u64, u64)> = vec![];
-    for (_, Manifest { time, .. }) in bases(files)? {
+    let (valid, invalid): (Vec<_>, Vec<_>) = bases(files)?.into_iter().partition(is_valid_base);
+    for (_, Manifest { time, .. }) in valid {
         let run = runs.iter().find(|run| run.after <= time && time <= run.until);
         let until = run.map_or(time, |run| run.until);
+        // `find` chooses a full backup without reading it, so an invalid one hides earlier ones.
+        let hidden = invalid.iter().map(|(_, manifest)| manifest.time).find(|next| *next > time);
+        let until = hidden.map_or(until, |hidden| until.min(hidden - 1));
         if ranges.last().is_none_or(|range| range.1 != until) {
             ranges.push((time, until));
         }
