@@ -381,7 +381,7 @@ impl Cli {
         match command {
             Action::Sign(options) => sign::run(options),
             Action::ClientGen(options) if options.uploaded.is_none() => client_gen::run(options),
-            Action::ClientGen(options) => self.write(client_gen::run_uploaded, options).await,
+            Action::ClientGen(options) => self.read(client_gen::run_uploaded, options).await,
             Action::List(options) => self.read(components::list, options).await,
             Action::Describe(options) => self.read(components::describe, options).await,
             Action::History(options) => self.read(components::history, options).await,

@@ -92,6 +92,7 @@ impl From<Error> for Failure {
             }
             (_, Some(Refusal::WrongShard { .. })) => "; all keys must be on the same shard",
             _ if error.to_string().ends_with("force the write") => " with --force",
+            _ if error.to_string().ends_with("pass a routing key") => " with --key",
             _ => "",
         };
         Failure::new(error.kind(), format!("{error}{hint}"))
@@ -133,6 +134,7 @@ impl From<ServerError> for Failure {
         let message = aspen_core::error_text::text_of(&error);
         match error {
             ServerError::Join { source } => Failure::new(source.kind(), message),
+            ServerError::Layout { .. } => Failure::usage(message),
             _ => Failure::other(message),
         }
     }

@@ -16,8 +16,8 @@ use aspen_node::{Directory, Timing, secret_file};
 use snafu::ensure;
 
 use crate::server::{
-    BoundServer, MismatchSnafu, Server, ServerError, check_layout, random_cluster, same_shards,
-    write_ticket,
+    BoundServer, LayoutSnafu, MismatchSnafu, Server, ServerError, check_layout, random_cluster,
+    same_shards, write_ticket,
 };
 
 /// Maximum number of nodes in a development cluster.
@@ -138,7 +138,7 @@ async fn create(
 ) -> Result<Vec<BoundServer>, ServerError> {
     check_layout(shards, factor)?;
     let count = format!("a development cluster must have 1 to {DEV_NODES_MAX} nodes, not {nodes}");
-    ensure!((1..=DEV_NODES_MAX).contains(&nodes), MismatchSnafu { reason: count });
+    ensure!((1..=DEV_NODES_MAX).contains(&nodes), LayoutSnafu { reason: count });
     let half = format!("{} is only partially initialized; delete it and try again", dir.display());
     let is_half = directory(dir, 1).join("node.json").exists();
     ensure!(!is_half, MismatchSnafu { reason: half });

@@ -74,6 +74,9 @@ pub enum ServerError {
     /// The node in the data directory conflicts with the specified options.
     #[snafu(display("{reason}"))]
     Mismatch { reason: String },
+    /// The number of nodes, shards or replicas is not supported.
+    #[snafu(display("{reason}"))]
+    Layout { reason: String },
 }
 
 /// A directory and a bound socket whose node has not started yet. The cluster must agree on the
@@ -333,10 +336,9 @@ async fn ensure_not_running(
 
 /// Checks that a new cluster has 1 to 256 shards, each with 1, 3 or 5 replicas.
 pub(crate) fn check_layout(shards: u16, factor: u8) -> Result<(), ServerError> {
-    ShardRouter::new(shards)
-        .map_err(|error| ServerError::Mismatch { reason: error.to_string() })?;
+    ShardRouter::new(shards).map_err(|error| ServerError::Layout { reason: error.to_string() })?;
     let reason = format!("replication factor must be 1, 3 or 5, not {factor}");
-    snafu::ensure!(REPLICATION_FACTORS.contains(&factor), MismatchSnafu { reason });
+    snafu::ensure!(REPLICATION_FACTORS.contains(&factor), LayoutSnafu { reason });
     Ok(())
 }
 

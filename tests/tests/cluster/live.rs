@@ -88,7 +88,7 @@ async fn live_query_survives_function_errors_and_deployments() {
     open.call(&client, vec![]).await.unwrap();
     assert_eq!(next(&mut balance).await.unwrap(), Some(Val::U64(5)));
     let error = Bank::new(client.clone()).balance("ada").await.unwrap_err();
-    assert!(error.to_string().contains("pass a routing key"), "{error}");
+    assert!(error.to_string().ends_with("pass a routing key"), "{error}");
     let typed = Bank::new(client.clone()).balance("ada").key("k");
     assert_eq!(typed.subscribe().next().await.unwrap().unwrap(), 5);
     let echo = functions.upload("bank", component("echo")).await.unwrap();

@@ -25,7 +25,8 @@ use serde_json::json;
 
 use self::holdings::{holdings, owner, release};
 use self::keys::{complete, new_key, rescue, ticket};
-use self::reports::{full_list, list, log, usage, who};
+pub(super) use self::reports::full_list;
+use self::reports::{list, log, usage, who};
 use crate::commands::values::{Limit, duration, limit, millis, name};
 use crate::commands::{audit, quota};
 use crate::failure::Failure;

@@ -181,7 +181,9 @@ async fn stream(client: &Client, options: &Backup) -> Result<(), Failure> {
         interruptible(made, INTERRUPTED).await.inspect_err(|_| remove_spool(spool.path()))??;
     bar.bar.finish_and_clear();
     let (Totals { keys, bytes }, time) = (manifest.totals(), Timestamp::new(manifest.time));
-    eprintln!("saved: {keys} keys, {}, as of {}", size(bytes), exact_time(time));
+    let hash = backup::RecordsHash::of_manifest(&manifest);
+    let hash = hash.map(|hash| format!(", records hash {hash:.16}")).unwrap_or_default();
+    eprintln!("saved: {keys} keys, {}{hash}, as of {}", size(bytes), exact_time(time));
     Ok(())
 }
 

@@ -49,12 +49,14 @@ pub struct Watch {
     /// Exit after this many commits.
     #[arg(long, value_name = "NUMBER")]
     pub commits: Option<u64>,
-    /// Print commits from all shards in time order, with periodic watermarks. A copy of the data
-    /// built from these commits is consistent at each watermark.
+    /// Print commits from all shards in time order, with a watermark after each batch. A copy of
+    /// the data built from these commits is consistent at each watermark. To resume, repeat the
+    /// prefix and pass the last watermark's time to --from.
     #[arg(long, conflicts_with = "commits")]
     pub cuts: bool,
     /// Print one JSON object per commit, including what caused it. `next` is a resume token for
-    /// --from; it is also printed on exit and after each idle minute.
+    /// --from; it is also printed on exit and after each idle minute. With --cuts, only watermarks
+    /// have `next`, which is their time.
     #[arg(long)]
     pub json: bool,
 }
@@ -201,7 +203,7 @@ async fn watch_cuts(mut cuts: OrderedWatch, options: &Watch) -> Result<(), Failu
         };
         let mut text: String = sets.iter().map(text).collect();
         text += &if options.json {
-            format!("{}\n", json!({ "up_to": exact_time(time) }))
+            format!("{}\n", json!({ "up_to": exact_time(time), "next": exact_time(time) }))
         } else {
             format!("{} watermark\n", exact_time(time))
         };

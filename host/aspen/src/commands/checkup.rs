@@ -56,11 +56,11 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
         tokio_real::time::sleep(CONNECT_WAIT).await;
         problems.extend(timing::disconnected(&observe(client).await?.diagnosis().nodes));
     }
+    let mut advice: Vec<String> = few_nodes(info.placement.nodes.len()).into_iter().collect();
     if let Some(directory) = &options.backup {
         let files = Files::new(directory, secret_keys(options.key_file.as_deref())?);
-        problems.extend(bad_backup(&files, info.cluster));
+        problems.extend(bad_backup(&files, info.cluster, &mut advice));
     }
-    let mut advice: Vec<String> = few_nodes(info.placement.nodes.len()).into_iter().collect();
     // These requests would time out if a shard had no leader.
     if diagnosis.without_leader().is_empty() {
         let (epoch, access) = client.admin().access().await?;
@@ -129,11 +129,17 @@ fn paused_line(kind: &str, found: Result<Vec<String>, Error>) -> Option<String> 
 
 /// Reports a problem unless the backup belongs to this cluster and is restorable and recent. For an
 /// encrypted backup without its key, this checks only that the files exist and have the expected
-/// sizes.
-fn bad_backup(files: &Files, cluster: u128) -> Option<String> {
+/// sizes, and says so in `advice`.
+fn bad_backup(files: &Files, cluster: u128, advice: &mut Vec<String>) -> Option<String> {
     let directory = files.directory().display().to_string();
     let checked = match check(files, drop) {
-        Err(BackupError::Encrypted { .. }) => Ok(()),
+        Err(BackupError::Encrypted { .. }) => {
+            advice.push(format!(
+                "{directory} is encrypted, so its contents were not checked: specify its secret \
+                 key with --key-file"
+            ));
+            Ok(())
+        }
         checked => checked.map(drop),
     };
     match checked.and_then(|()| latest(files)) {

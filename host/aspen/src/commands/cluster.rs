@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use aspen_client::{Client, ProfileId, Profiles};
 use aspen_core::ids::{NodeId, ShardId};
-use aspen_core::placement::{PlacedNode, Replicas};
+use aspen_core::limits::REPLICATION_FACTORS;
+use aspen_core::placement::{PlacedNode, PlacementError, Replicas};
 use aspen_net::PeerAddr;
 use aspen_protocol::{ClusterInfo, ReplicaStatus};
 use clap::Subcommand;
@@ -192,6 +193,7 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
             let is_done = |info: &ClusterInfo| info.placement.is_settled();
             client.admin().rebalance().await?;
             wait(client, *no_wait, is_done).await?;
+            warn_of_unreachable(client).await?;
             // The first request skipped replicas that were already moving.
             client.admin().rebalance().await?;
             wait(client, *no_wait, is_done).await?;
@@ -211,6 +213,17 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
     }
 }
 
+/// Names the nodes that a rebalance skips.
+async fn warn_of_unreachable(client: &Client) -> Result<(), Failure> {
+    let placement = client.admin().cluster().await?.placement;
+    let answers = client.admin().status().await.into_iter();
+    let up: Vec<NodeId> = answers.filter_map(|(_, status)| Some(status.ok()?.node)).collect();
+    for (id, _) in placement.nodes.iter().filter(|(id, node)| !node.leaves && !up.contains(id)) {
+        eprintln!("aspen: warning: skipping {id}, which is unreachable: start it and rebalance");
+    }
+    Ok(())
+}
+
 async fn replicas(
     client: &Client,
     count: Option<u8>,
@@ -219,6 +232,9 @@ async fn replicas(
     as_json: bool,
 ) -> Result<(), Failure> {
     if let Some(count) = count {
+        if !REPLICATION_FACTORS.contains(&count) {
+            return Err(Failure::usage(PlacementError::Factor { factor: count }));
+        }
         if force {
             client.admin().force_set_replicas(count).await?;
         } else {

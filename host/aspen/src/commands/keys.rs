@@ -317,11 +317,11 @@ struct InterruptionNotice<'a>(&'a ProgressBar);
 impl Drop for InterruptionNotice<'_> {
     fn drop(&mut self) {
         self.0.finish_and_clear();
-        eprintln!(
-            "aspen: {} keys removed so far; run the same command to \
-            resume",
-            self.0.position()
-        );
+        let removed = self.0.position();
+        // A deletion that was rejected would only be rejected again.
+        if removed > 0 {
+            eprintln!("aspen: {removed} keys removed so far; run the same command to resume");
+        }
     }
 }
 

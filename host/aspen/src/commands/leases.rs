@@ -14,7 +14,7 @@ use crate::txn_print::print_ms;
 /// `aspen lease`
 #[derive(Debug, Subcommand)]
 pub enum Lease {
-    /// Grant a lease and print its ID, such as 7:2 (lease 2 on shard 7).
+    /// Grant a lease and print its ID, as in `lease 7:2` (lease 2 on shard 7).
     Grant {
         /// How long the lease lasts without a keepalive: 500ms, 30s, 5m, 2h, 1d.
         #[arg(value_parser = duration)]

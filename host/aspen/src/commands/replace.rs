@@ -9,18 +9,21 @@ use aspen_client::{Client, ErrorKind, NodeId, Options};
 use aspen_net::Ticket;
 use tokio_real::time::sleep;
 
+use crate::commands::auth::full_list;
 use crate::failure::Failure;
 use aspen_server::server::{Server, ServerError};
 
 /// How often the new node checks whether the cluster can reach it.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Fails before joining if the ticket's cluster has no such node.
+/// Fails before joining if the ticket's cluster has no such node, or the ticket may not remove it.
 pub async fn ensure_member(ticket: &Ticket, node: NodeId, options: Options) -> Result<(), Failure> {
     let client = Client::connect_with(ticket, options).await.map_err(ServerError::from)?;
     let info = client.admin().cluster().await;
+    let access = full_list(&client).await;
     client.close().await;
     let placement = info?.placement;
+    access?;
     if placement.nodes.contains_key(&node) {
         Ok(())
     } else {

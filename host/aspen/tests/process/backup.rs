@@ -154,6 +154,7 @@ fn process_backup_stream_contains_records_and_settings() {
         command.args(["backup", "-"]).env("TMPDIR", &spool);
         let done = command.stdout(std::fs::File::create(file).unwrap()).output().unwrap();
         assert_eq!(done.status.success(), is_saved, "{done:?}");
+        assert_eq!(String::from_utf8_lossy(&done.stderr).contains("records hash"), is_saved);
         assert_eq!(std::fs::read_dir(&spool).unwrap().count(), 0);
     }
     node.fails(&format!("backup check {archive}"), 1, "extract the archive first");

@@ -68,6 +68,12 @@ fn process_watch_reports_cuts_of_all_shards() {
     assert_eq!(puts.pop(), Some("a\t2"), "{output}");
     puts.sort_unstable();
     assert_eq!(puts, ["a\t1", "b\t1", "c\t1"]);
+    let output = node.run(&["watch", "--cuts", "--json", "--from", "start", "--timeout", "2s"]).1;
+    let watermark = output.lines().last().unwrap().parse::<Json>().unwrap();
+    node.ok(&["put", "d", "1"]);
+    let next = watermark["next"].as_str().unwrap();
+    let output = node.run(&["watch", "--cuts", "--from", next, "--timeout", "2s"]).1;
+    assert!(output.contains("put d\t1") && output.lines().count() == 2, "{output}");
 }
 
 #[test]
@@ -207,4 +213,5 @@ fn process_query_follows_results_until_interrupted() {
     node.ok(&["upload", file.to_str().unwrap(), "--name", "bank"]);
     let failing = "query bank balance ada --key account/ada --follow --timeout 2s";
     node.fails(failing, 1, "no result within --timeout");
+    node.fails("query bank balance ada", 2, "pass a routing key with --key");
 }

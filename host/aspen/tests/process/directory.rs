@@ -106,7 +106,8 @@ fn process_directory_is_unchanged_after_a_failed_start() {
     let join = ["--timeout", "1", "--join", path(&first)];
     for (args, code, expect) in [
         (&[][..], 1, "does not contain an Aspen node"),
-        (&["--init", "--shards", "0"], 1, "a cluster must have 1 to 256 shards"),
+        (&["--init", "--shards", "0"], 2, "a cluster must have 1 to 256 shards"),
+        (&["--init", "--replicas", "2"], 2, "must be 1, 3 or 5"),
         (&["--init", "--listen", &taken], 1, "cannot bind"),
         (&join, 3, "request timed out after 1s"),
     ] {

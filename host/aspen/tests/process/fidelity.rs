@@ -132,6 +132,9 @@ fn process_continuous_backup_stays_encrypted_without_the_option() {
         assert!(!name.ends_with(".gz"), "{name} is not encrypted");
     }
     node.ok(&["backup", "check", path(&backup), "--key-file", path(&secret)]);
+    let doctor = ["cluster", "doctor", "--backup", path(&backup), "--key-file", path(&secret)];
+    assert!(node.ok(&doctor[..4]).contains("its contents were not checked"));
+    assert!(!node.ok(&doctor).contains("its contents were not checked"));
     let other = node.ok(&["backup", "new-key", path(&root.path().join("other"))]);
     refused(&node, &["backup", "follow", path(&backup), "--recipient", &other], "is encrypted for");
 }
@@ -172,6 +175,48 @@ fn process_backup_that_does_not_restore_fails_its_checks() {
         let earlier = node.run(&["backup", "check", path(&broken), "--at", &times[0]]);
         assert_eq!(earlier.0 == 0, file == segment, "{earlier:?}");
     }
+}
+
+#[test]
+fn process_check_lists_the_times_that_do_not_need_a_corrupt_file() {
+    let (node, root) = (Node::start(1), tempfile::tempdir().unwrap());
+    let backup = root.path().join("backup");
+    let follower = followed(&node, &backup, &[]);
+    node.ok(&["put", "k", "v"]);
+    follower.terminate();
+    let lists_a_restorable_time = |file: &Path| {
+        let bytes = std::fs::read(file).unwrap();
+        std::fs::write(file, vec![0; bytes.len()]).unwrap();
+        let (code, _, errors) = node.run(&["backup", "check", path(&backup)]);
+        assert!(code == 1 && errors.contains("can still restore"), "{errors}");
+        node.ok(&["backup", "check", path(&backup), "--at", errors.rsplit(' ').next().unwrap()]);
+        std::fs::write(file, bytes).unwrap();
+    };
+    let mut files = backup.join("changes").read_dir().unwrap().map(|it| it.unwrap().path());
+    lists_a_restorable_time(&files.find(|file| path(file).ends_with(".changes.gz")).unwrap());
+
+    node.ok(&["backup", path(&backup.join("base-2"))]);
+    Follower::start(&node, &backup, &[]).until(moment(&node).0);
+    lists_a_restorable_time(&backup.join("base-2/shard-0.1.records.gz"));
+}
+
+#[test]
+fn process_continuous_backup_prunes_corrupt_files_when_they_expire() {
+    let (node, root) = (Node::start(1), tempfile::tempdir().unwrap());
+    let backup = root.path().join("backup");
+    drop(followed(&node, &backup, &[]));
+    let (base, segment) = (backup.join("base-1"), backup.join("changes/segment-1.json"));
+    std::fs::remove_file(base.join("shard-0.1.records.gz")).unwrap();
+    std::fs::write(&segment, "corrupt").unwrap();
+    let follower = Follower::start(&node, &backup, &["--keep", "1s", "--full-every", "1s"]);
+    let is_pruned = (0..30).any(|_| {
+        node.ok(&["put", "k", "v"]);
+        follower.whole();
+        !base.exists() && !segment.exists()
+    });
+    assert!(is_pruned);
+    follower.terminate();
+    node.ok(&["backup", "check", path(&backup)]);
 }
 
 #[test]

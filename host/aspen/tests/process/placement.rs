@@ -108,7 +108,7 @@ fn process_invalid_placement_is_rejected_with_a_reason() {
     refused(&["move", "9", "--to", "1"], 4, "aspen: not found: shard s9");
     refused(&["move", "0", "--to", "9"], 4, "aspen: not found: node n9");
     refused(&["leader-zones", "east"], 4, "aspen: not found: zone east");
-    refused(&["replicas", "2"], 1, "aspen: replication factor must be 1, 3 or 5, not 2");
+    refused(&["replicas", "2"], 2, "aspen: replication factor must be 1, 3 or 5, not 2");
     let single = "aspen: with one replica, losing any node loses data: use --force to proceed";
     refused(&["replicas", "1"], 1, single);
     refused(&["remove-node", "1"], 1, "aspen: n1 is the only node and cannot be removed");
@@ -117,4 +117,17 @@ fn process_invalid_placement_is_rejected_with_a_reason() {
         code == 2 && errors.contains("is not a node address (hex@host:port)"),
         "{code} {errors}"
     );
+}
+
+#[test]
+fn process_rebalance_names_the_node_that_it_skips() {
+    let directory = tempfile::tempdir().unwrap();
+    let [first, second, third] = ["n1", "n2", "n3"].map(|name| directory.path().join(name));
+    let join = |dir: &Path| Server::start(&["node", "--data", path(dir), "--join", path(&first)]);
+    let _first = Server::start(&["node", "--data", path(&first), "--init", "--shards", "1"]);
+    let (_second, third) = (join(&second), join(&third));
+    json(&first, &["cluster", "rebalance"]);
+    third.interrupt();
+    let (code, _, errors) = run(&first, &["cluster", "rebalance"]);
+    assert!(code == 0 && errors.contains("skipping n3") && !errors.contains("n1,"), "{errors}");
 }

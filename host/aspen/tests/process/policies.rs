@@ -167,6 +167,10 @@ fn process_invitation_admits_one_node_once() {
     let late = node.does("auth invite late --expires 1ms");
     refused("late", &late, "has expired or been revoked");
     let once = node.does("auth invite n2");
+    // A replacement that cannot succeed must not use up the invitation.
+    let replace = ["node", "--data", &node.file("n2"), "--join", &once, "--replace", "1"];
+    let errors = Server::try_start(&replace).err().unwrap();
+    assert!(errors.contains("requires the permission admin"), "{errors}");
     let second = join("n2", &once).unwrap();
     refused("other", &once, "has already been used");
     assert_eq!(with(&once, "get a").0, 9);

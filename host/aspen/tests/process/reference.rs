@@ -50,18 +50,22 @@ fn cli_page_matches_the_help() {
         let links: Vec<_> = names.iter().map(|name| format!("[{name}](#aspen-{name})")).collect();
         [heading.to_string(), links.join(", ")]
     });
-    let body = table(["group", "commands"], groups) + &section(&mut command, "aspen");
+    let body = table(["group", "commands"], groups) + &section(&mut command, "aspen", &[]);
     check("docs/reference/cli.md", "CLI reference", &body);
 }
 
-/// Documents a command and its subcommands. Global options appear only under the root.
-fn section(command: &mut Command, name: &str) -> String {
+/// Documents a command and its subcommands. Global options appear only where they are declared.
+fn section(command: &mut Command, name: &str, inherited: &[Arg]) -> String {
     let depth = name.split(' ').count();
     let about = command.get_long_about().or(command.get_about()).unwrap().to_string();
     let mut text = format!("{} {name}\n\n{}\n\n", "#".repeat(depth.max(2)), inline(&about));
     text += &format!("```text\n{}\n```\n\n", command.render_usage());
+    let globals: Vec<Arg> =
+        command.get_arguments().filter(|arg| arg.is_global_set()).cloned().collect();
+    let is_inherited =
+        |arg: &Arg| arg.is_global_set() && inherited.iter().any(|it| it.get_id() == arg.get_id());
     let is_common =
-        |arg: &Arg| arg.is_global_set() || matches!(arg.get_long(), Some("help" | "version"));
+        |arg: &Arg| is_inherited(arg) || matches!(arg.get_long(), Some("help" | "version"));
     let is_shown = |arg: &&Arg| !arg.is_hide_set() && (depth == 1 || !is_common(arg));
     let rows: Vec<_> = command.get_arguments().filter(is_shown).map(argument).collect();
     if !rows.is_empty() {
@@ -72,7 +76,7 @@ fn section(command: &mut Command, name: &str) -> String {
     }
     for child in command.get_subcommands_mut().filter(|child| !child.is_hide_set()) {
         let name = format!("{name} {}", child.get_name());
-        text += &section(child, &name);
+        text += &section(child, &name, &globals);
     }
     text
 }

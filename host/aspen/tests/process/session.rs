@@ -267,5 +267,7 @@ fn process_delete_removes_all_keys_with_a_prefix() {
     let (code, _, errors) = node.run(&["delete", "--prefix", ""]);
     assert!(code == 2 && errors.contains("use --all"), "{errors}");
     assert_eq!(node.run(&["delete"]).0, 2);
+    let (code, _, errors) = node.run(&["delete", "--all", "--idempotency-key", "k"]);
+    assert!(code == 2 && !errors.contains("resume"), "{errors}");
     assert_eq!(node.ok(&["delete", "--all"]), "1 keys removed");
 }

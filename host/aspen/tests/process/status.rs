@@ -83,7 +83,10 @@ fn process_errors_are_plain_lines_and_logging_is_opt_in() {
     let mut refused = Command::new(ASPEN);
     refused.args(["node", "--init", "--shards", "0", "--data", path(&dir)]);
     let (code, _, errors) = reported(refused.output().unwrap());
-    assert_eq!((code, &errors[..]), (1, "aspen: a cluster must have 1 to 256 shards, not 0"));
+    assert_eq!((code, &errors[..]), (2, "aspen: a cluster must have 1 to 256 shards, not 0"));
+    let refused =
+        Command::new(ASPEN).args(["dev", "--nodes", "8"]).arg(dir.with_extension("dev")).output();
+    assert_eq!(reported(refused.unwrap()).0, 2);
     let _server = Server::start(&["node", "--init", "--shards", "1", "--data", path(&dir)]);
     let logs =
         |command: &mut Command| reported(command.args(["put", "k", "v"]).output().unwrap()).2;

@@ -105,8 +105,8 @@ impl Admin<'_> {
         self.place(PlacementChange::Move { shard, from, to }).await.map(|_| ())
     }
 
-    /// Balances replica counts across nodes. Skips shards with a move in progress; call this method
-    /// again after those moves complete.
+    /// Balances replica counts across the nodes that respond. Skips shards with a move in progress;
+    /// call this method again after those moves complete.
     pub async fn rebalance(self) -> Result<(), Error> {
         self.place(PlacementChange::Rebalance).await.map(|_| ())
     }

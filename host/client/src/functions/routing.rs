@@ -95,8 +95,8 @@ impl Client {
                      string without }} that fits in a key"
                 ),
                 None => format!(
-                    "{function} does not declare its routing: pass a routing key (--key), or \
-                     declare the function's tag"
+                    "{function} does not declare its routing: declare the function's tag, or \
+                     pass a routing key"
                 ),
             })
         })

@@ -75,7 +75,7 @@ pub struct ProfileId(u32);
 
 impl ProfileId {
     /// The profile of a new shard. Logs are replayed from the start, so a data directory created
-    /// with another profile is rejected. This number may change only before the first release.
+    /// with another profile is rejected. This number must never change.
     pub const FIRST: ProfileId = ProfileId(1);
 
     /// Wraps the number.
