@@ -152,10 +152,8 @@ correctness: guest-toolchain
 	$(if $(BINARY),,$(CARGO) build $(FLAGS) --profile $(PROFILE) --workspace --bin aspen)
 	target/debug/aspen-correctness --bug-binary $(BUG_BINARY) --page docs/correctness.md \
 	  --binary $(or $(BINARY),target/$(PROFILE:dev=debug)/aspen \
-	  --build "commit $(COMMIT) with the $(PROFILE) profile") $(ARGS)
+	  --build "commit $$(release/commit) with the $(PROFILE) profile") $(ARGS)
 correctness: PORCUPINE = --locked --quiet --manifest-path tests/porcupine/Cargo.toml --target-dir target/porcupine
-# The other evidence commands modify only their results.
-correctness: COMMIT = $$(git rev-parse --short HEAD)$$(git diff --quiet HEAD -- . ':!docs' ':!*.md' ':!benches/results' || echo -dirty)
 correctness: BUG_BINARY = target/correctness/aspen-with-bugs
 
 ## sim: run the deterministic simulator; SEEDS=2000 runs more seeds, SEED=7 replays one
@@ -164,7 +162,7 @@ sim: guest-toolchain
 
 ## sim-release: run or resume this commit's sweep of 10,000 seeds, and write its page; takes hours
 sim-release: guest-toolchain
-	$(CARGO) --config .cargo/sim.toml --config .cargo/sweep.toml run $(FEATURES) --package aspen-tests \
+	$(CARGO) --config .cargo/sim.toml --config .cargo/sweep.toml run --profile dist --package aspen-tests \
 	  --bin aspen-sim -- release --first $(if $(SEEDS),--seeds $(SEEDS)) $(if $(JOBS),--jobs $(JOBS))
 
 # Installs the C, JavaScript and Python toolchains from Debian, npm and PyPI. If one cannot be

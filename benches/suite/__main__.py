@@ -57,7 +57,7 @@ def parse():
         ("--keys", positive(int), 20_000_000, "number of keys"),
         ("--memory", positive(int), 2048, "each node's memory in MiB, including the page cache"),
         ("--shards", positive(int), 8, "number of shards"),
-        ("--seconds", positive(float), 90, "duration of a put workload on the large database"),
+        ("--seconds", positive(float), 180, "duration of a put workload on the large database"),
         ("--cgroup", path, None, "parent of the nodes' cgroups [default: this process's cgroup]"),
     )
     command("render", "generate the pages again from the saved results")

@@ -28,7 +28,7 @@ def measure(options, directory):
         cgroups = {it: stack.enter_context(Cgroup(options.cgroup, it, limit)) for it in range(1, 5)}
         with Aspen(directory / "small", options, 3, SMALL_KEYS) as cluster:
             cluster.start(options.shards, cgroups)
-            results["small"] = exercise(cluster, options.seconds / 6, 0)
+            results["small"] = exercise(cluster, options.seconds / 12, 0)
         with Aspen(directory / "large", options, 3, options.keys) as cluster:
             cluster.start(options.shards, cgroups)
             results["large"] = exercise(cluster, options.seconds, limit)
@@ -62,7 +62,7 @@ def exercise(cluster, put_seconds, state_bytes_min):
     if (state := state_bytes(cluster)) < state_bytes_min:
         raise Failure(f"{state >> 20} MiB of data fits in memory; lower --memory or raise --keys")
     terms = total_terms(cluster)
-    for operation, seconds in (("get", cluster.options.seconds / 9), ("put", put_seconds)):
+    for operation, seconds in (("get", cluster.options.seconds / 18), ("put", put_seconds)):
         for pattern, zipf in (("skewed", ZIPF), ("uniform", 0)):
             name = f"{operation}, {pattern}"
             log(f"{cluster.keys:,} keys: {name}, for {seconds:.0f} s")

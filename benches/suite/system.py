@@ -148,7 +148,7 @@ def describe(options):
         raise Failure(f"{options.data} is in memory, where fsync is free; pass --data")
     return {
         "date": time.strftime("%Y-%m-%d", time.gmtime()),
-        "build": options.build or f"commit {commit()}, dist profile",
+        "build": options.build or f"commit {run(ROOT / 'release/commit')}, dist profile",
         "sha256": hashlib.sha256(options.aspen.read_bytes()).hexdigest(),
         "cpu": proc_field("cpuinfo", "model name") or os.uname().machine,
         "cores": len(os.sched_getaffinity(0)),
@@ -159,12 +159,6 @@ def describe(options):
         "keys": options.keys,
         "seconds": options.seconds,
     }
-
-
-def commit():
-    # Generated pages do not affect the build.
-    changes = run("git", "status", "--porcelain", ":!docs", ":!*.md", ":!benches/results", cwd=ROOT)
-    return run("git", "rev-parse", "--short", "HEAD", cwd=ROOT) + (" (modified)" if changes else "")
 
 
 def fsync_ms(directory):

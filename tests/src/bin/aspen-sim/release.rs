@@ -1,4 +1,4 @@
-//! The release sweep: a fixed mix of runs whose seeds derive from the Git commit.
+//! The release sweep: a fixed mix of runs whose seeds derive from the release commit.
 //!
 //! Guarantees that an interrupted sweep resumes, that results count only for the commit that
 //! produced them, and that the page is written only if every seed passed. Out of scope: checking
@@ -34,12 +34,11 @@ const MIX: [(usize, &str); 9] = [
 
 /// Runs those of the commit's first `seeds` seeds that have no result, and reports on all of them.
 pub fn sweep(seeds: usize, jobs: usize, first: bool) -> Result<SweepReport, Box<dyn Error>> {
-    env::set_current_dir(git(&["rev-parse", "--show-toplevel"])?)?;
-    let changed = git(&["status", "--porcelain", "--", ":!docs", ":!*.md"])?;
-    if !changed.is_empty() {
-        return Err(format!("results belong to a commit; first commit:\n{changed}").into());
+    env::set_current_dir(output("git", &["rev-parse", "--show-toplevel"])?)?;
+    let commit = output("release/commit", &[])?;
+    if commit.ends_with("-dirty") {
+        return Err("results belong to a commit; first commit your changes to the code".into());
     }
-    let commit = git(&["rev-parse", "HEAD"])?;
     let directory = Path::new("target/sweep");
     fs::create_dir_all(directory)?;
     let lock = File::open(directory)?;
@@ -131,11 +130,11 @@ fn hours(ms: u64) -> f64 {
     ms as f64 / 3.6e6
 }
 
-fn git(args: &[&str]) -> Result<String, String> {
-    let output = Command::new("git").args(args).output();
-    let output = output.map_err(|error| format!("cannot run git: {error}"))?;
+fn output(program: &str, args: &[&str]) -> Result<String, String> {
+    let output = Command::new(program).args(args).output();
+    let output = output.map_err(|error| format!("cannot run {program}: {error}"))?;
     if !output.status.success() {
-        return Err(format!("git: {}", String::from_utf8_lossy(&output.stderr).trim_end()));
+        return Err(format!("{program}: {}", String::from_utf8_lossy(&output.stderr).trim_end()));
     }
     Ok(String::from_utf8_lossy(&output.stdout).trim_end().to_string())
 }
