@@ -53,13 +53,19 @@ fn simulation_release_sweep_resumes_and_remembers_failures() {
     fs::create_dir_all(page.parent().unwrap()).unwrap();
     fs::write(&page, "# Method\n").unwrap();
     fs::write(root.join(".gitignore"), "target").unwrap();
+    fs::create_dir(root.join("release")).unwrap();
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../release/commit");
+    fs::copy(script, root.join("release/commit")).unwrap();
     git("init");
+    git("commit --allow-empty -m empty");
     git("add .");
     release(1, 2, "first commit");
     git("commit -m first");
     release(1, 0, "1 of 1 seeds remain");
 
-    let commit = git("rev-parse HEAD");
+    let commit = git("rev-parse --short=12 HEAD");
+    // Committing the page does not restart the sweep.
+    git("commit --all -m results");
     let results = root.join(format!("target/sweep/{}.jsonl", commit.trim()));
     let record = fs::read_to_string(&results).unwrap();
     fs::write(&results, format!("{record}{}", &record[..20])).unwrap();
