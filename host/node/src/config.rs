@@ -141,12 +141,13 @@ pub fn raft_config(timing: &Timing, shards: u16, cluster: u128) -> Result<Config
         enable_leader_restore: Some(false),
         // A partitioned node must not disrupt a working leader when it reconnects.
         enable_pre_vote: Some(true),
-        // A leader that loses its quorum stops sending heartbeats for the duration of its last
-        // lease plus one election. This lets a voter that can reach both the old leader and a
-        // quorum help elect a new leader.
-        quorum_loss_probe_interval: (!is_injected(Bug::HoldVoters)).then_some(4 * election),
-        // Raft learns that a follower's log has reverted only after that follower has stopped
-        // voting; see `peer/raft_network.rs`.
+        // A leader that loses its quorum pauses its heartbeats, so that a voter that can reach both
+        // it and a quorum can be elected. The pause covers that voter's lease (2), its longest
+        // timeout (2) and the election (2). The voter draws a new timeout only when it campaigns,
+        // so if it missed one pause, it would miss them all.
+        quorum_loss_probe_interval: (!is_injected(Bug::HoldVoters)).then_some(6 * election),
+        // Raft learns that a follower's log has reverted only after that follower has recorded
+        // the loss; see `peer/append.rs`.
         allow_log_reversion: Some(true),
         ..Config::default()
     };
