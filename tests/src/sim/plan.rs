@@ -26,6 +26,9 @@ pub struct Plan {
     pub shards: u16,
     /// Fraction of messages that are lost.
     pub loss: f64,
+    /// Fraction of datagrams that are still lost after faults are healed. Zero unless requested:
+    /// each loss costs a whole timeout, so some seed would exceed any deadline of the final checks.
+    pub lasting_loss: f64,
     /// Fraction of requests that are duplicated.
     pub duplicates: f64,
     /// The range of message latencies.
@@ -96,6 +99,7 @@ impl Plan {
             nodes: if choices.below(8) == 0 { 5 } else { 3 },
             shards: [1, 1, 2, 3, 4][choices.below(5) as usize],
             loss: [0.0, 0.002, 0.01, 0.05][choices.below(4) as usize],
+            lasting_loss: 0.0,
             duplicates: [0.0, 0.01, 0.1][choices.below(3) as usize],
             latency,
             skew_ms: [0, 50, 3_000][choices.below(3) as usize],
@@ -314,6 +318,7 @@ impl Plan {
             nodes: 3,
             shards: 1,
             loss: 0.01,
+            lasting_loss: 0.0,
             duplicates: 0.0,
             latency: (Duration::from_micros(500), Duration::from_millis(5)),
             skew_ms: 0,

@@ -82,7 +82,7 @@ pub async fn run(
         None => Attack::new(&cluster, &plan, &trace).run(&client).await,
     }
     NetSim::current().update_config(|config| {
-        config.packet_loss_rate = plan.loss.min(LOSS_HEALED_MAX);
+        config.packet_loss_rate = plan.lasting_loss.min(LOSS_HEALED_MAX);
     });
     trace.event("all faults are healed");
     liveness::check(&client, plan.shards).await;

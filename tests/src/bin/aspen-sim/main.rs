@@ -116,7 +116,7 @@ mod simulator {
         /// Inject only this fault; may be repeated
         #[arg(long)]
         fault: Vec<String>,
-        /// Fraction of messages to drop
+        /// Fraction of messages to drop; up to 0.05 also during the final checks
         #[arg(long)]
         loss: Option<f64>,
         /// Use a wide-area network with this round trip
@@ -309,6 +309,7 @@ mod simulator {
             plan.shards = self.shards.unwrap_or(plan.shards);
             plan.nodes = self.nodes.unwrap_or(plan.nodes);
             plan.loss = self.loss.unwrap_or(plan.loss);
+            plan.lasting_loss = self.loss.unwrap_or_default();
             if !self.workload.is_empty() {
                 let named = |name: &String| named(name, &Workload::ALL);
                 plan.workloads = self.workload.iter().map(named).collect::<Result<_, _>>()?;
