@@ -194,7 +194,7 @@ fn simulation_regression_scenarios_pass() {
         // committed more entries and moved back. The third node missed both moves and requested a
         // vote from the first, which remembered its term but not its entries. They elected a leader
         // that was missing committed entries. A deleted replica now records its last log position,
-        // and neither votes nor campaigns until its new log catches up.
+        // and does not help elect a shorter log.
         ("a replica comes back empty", "--nodes 5 --fault move --fault fulldisk --fault blackout"),
     ];
     let simulator = Simulator::build();

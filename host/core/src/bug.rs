@@ -47,8 +47,7 @@ pub enum Bug {
     LocalTimers,
     /// A cross-shard call commits even though its alias now points to another component.
     OldComponent,
-    /// A replica that lost its data votes before it has recovered the entries that it previously
-    /// held.
+    /// A replica that lost its data votes for a candidate that lacks the entries that it held.
     ForgetPromise,
     /// A range read with a limit is validated from the first key found instead of from the start of
     /// the range.

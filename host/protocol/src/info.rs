@@ -170,7 +170,7 @@ pub struct ReplicaStatus {
     /// The shard's function profile as of the last applied entry.
     pub profile: ProfileId,
     /// The last entry that the replica acknowledged, if its log has since lost that entry. The
-    /// replica does not vote until it catches up.
+    /// replica cannot lead until it catches up.
     pub lost_up_to: Option<LogIndex>,
     /// Number of milliseconds by which the shard's entry time is ahead of the node's clock.
     pub time_ahead_ms: u64,

@@ -10,8 +10,9 @@ use aspen_core::codec::{decode, encode};
 use aspen_core::ids::{LayoutId, ShardId};
 use aspen_net::PeerId;
 use aspen_protocol::{Consistency, ErrorReply, Incoming, Request, Response};
-use aspen_store::Raft;
+use aspen_store::{LogId, Raft, TypeConfig};
 use bytes::Bytes;
+use openraft::raft::AppendEntriesRequest;
 use serde::Serialize;
 
 use crate::cross_shard::Attempts;
@@ -40,14 +41,21 @@ async fn dispatch(features: &Features, from: PeerId, body: Bytes) -> Result<Byte
     let replica = node.replica(shard);
     let replica = replica.as_deref().ok_or(PeerError::NoShard { shard });
     Ok(match message {
+        PeerMessage::Append(request) | PeerMessage::AppendNext(request) if has_gap(&request) => {
+            refuse(PeerError::Malformed { reason: "the entries are not consecutive".into() })
+        }
         PeerMessage::Append(request) => reply_or_stopped(replica?.append(request).await),
         PeerMessage::AppendNext(request) => reply_or_stopped(replica?.append_next(request).await),
         PeerMessage::ConfirmLeader(vote) => reply(replica?.confirms(vote).await),
-        PeerMessage::Vote(request) => reply_or_stopped(voter(replica?)?.vote(request).await),
-        PeerMessage::PreVote(request) => reply_or_stopped(voter(replica?)?.pre_vote(request).await),
+        PeerMessage::Vote(request) => {
+            reply_or_stopped(voter(replica?, request.last_log_id)?.vote(request).await)
+        }
+        PeerMessage::PreVote(request) => {
+            reply_or_stopped(voter(replica?, request.last_log_id)?.pre_vote(request).await)
+        }
         PeerMessage::TransferLeader(request) => {
             // openraft waits for the leader's last entries in the caller's task.
-            let handled = voter(replica?)?.handle_transfer_leader(request);
+            let handled = voter(replica?, None)?.handle_transfer_leader(request);
             reply_or_stopped(node.timing().scale().scope(handled).await)
         }
         PeerMessage::Reverted { acknowledged } => {
@@ -84,10 +92,20 @@ async fn dispatch(features: &Features, from: PeerId, body: Bytes) -> Result<Byte
     })
 }
 
-/// Returns the replica's Raft instance. Fails if the replica has lost entries and must not take
-/// part in elections.
-fn voter(replica: &Replica) -> Result<&Raft, PeerError> {
-    if replica.log.promised().is_some() { Err(PeerError::Promised) } else { Ok(&replica.raft) }
+/// Returns true if an append skips an index. openraft checks this only in debug builds.
+fn has_gap(request: &AppendEntriesRequest<TypeConfig>) -> bool {
+    let mut previous = request.prev_log_id.map(|it| it.index);
+    let mut indexes = request.entries.iter().map(|entry| entry.log_id.index);
+    indexes.any(|index| index.checked_sub(1) != previous.replace(index))
+}
+
+/// Returns the replica's Raft instance for the election of a candidate whose log ends at `last`,
+/// or of the replica itself if `last` is `None`.
+///
+/// A replica that has lost entries votes as if it still had them (Raft's election restriction,
+/// Ongaro 2014, section 3.6.1). It must not abstain, because it needs a leader to get them back.
+fn voter(replica: &Replica, last: Option<LogId>) -> Result<&Raft, PeerError> {
+    if last < replica.log.promised() { Err(PeerError::Promised) } else { Ok(&replica.raft) }
 }
 
 /// Returns the response for a node that is no longer a member.
@@ -210,4 +228,46 @@ async fn dispatch_leader(
             LeaderReply::Read(response, replica.reader.entry_time())
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use aspen_store::{RaftEntry, Vote};
+    use openraft::EntryPayload;
+    use openraft::impls::leader_id_adv::LeaderId;
+
+    use super::*;
+
+    fn id(index: u64) -> LogId {
+        LogId::new(LeaderId { term: 9, node_id: 1 }, index)
+    }
+
+    #[test]
+    fn append_that_skips_an_index_has_a_gap() {
+        let skips = |previous: Option<u64>, indexes: &[u64]| {
+            let entry =
+                |index: &u64| RaftEntry { log_id: id(*index), payload: EntryPayload::Blank };
+            has_gap(&AppendEntriesRequest {
+                vote: Vote::new_committed(9, 1),
+                prev_log_id: previous.map(id),
+                entries: indexes.iter().map(entry).collect(),
+                leader_commit: None,
+            })
+        };
+        assert!(!skips(None, &[0, 1]) && !skips(Some(4), &[5, 6]) && !skips(Some(4), &[]));
+        assert!(skips(None, &[1]) && skips(Some(4), &[6]) && skips(Some(4), &[5, 7]));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn replica_that_lost_entries_votes_only_for_a_candidate_that_has_them() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = crate::open(directory.path()).await.unwrap();
+        store.client().put("k", "v").await.unwrap();
+        let replica = store.node().local().replica(ShardId::new(0)).unwrap();
+        replica.log.promise(id(50)).await.unwrap();
+        let votes = |last: Option<u64>| voter(&replica, last.map(id)).is_ok();
+        assert_eq!([None, Some(49), Some(50), Some(51)].map(votes), [false, false, true, true]);
+        drop(replica);
+        store.close().await;
+    }
 }

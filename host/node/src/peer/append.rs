@@ -2,7 +2,7 @@
 //!
 //! If a follower's directory was restored from an older copy, the follower may reject an append
 //! because it lacks an entry that it had acknowledged. The leader first instructs the follower not
-//! to vote until it has received that entry again. Only then is the conflict passed to Raft, which
+//! to vote for a candidate without that entry. Only then is the conflict passed to Raft, which
 //! resumes replication from an earlier entry. Out of scope: when to send (`pipeline.rs`).
 
 use std::io;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::NodeId;
 use aspen_net::{NetError, Purpose};
-use aspen_store::{LogId, TypeConfig, Vote};
+use aspen_store::{LogId, ShardLog, TypeConfig, Vote};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 use openraft::raft::AppendEntriesResponse;
@@ -37,6 +37,8 @@ pub struct RemoteFollower {
     pub id: u64,
     pub replica: PeerReplica,
     pub metrics: Metrics,
+    /// The leader's log.
+    pub log: ShardLog,
     /// [`Purpose::Raft`] for heartbeats, and [`Purpose::Data`] for entries.
     pub purpose: Purpose,
 }
@@ -85,6 +87,10 @@ impl Follower for RemoteFollower {
     fn acknowledged(&self, vote: &Vote) -> Option<LogId> {
         let metrics = self.metrics.get()?.borrow_watched();
         *metrics.replication.as_ref().filter(|_| metrics.vote == *vote)?.get(&self.id)?
+    }
+
+    fn purged(&self) -> Option<LogId> {
+        self.log.purged()
     }
 
     async fn entries_after(&self, last: Option<LogId>) {

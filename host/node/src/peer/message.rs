@@ -85,7 +85,7 @@ pub enum PeerMessage {
     /// Requests the newest protocol version that the node supports.
     Protocol,
     /// Notifies the replica that it has lost an entry that it had acknowledged. The replica sends
-    /// an empty response once it has durably recorded that it must not vote.
+    /// an empty response once it has durably recorded the loss.
     Reverted {
         acknowledged: LogId,
     },

@@ -16,15 +16,21 @@
 //! reply to its predecessor, which permits stale reads. While an append is in flight, the pipeline
 //! therefore takes a request from Raft only if the log has grown. If the request is empty anyway,
 //! the predecessor's reply is withheld.
+//!
+//! The first reply may make openraft queue its next stream. An error after that makes it abandon
+//! that stream but still run it: the replies are ignored, and its entries may be purged. The
+//! pipeline therefore ends without reporting such an error, and Raft resumes from the last reply.
+//! If the fault persists, the first append of the next stream reports it.
 
 use std::collections::VecDeque;
+use std::io;
 use std::time::Duration;
 
 use aspen_store::{LogId, RaftEntry, TypeConfig, Vote};
 use futures::future::BoxFuture;
 use futures::stream::{self, Fuse, FuturesOrdered, Stream, StreamExt};
 use openraft::EntryPayload;
-use openraft::errors::RPCError;
+use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -50,6 +56,9 @@ pub trait Follower: Sync {
 
     /// Returns the last entry that the follower acknowledged to this leader under `vote`.
     fn acknowledged(&self, vote: &Vote) -> Option<LogId>;
+
+    /// Returns the last entry that was purged from the leader's log.
+    fn purged(&self) -> Option<LogId>;
 
     /// Waits until the leader's log has entries after `last`.
     fn entries_after(&self, last: Option<LogId>) -> impl Future<Output = ()> + Send;
@@ -102,6 +111,11 @@ impl<F: Follower, S: Stream<Item = Append> + Unpin> Pipeline<'_, F, S> {
         while self.phase != Phase::Ended {
             let has_capacity = self.has_capacity();
             if has_capacity && let Some(request) = self.rest.take() {
+                if self.is_behind_purge(&request) {
+                    self.phase = Phase::Ended;
+                    let error = io::Error::other("the follower's next entry has been purged");
+                    return Some(Err(Unreachable::new(&error).into()));
+                }
                 self.send(request);
                 continue;
             }
@@ -132,6 +146,13 @@ impl<F: Follower, S: Stream<Item = Append> + Unpin> Pipeline<'_, F, S> {
             }
         }
         None
+    }
+
+    /// Returns true if the stream can make no progress, because the follower needs a snapshot.
+    fn is_behind_purge(&self, request: &Append) -> bool {
+        // Raft sends the commit index in a single empty request, even during a snapshot transfer.
+        let is_commit = self.phase == Phase::Probing && request.entries.is_empty();
+        !is_commit && request.prev_log_id < self.follower.purged()
     }
 
     fn has_capacity(&self) -> bool {
@@ -165,6 +186,10 @@ impl<F: Follower, S: Stream<Item = Append> + Unpin> Pipeline<'_, F, S> {
     /// Handles the reply to the oldest append. Returns `None` if it must be withheld from Raft.
     fn receive(&mut self, reply: Appended) -> Option<Progress> {
         let Sent { vote, previous, last, .. } = self.sent.pop_front()?;
+        if reply.is_err() && self.phase == Phase::Streaming {
+            self.phase = Phase::Ended;
+            return None;
+        }
         let progress = reply.map(|reply| reply.into_stream_result(previous, last));
         // While Raft searches for the end of the follower's log, one reply per request is enough.
         let is_search = self.phase == Phase::Probing
@@ -228,11 +253,17 @@ mod tests {
     /// The follower takes another 20 ms to store an entry of this size.
     const SLOW_BYTES: usize = 2;
 
+    /// An append that follows this index fails.
+    const FAILS_AFTER: u64 = 20;
+
     impl Follower for Delayed {
         async fn append(&self, request: Append, _: bool) -> Appended {
             self.commits.lock().unwrap().push(request.leader_commit.unwrap().index);
             let slow = request.entries.iter().filter(|entry| size(entry) == SLOW_BYTES).count();
             tokio::time::sleep(self.round_trip + Duration::from_millis(20 * slow as u64)).await;
+            if request.prev_log_id == Some(id(FAILS_AFTER)) {
+                return Err(Unreachable::new(&std::fmt::Error).into());
+            }
             Ok(AppendEntriesResponse::Success)
         }
 
@@ -241,6 +272,10 @@ mod tests {
         }
 
         fn acknowledged(&self, _: &Vote) -> Option<LogId> {
+            Some(id(1))
+        }
+
+        fn purged(&self) -> Option<LogId> {
             Some(id(1))
         }
 
@@ -281,6 +316,30 @@ mod tests {
         assert_eq!(run(2, 1, &requests).await.0, [(2, 2), (3, 4), (4, 6), (5, 8)]);
         assert_eq!(run(2, SLOW_BYTES, &requests).await.0, [(2, 22), (3, 44), (4, 66), (5, 88)]);
         assert_eq!(run(80, 1, &requests).await.0, [(2, 80), (3, 160), (4, 165), (5, 170)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stream_ends_if_its_next_entry_has_been_purged() {
+        let after_gap = RaftEntry { log_id: id(2), payload: EntryPayload::Blank };
+        for (entries, expected) in [(vec![after_gap], vec![false]), (vec![], vec![true, false])] {
+            let (vote, prev_log_id) = (Vote::new_committed(1, 1), Some(id(0)));
+            let request = Append { vote, prev_log_id, entries, leader_commit: Some(id(2)) };
+            let requests = Box::pin(stream::repeat(request).take(5).then(|request| async {
+                tokio::time::sleep(2 * COMMIT_WAIT).await;
+                request
+            }));
+            let follower = Delayed { round_trip: Duration::ZERO, commits: Mutex::default() };
+            let replies: Vec<_> =
+                pipeline(&follower, requests).map(|it| it.is_ok()).collect().await;
+            assert_eq!(replies, expected);
+            assert_eq!(follower.commits.lock().unwrap().len(), expected.len() - 1, "appends sent");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn failure_after_the_first_reply_ends_the_stream_without_an_error() {
+        let requests = [(1, FAILS_AFTER, 1), (FAILS_AFTER, 30, 1), (30, 31, 1)];
+        assert_eq!(run(80, 1, &requests).await.0, [(FAILS_AFTER, 80)]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -8,7 +8,7 @@ use std::io;
 use std::time::Duration;
 
 use aspen_net::Purpose;
-use aspen_store::{Snapshot, SnapshotFile, StateReader, TypeConfig, Vote};
+use aspen_store::{ShardLog, Snapshot, SnapshotFile, StateReader, TypeConfig, Vote};
 use futures::stream::{self, Stream, StreamExt};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -33,6 +33,7 @@ use crate::peer::snapshot_message::{SnapshotChunk, SnapshotProgress, chunk_offse
 /// Creates Raft's connections to the other members of a group.
 pub struct RaftNetwork {
     network: ShardNetwork,
+    log: ShardLog,
     reader: StateReader,
     metrics: Metrics,
 }
@@ -45,9 +46,9 @@ pub struct RaftPeer {
 
 impl RaftNetwork {
     /// Returns the network and a slot for the metrics of the group that uses it.
-    pub fn new(network: ShardNetwork, reader: StateReader) -> (RaftNetwork, Metrics) {
+    pub fn new(network: ShardNetwork, log: ShardLog, reader: StateReader) -> (Self, Metrics) {
         let metrics = Metrics::default();
-        (RaftNetwork { network, reader, metrics: metrics.clone() }, metrics)
+        (RaftNetwork { network, log, reader, metrics: metrics.clone() }, metrics)
     }
 }
 
@@ -56,7 +57,8 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
 
     async fn new_client(&mut self, id: u64, node: &openraft::BasicNode) -> RaftPeer {
         let (replica, metrics) = (self.network.peer(&node.addr), self.metrics.clone());
-        let member = RemoteFollower { id, replica, metrics, purpose: Purpose::Data };
+        let log = self.log.clone();
+        let member = RemoteFollower { id, replica, metrics, log, purpose: Purpose::Data };
         RaftPeer { member, reader: self.reader.clone() }
     }
 

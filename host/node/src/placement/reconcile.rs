@@ -21,8 +21,8 @@
 //! replica is not a member. Members that missed the change may still count the replica as a voter.
 //! If it were recreated empty, it could form a quorum with them that lacks entries it had
 //! acknowledged. The node therefore keeps the replica's vote permanently, and keeps its last log
-//! position until the replica has caught up again. Until then, the replica neither votes nor
-//! campaigns.
+//! position until the replica has caught up again. Until then, the replica does not campaign, and
+//! votes only for a candidate whose log reaches that position.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};

@@ -37,12 +37,12 @@ impl Replica {
     }
 
     /// Handles the leader's report that this replica has lost entry `acknowledged`. The replica
-    /// stops voting until its log contains that entry again.
+    /// does not campaign until its log contains that entry again.
     pub async fn handle_log_reversion(&self, acknowledged: LogId) -> io::Result<()> {
         if self.log.promised() < Some(acknowledged) && self.log.last() < Some(acknowledged) {
             tracing::error!(
                 "{}: the log is missing acknowledged entries up to {}, possibly because \
-                 the data directory was restored; this replica will not vote until it has caught \
+                 the data directory was restored; this replica will not lead until it has caught \
                  up",
                 self.id,
                 acknowledged.index

@@ -105,7 +105,7 @@ impl ReplicaOpener {
         covered.boxed().context(RaftSnafu { what: "cannot build a snapshot" })?;
         reader.await_confirmations();
         let (id, net) = (self.identity.node.get(), self.net(shard));
-        let (network, metrics) = RaftNetwork::new(net.clone(), reader.clone());
+        let (network, metrics) = RaftNetwork::new(net.clone(), log.clone(), reader.clone());
         let made = openraft::Raft::new(id, self.raft.clone(), network, log, machine);
         let made = self.timing.scale().scope(made);
         let raft = made.await.boxed().context(RaftSnafu { what: "cannot start Raft" })?;

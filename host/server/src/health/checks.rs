@@ -160,7 +160,7 @@ fn replica_reverted(diagnosis: &Diagnosis<'_>) -> Vec<String> {
     by_node(diagnosis, is_reverted, |shards, node, ()| {
         format!(
             "{shards} on {node}: log entries were lost, possibly because the data directory was \
-             restored; the replica cannot vote until it catches up: keep all other nodes running"
+             restored; the replica cannot lead until it catches up: keep all other nodes running"
         )
     })
 }

@@ -34,7 +34,10 @@ impl RaftLogReader<TypeConfig> for ShardLog {
         start: u64,
         end: u64,
     ) -> io::Result<Vec<RaftEntry>> {
-        self.read(start..end, LOG_CHUNK_ENTRIES_MAX, LOG_CHUNK_BYTES_MAX)
+        let entries = self.read(start..end, LOG_CHUNK_ENTRIES_MAX, LOG_CHUNK_BYTES_MAX)?;
+        // If `start` has been purged, openraft would replicate the later entries in its place.
+        let is_whole = entries.first().is_some_and(|first| first.log_id.index == start);
+        Ok(if is_whole { entries } else { vec![] })
     }
 
     async fn entries_stream<RB>(
@@ -126,8 +129,15 @@ impl ShardLog {
         let log = self.clone();
         let read = move |range: Range<u64>| -> Result<_, E> {
             check(&log)?;
+            let is_appended = log.last().is_some_and(|last| last.index >= range.start);
             let chunk = log.read(range.clone(), LOG_CHUNK_ENTRIES_MAX, LOG_CHUNK_BYTES_MAX)?;
             check(&log)?;
+            // Apply reads through this stream, and must never skip an entry.
+            let first = chunk.first().map(|first| first.log_id.index);
+            if is_appended && !range.is_empty() && first != Some(range.start) {
+                let text = format!("the raft log is missing entry {}", range.start);
+                return Err(io::Error::other(text).into());
+            }
             let rest = chunk.last().map(|last| last.log_id.index + 1..range.end);
             Ok(rest.map(|rest| (stream::iter(chunk.into_iter().map(Ok)), rest)))
         };

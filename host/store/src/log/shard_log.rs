@@ -72,7 +72,7 @@ impl ShardLog {
 
     /// Returns the last entry that this replica acknowledged, if that entry is now missing from the
     /// log. This happens when a replica is deleted or restored from an older copy. Its peers assume
-    /// that it still has the entry, so it must neither vote nor start an election.
+    /// that it still has the entry, so it must neither campaign nor vote for a shorter log.
     pub fn promised(&self) -> Option<LogId> {
         lock(&self.tail.memory).promised.filter(|_| !is_injected(Bug::ForgetPromise))
     }

@@ -138,6 +138,25 @@ fn storage_log_streams_entries_evicted_from_the_cache() {
 }
 
 #[test]
+fn storage_log_never_skips_entries_for_apply_or_replication() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let mut shard = open_log(dir.path()).unwrap().shard(SHARD);
+        let entries = (0..9).map(|index| entry(1, index, 1)).collect();
+        append(&mut shard, entries).await.await.unwrap().unwrap();
+        shard.purge(log_id(1, 4)).await.unwrap();
+        assert!(shard.limited_get_log_entries(3, 9).await.unwrap().is_empty());
+        for end in [4, 9] {
+            let read: Vec<_> = shard.entries_stream(3..end).await.collect().await;
+            assert_eq!(
+                read[0].as_ref().unwrap_err().to_string(),
+                "the raft log is missing entry 3"
+            );
+        }
+    });
+}
+
+#[test]
 fn storage_log_of_another_node_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");
