@@ -56,6 +56,10 @@ const IDEMPOTENCY: &str = "--workload idempotency --nodes 3 --shards 3 --loss 0.
 /// The arguments for the workload of live queries. Each node lacks replicas of some shards.
 const SUBSCRIPTIONS: &str = "--workload subscriptions --nodes 5 --shards 4 --loss 0.002";
 
+/// The arguments for writes that are faster than the link to one follower.
+const SLOW_FOLLOWER: &str =
+    "--workload large --nodes 3 --shards 1 --round-trip 300 --far-node 2 --fault clockjump";
+
 /// The arguments for the scenario in which one tenant attacks the others.
 const HOSTILE: &str = "--scenario hostile";
 
@@ -397,9 +401,15 @@ fn network_conditions(bug: Bug) -> &'static str {
         Bug::FixedAppendDeadline | Bug::UnorderedAppends => "--scenario backlog",
         Bug::FixedPrepareDeadline => "--scenario backlog",
         Bug::OutrunFollower | Bug::LateReadRound => "--scenario backlog",
+        Bug::PinLog => SLOW_FOLLOWER,
         Bug::ForwardAsNode | Bug::ForwardHidesLoss => "--scenario hidden",
         _ => "",
     }
+}
+
+#[test]
+fn simulation_slow_follower_does_not_fill_the_disk_of_its_leader() {
+    Simulator::build().must_pass(&[SLOW_FOLLOWER], SCENARIO_SEEDS);
 }
 
 #[test]

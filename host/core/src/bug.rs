@@ -190,6 +190,8 @@ pub enum Bug {
     ForwardHidesLoss,
     /// A leader purges the entries that a follower needs after the snapshot that it is receiving.
     OutrunFollower,
+    /// A leader keeps every entry that a slow follower needs, until its disk is full.
+    PinLog,
     /// Replicas are placed without regard to zones.
     IgnoreZones,
     /// The system group's voters are chosen without regard to zones.
@@ -203,7 +205,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 89] = [
+    pub const ALL: [Bug; 90] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -288,6 +290,7 @@ impl Bug {
         Bug::ForwardAsNode,
         Bug::ForwardHidesLoss,
         Bug::OutrunFollower,
+        Bug::PinLog,
         Bug::IgnoreZones,
         Bug::SystemIgnoresZones,
         Bug::KeepDeadReplica,

@@ -373,6 +373,10 @@ pub const LOG_SINCE_DIVISOR: u64 = 16;
 /// than from a snapshot.
 pub const LOG_KEPT_DIVISOR: u64 = 64;
 
+/// A follower can delay a purge until the logs reach this multiple of their limit. The margin saves
+/// a snapshot transfer if the follower is only slightly behind.
+pub const LOG_OVERRUN_FACTOR: u64 = 2;
+
 /// Scales the log limits for large shards. The limits on the log written since a snapshot and on
 /// the log retained behind it are each at least the state size divided by this value. This prevents
 /// a few writes from triggering a copy of a large state.

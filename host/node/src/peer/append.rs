@@ -18,7 +18,8 @@ use openraft::errors::{NetworkError, RPCError, Unreachable};
 use openraft::raft::AppendEntriesResponse;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{LogIdOptionExt, RaftMetrics};
-use tokio::time::{Instant, timeout};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::limits::{APPEND_WAIT, ROUND_TRIP_MAX};
 use crate::peer::client::{PeerReplica, SendError};
@@ -39,8 +40,22 @@ pub struct RemoteFollower {
     pub metrics: Metrics,
     /// The leader's log.
     pub log: ShardLog,
+    /// Appends that begin before this index fail, so that Raft can purge the log.
+    pub log_floor: watch::Sender<u64>,
     /// [`Purpose::Raft`] for heartbeats, and [`Purpose::Data`] for entries.
     pub purpose: Purpose,
+}
+
+impl RemoteFollower {
+    /// Waits until an append that begins at `first` must be canceled.
+    async fn floor_passes(&self, first: u64, has_entries: bool) {
+        let mut floor = self.log_floor.subscribe();
+        // A follower below the floor still gets the commit index, unless a purge is waiting.
+        if has_entries {
+            floor.mark_changed();
+        }
+        while floor.changed().await.is_ok() && *floor.borrow_and_update() <= first {}
+    }
 }
 
 impl Follower for RemoteFollower {
@@ -55,10 +70,16 @@ impl Follower for RemoteFollower {
             heartbeat(self.replica.clone(), message(request)).await?
         } else {
             let sent = self.replica.send(self.purpose, message(request), wait);
-            if is_injected(Bug::FixedAppendDeadline) {
-                timeout(wait, sent).await.map_err(|error| NetworkError::new(&error))??
-            } else {
-                sent.await?
+            tokio::select! {
+                biased;
+                () = self.floor_passes(previous.next_index(), has_entries) => {
+                    let error = io::Error::other("the follower is too slow and needs a snapshot");
+                    return Err(Unreachable::new(&error).into());
+                }
+                () = async { sleep(wait).await }, if is_injected(Bug::FixedAppendDeadline) => {
+                    return Err(NetworkError::new(&std::fmt::Error).into());
+                }
+                response = sent => response?,
             }
         };
         if matches!(response, AppendEntriesResponse::Conflict) {

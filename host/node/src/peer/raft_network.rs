@@ -18,6 +18,7 @@ use openraft::raft::{
     SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use crate::limits::{
@@ -34,6 +35,8 @@ use crate::peer::snapshot_message::{SnapshotChunk, SnapshotProgress, chunk_offse
 pub struct RaftNetwork {
     network: ShardNetwork,
     log: ShardLog,
+    /// See [`RemoteFollower::log_floor`].
+    pub log_floor: watch::Sender<u64>,
     reader: StateReader,
     metrics: Metrics,
 }
@@ -47,8 +50,8 @@ pub struct RaftPeer {
 impl RaftNetwork {
     /// Returns the network and a slot for the metrics of the group that uses it.
     pub fn new(network: ShardNetwork, log: ShardLog, reader: StateReader) -> (Self, Metrics) {
-        let metrics = Metrics::default();
-        (RaftNetwork { network, log, reader, metrics: metrics.clone() }, metrics)
+        let (metrics, log_floor) = (Metrics::default(), watch::Sender::new(0));
+        (RaftNetwork { network, log, log_floor, reader, metrics: metrics.clone() }, metrics)
     }
 }
 
@@ -57,8 +60,9 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
 
     async fn new_client(&mut self, id: u64, node: &openraft::BasicNode) -> RaftPeer {
         let (replica, metrics) = (self.network.peer(&node.addr), self.metrics.clone());
-        let log = self.log.clone();
-        let member = RemoteFollower { id, replica, metrics, log, purpose: Purpose::Data };
+        let (log, log_floor) = (self.log.clone(), self.log_floor.clone());
+        let member =
+            RemoteFollower { id, replica, metrics, log, log_floor, purpose: Purpose::Data };
         RaftPeer { member, reader: self.reader.clone() }
     }
 

@@ -57,12 +57,11 @@ impl Replica {
         let _ = self.raft.trigger().snapshot().await;
     }
 
-    /// Purges entries covered by the snapshot until about `bytes` of them remain.
-    pub async fn purge_log(&self, bytes: u64) {
-        if let Some(upto) = self.log.cut(self.snapshot_index(), bytes) {
-            // This fails only if the Raft group has stopped.
-            let _ = self.raft.trigger().purge_log(upto).await;
-        }
+    /// Asks Raft to purge entries covered by the snapshot until about `bytes` of them remain.
+    /// Returns the last index to be purged, if any.
+    pub async fn purge_log(&self, bytes: u64) -> Option<u64> {
+        let upto = self.log.cut(self.snapshot_index(), bytes)?;
+        self.raft.trigger().purge_log(upto).await.ok().map(|()| upto)
     }
 
     /// Returns true if this replica leads a responsive member that has not reached its snapshot.

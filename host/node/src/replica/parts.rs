@@ -7,6 +7,7 @@ use std::sync::Mutex;
 use aspen_core::ids::ShardId;
 use aspen_store::{Raft, ShardLog, Snapshot, SnapshotReceiver, StateReader, TypeConfig};
 use openraft::raft::linearizable_read::Linearizer;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::limits::OUTGOING_KEEP;
@@ -27,6 +28,8 @@ pub struct Replica {
     pub raft: Raft,
     pub reader: StateReader,
     pub log: ShardLog,
+    /// Cancels appends that begin before this index, because they delay an urgent purge.
+    pub log_floor: watch::Sender<u64>,
     /// The leader's term, and the index after the last entry that was passed to Raft.
     pub(super) appended: Position<(u64, u64)>,
     pub(super) incoming: IncomingSnapshot,
@@ -62,6 +65,7 @@ impl Replica {
         raft: Raft,
         reader: StateReader,
         log: ShardLog,
+        log_floor: watch::Sender<u64>,
         net: ShardNetwork,
         clock: ShardClock,
     ) -> Replica {
@@ -72,6 +76,7 @@ impl Replica {
             raft,
             reader,
             log,
+            log_floor,
             appended: Position::default(),
             incoming,
             outgoing,

@@ -13,9 +13,11 @@
 //! Otherwise, the entries written during a slow transfer would be purged before it ends, and the
 //! follower would need one snapshot after another.
 //!
-//! Guarantees that the total log size stays within the limit plus half the total state size. Writes
-//! can temporarily exceed this bound between checks, during a snapshot, or while a request to a
-//! dead follower is pending (`APPEND_WAIT`), since Raft does not purge in-flight entries. Once a
+//! Raft postpones a whole purge while it is sending any of those entries to a follower. At twice
+//! the total limit, the node therefore cancels such appends, and the follower gets a snapshot.
+//!
+//! Otherwise guarantees that the total log size stays within the limit plus half the total state
+//! size. Writes can temporarily exceed either bound between checks or during a snapshot. Once a
 //! log exceeds a quarter of its state's size, building and sending a snapshot is cheaper than
 //! sending the log. Out of scope: the log's files (`aspen-store`).
 
@@ -26,7 +28,7 @@ use std::time::Duration;
 use aspen_core::bug::{Bug, is_injected};
 use tokio::time::sleep;
 
-use crate::limits::{LOG_CHECK_INTERVAL, LOG_KEPT_DIVISOR, LOG_SINCE_DIVISOR};
+use crate::limits::{LOG_CHECK_INTERVAL, LOG_KEPT_DIVISOR, LOG_OVERRUN_FACTOR, LOG_SINCE_DIVISOR};
 use crate::replica::{LogBytes, Replica};
 use crate::replication::local_node::LocalNode;
 
@@ -41,14 +43,20 @@ pub async fn limit_log_sizes(node: Weak<LocalNode>) {
         let works = |replica: &Arc<Replica>| replica.reader.failed().is_none();
         let replicas: Vec<Arc<Replica>> = node.replicas().filter(works).collect();
         let logs: Vec<LogBytes> = replicas.iter().map(|replica| replica.log_bytes()).collect();
-        for (replica, cut) in replicas.iter().zip(cuts(&logs, node.opener().log_bytes_max)) {
+        let (all, bytes_max) = (logs.iter().map(|log| log.all), node.opener().log_bytes_max);
+        let is_overrun = all.sum::<u64>() / LOG_OVERRUN_FACTOR
+            > LogBytes::all_max(&logs, bytes_max)
+            && !is_injected(Bug::PinLog);
+        for (replica, cut) in replicas.iter().zip(cuts(&logs, bytes_max)) {
             let is_needed =
                 replica.has_follower_behind_snapshot() && !is_injected(Bug::OutrunFollower);
             replica.reader.defer_snapshots(is_needed);
             if is_needed && cut.keep > 0 {
                 continue;
             }
-            if cut.snapshot {
+            // Another snapshot would move the purge ahead of the follower again.
+            let awaits_follower = is_needed && !is_overrun && replica.log_bytes().kept > 0;
+            if cut.snapshot && !awaits_follower {
                 if cut.keep == 0 {
                     replica.reader.need_snapshot(2 * LOG_CHECK_INTERVAL);
                 }
@@ -59,7 +67,10 @@ pub async fn limit_log_sizes(node: Weak<LocalNode>) {
                 // digests.
                 replica.reader.confirm(replica.reader.applied());
             }
-            replica.purge_log(cut.keep).await;
+            let upto = replica.purge_log(cut.keep).await;
+            if let Some(upto) = upto.filter(|_| is_overrun && cut.keep == 0) {
+                replica.log_floor.send_replace(upto + 1);
+            }
         }
     }
 }

@@ -106,12 +106,14 @@ impl ReplicaOpener {
         reader.await_confirmations();
         let (id, net) = (self.identity.node.get(), self.net(shard));
         let (network, metrics) = RaftNetwork::new(net.clone(), log.clone(), reader.clone());
+        let log_floor = network.log_floor.clone();
         let made = openraft::Raft::new(id, self.raft.clone(), network, log, machine);
         let made = self.timing.scale().scope(made);
         let raft = made.await.boxed().context(RaftSnafu { what: "cannot start Raft" })?;
         metrics.get_or_init(|| raft.metrics());
         raft.runtime_config().elect(self.log.shard(shard).promised().is_none());
         let log = self.log.shard(shard);
-        Ok(Replica::new(shard, raft, reader, log, net, ShardClock::new(self.clock.clone())))
+        let clock = ShardClock::new(self.clock.clone());
+        Ok(Replica::new(shard, raft, reader, log, log_floor, net, clock))
     }
 }
