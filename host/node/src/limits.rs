@@ -236,6 +236,10 @@ pub const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// attempts during the first election.
 pub const CLOCK_RETRY: Duration = Duration::from_millis(100);
 
+/// How long a starting node waits for another clock if those that it has read are evenly divided.
+/// It allows for several lost requests.
+pub const CLOCK_TIE_WAIT: Duration = Duration::from_secs(2);
+
 /// Timeout for reading a peer's clock. It is no longer than the election timeout, in case a node is
 /// down. A reading is off by at most half the round-trip time.
 pub const CLOCK_WAIT: Duration = Duration::from_millis(250);

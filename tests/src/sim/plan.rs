@@ -89,11 +89,8 @@ impl Plan {
     pub fn new(seed: u64) -> Plan {
         let mut choices = Choices::new(seed ^ 0x5eed);
         let millis = Duration::from_millis;
-        let latency = match choices.below(3) {
-            0 => (Duration::from_micros(200), millis(2)),
-            1 => (millis(1), millis(10)),
-            _ => (millis(1), millis(40)),
-        };
+        let (least_us, most_ms) = [(200, 2), (1_000, 10), (1_000, 40)][choices.below(3) as usize];
+        let latency = (Duration::from_micros(least_us), millis(most_ms));
         let mut plan = Plan {
             seed,
             nodes: if choices.below(8) == 0 { 5 } else { 3 },

@@ -16,7 +16,7 @@
 //! these clocks, because each entry carries its timestamp.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
@@ -24,7 +24,7 @@ use aspen_core::ids::Timestamp;
 use tokio::time::Instant;
 
 use crate::config::Clock;
-use crate::limits::{CLIENT_AHEAD_MAX, CLOCK_SKEW_MAX, CLOCK_SLEW_DIVISOR};
+use crate::limits::{CLIENT_AHEAD_MAX, CLOCK_SKEW_MAX, CLOCK_SLEW_DIVISOR, CLOCK_TIE_WAIT};
 
 /// The clock of a node.
 pub struct NodeClock {
@@ -32,12 +32,15 @@ pub struct NodeClock {
     /// The median of the nodes' clocks, and the time at which the clocks were sampled.
     median: Mutex<Option<(u64, Instant)>>,
     is_known: AtomicBool,
+    /// When the clocks were first found to be evenly divided.
+    tied_since: OnceLock<Instant>,
 }
 
 impl NodeClock {
     /// Creates a node clock with no samples from other nodes yet.
     pub fn new(machine: Clock) -> NodeClock {
-        NodeClock { machine, median: Mutex::default(), is_known: AtomicBool::new(false) }
+        let (median, is_known, tied_since) = Default::default();
+        NodeClock { machine, median, is_known, tied_since }
     }
 
     /// Returns the unadjusted time reported to other nodes, in milliseconds since the Unix epoch.
@@ -64,8 +67,14 @@ impl NodeClock {
             return;
         }
         clocks.sort_unstable();
-        // With an even number of clocks, use the lower median: time may lag but must not run ahead.
-        let median = clocks[(clocks.len() - 1) / 2];
+        let (low, high) = (clocks[(clocks.len() - 1) / 2], clocks[clocks.len() / 2]);
+        // An even number of clocks can tie. The previous median breaks the tie. At startup, wait
+        // for another clock, and then use the lower one: time may lag but must not run ahead.
+        let is_tied = !self.is_known() && Duration::from_millis(high - low) > CLOCK_SKEW_MAX;
+        if is_tied && self.tied_since.get_or_init(Instant::now).elapsed() < CLOCK_TIE_WAIT {
+            return;
+        }
+        let median = self.median_ms().map_or(low, |previous| previous.clamp(low, high));
         self.is_known.store(true, Ordering::Relaxed);
         *self.median.lock().expect("lock poisoned") =
             (!others.is_empty()).then(|| (median, Instant::now()));
@@ -188,11 +197,23 @@ mod tests {
     }
 
     #[test]
-    fn minority_clock_skew_is_ignored() {
+    fn wrong_clock_is_ignored_while_another_node_is_down() {
+        for ahead in [HOUR, -HOUR] {
+            let (_, clock, right) = node(0);
+            clock.compare(&[right.saturating_add_signed(ahead)], 3);
+            assert_eq!(clock.off_ms(), None);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn minority_clock_skew_is_ignored() {
         let clock = NodeClock::new(Clock::system());
         clock.compare(&[0], 5);
         assert!(!clock.is_known() && clock.now_ms() > 0);
-        // With two clocks, the earlier one is used.
+        // With two clocks, the earlier one is used unless a third responds in time.
+        clock.compare(&[1_000], 3);
+        assert!(!clock.is_known());
+        tokio::time::advance(CLOCK_TIE_WAIT).await;
         clock.compare(&[1_000], 3);
         assert!(clock.is_known() && clock.now_ms() < 60_000);
     }
