@@ -74,7 +74,10 @@ impl NodeClock {
         if is_tied && self.tied_since.get_or_init(Instant::now).elapsed() < CLOCK_TIE_WAIT {
             return;
         }
-        let median = self.median_ms().map_or(low, |previous| previous.clamp(low, high));
+        // The previous median drifts with this machine, so it overrules only a sudden change.
+        let is_far =
+            |previous: &u64| Duration::from_millis(previous.saturating_sub(low)) > CLOCK_SKEW_MAX;
+        let median = self.median_ms().filter(is_far).map_or(low, |previous| previous.min(high));
         self.is_known.store(true, Ordering::Relaxed);
         *self.median.lock().expect("lock poisoned") =
             (!others.is_empty()).then(|| (median, Instant::now()));
@@ -194,6 +197,13 @@ mod tests {
         clock.compare(&[], 1);
         machine.set_ahead(HOUR);
         assert!(clock.now_ms() >= right + HOUR as u64 && clock.off_ms().is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clock_that_drifts_ahead_of_its_only_peer_is_reported() {
+        let (_, clock, right) = node(0);
+        (1..=10).for_each(|round| clock.compare(&[right - 500 * round], 3));
+        assert!(clock.off_ms() > Some(4_000));
     }
 
     #[test]

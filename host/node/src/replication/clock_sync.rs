@@ -2,13 +2,13 @@
 //!
 //! Guarantees that a node samples a quorum of clocks soon after startup and periodically
 //! thereafter. The node does not serve as leader until it has the first sample
-//! ([`LocalNode::knows_time`]). This does not reduce availability, because a commit requires a
-//! quorum of the same size. Out of scope: handling skew (`replica/clock.rs`).
+//! ([`LocalNode::knows_time`]). The delay is brief, because a commit requires a quorum of the
+//! same size. Out of scope: handling skew (`replica/clock.rs`).
 
 use std::sync::Weak;
 
 use aspen_core::ids::ShardId;
-use futures::stream::{FuturesUnordered, StreamExt};
+use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::limits::{CLOCK_CHECK_INTERVAL, CLOCK_RETRY};
@@ -36,17 +36,8 @@ async fn compare(node: &LocalNode) {
         // Assume that the response spent half of the round-trip time in transit.
         Some((clock + begun.elapsed().as_millis() as u64 / 2, Instant::now()))
     });
-    let mut answers: FuturesUnordered<_> = asked.collect();
-    let mut known = vec![];
-    // Do not wait for nodes that are down.
-    while let Some(answer) = answers.next().await {
-        known.extend(answer);
-        let now = |(clock, at): &(u64, Instant)| clock + at.elapsed().as_millis() as u64;
-        let clocks: Vec<u64> = known.iter().map(now).collect();
-        node.clock().compare(&clocks, replicas);
-    }
-    if known.is_empty() {
-        // The local clock is sufficient if a single replica forms a quorum.
-        node.clock().compare(&[], replicas);
-    }
+    // Wait for every node or its timeout, because the first clocks to respond may be wrong.
+    let now = |(clock, at): (u64, Instant)| clock + at.elapsed().as_millis() as u64;
+    let clocks: Vec<u64> = join_all(asked).await.into_iter().flatten().map(now).collect();
+    node.clock().compare(&clocks, replicas);
 }
