@@ -74,7 +74,7 @@ impl Follower for RemoteFollower {
                 biased;
                 () = self.floor_passes(previous.next_index(), has_entries) => {
                     let error = io::Error::other("the follower is too slow and needs a snapshot");
-                    return Err(Unreachable::new(&error).into());
+                    return Err(NetworkError::new(&error).into());
                 }
                 () = async { sleep(wait).await }, if is_injected(Bug::FixedAppendDeadline) => {
                     return Err(NetworkError::new(&std::fmt::Error).into());

@@ -64,6 +64,14 @@ impl Replica {
         self.raft.trigger().purge_log(upto).await.ok().map(|()| upto)
     }
 
+    /// Cancels the appends that delay the requested purge through index `upto`.
+    pub async fn cancel_appends(&self, upto: u64) {
+        self.log_floor.send_replace(upto + 1);
+        // An append that is waiting for a retry also delays the purge. An empty list means all
+        // followers. This fails only if the Raft group has stopped.
+        let _ = self.raft.trigger().reset_backoff([]).await;
+    }
+
     /// Returns true if this replica leads a responsive member that has not reached its snapshot.
     pub fn has_follower_behind_snapshot(&self) -> bool {
         let (heard, metrics) = (self.heard_from(), self.raft.metrics());

@@ -29,7 +29,7 @@ pub struct Replica {
     pub reader: StateReader,
     pub log: ShardLog,
     /// Cancels appends that begin before this index, because they delay an urgent purge.
-    pub log_floor: watch::Sender<u64>,
+    pub(super) log_floor: watch::Sender<u64>,
     /// The leader's term, and the index after the last entry that was passed to Raft.
     pub(super) appended: Position<(u64, u64)>,
     pub(super) incoming: IncomingSnapshot,

@@ -69,7 +69,7 @@ pub async fn limit_log_sizes(node: Weak<LocalNode>) {
             }
             let upto = replica.purge_log(cut.keep).await;
             if let Some(upto) = upto.filter(|_| is_overrun && cut.keep == 0) {
-                replica.log_floor.send_replace(upto + 1);
+                replica.cancel_appends(upto).await;
             }
         }
     }

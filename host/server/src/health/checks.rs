@@ -240,8 +240,8 @@ fn shard_clock(diagnosis: &Diagnosis<'_>) -> Vec<String> {
 }
 
 fn log_size(diagnosis: &Diagnosis<'_>) -> Vec<String> {
-    let line = "Raft logs exceed their size limit: snapshots are falling behind, or a replica has \
-         diverged";
+    let line = "Raft logs exceed their size limit: snapshots or a follower are falling behind, \
+         or a replica has diverged";
     let full = diagnosis.nodes.iter().filter(|node| node.is_log_full);
     full.map(|node| format!("{}: {line}", node.node)).collect()
 }
