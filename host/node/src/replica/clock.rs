@@ -8,7 +8,7 @@
 //! ```
 //!
 //! [`NodeClock`] guarantees that a faulty clock on one node cannot shift a shard's time by more
-//! than [`CLOCK_SKEW_MAX`], as long as a majority of nodes have accurate clocks. A single node has
+//! than [`CLOCK_SKEW_MAX`], as long as most clocks that respond are accurate. A single node has
 //! nothing to compare against. [`ShardClock`] guarantees that time still advances in a shard whose
 //! entries are ahead of all clocks: it runs one sixteenth slower until the clocks catch up.
 //!
