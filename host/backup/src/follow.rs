@@ -122,6 +122,8 @@ struct Progress {
     since: Cell<Option<Timestamp>>,
     /// The timestamp of a full backup after which all changes have been saved without gaps.
     base: Cell<Option<u64>>,
+    /// The cluster's time at the latest watermark. This machine's clock may disagree.
+    time: Cell<u64>,
     /// True if files are missing, in which case the chain must restart.
     is_broken: Cell<bool>,
 }
@@ -148,8 +150,8 @@ async fn keep_base(
         let since = progress.since.get();
         let newest = found.ok().filter(|time| since.is_none_or(|since| *time >= since.get()));
         progress.base.set(newest);
-        let is_due =
-            newest.is_none_or(|it| now().saturating_sub(it) >= millis(options.base_interval));
+        let age = newest.map(|time| progress.time.get().saturating_sub(time));
+        let is_due = age.is_none_or(|age| age >= millis(options.base_interval));
         match since.filter(|_| is_due) {
             Some(since) => match base(client, files, since, options, report).await {
                 Ok(manifest) => progress.base.set(Some(manifest.time)),
@@ -277,7 +279,7 @@ impl Follower<'_> {
     ) -> Result<(), BackupError> {
         let mut is_last = false;
         loop {
-            let (change_sets, time) = (self.step().await?, Timestamp::new(self.last.until));
+            let (change_sets, time) = (self.step(progress).await?, Timestamp::new(self.last.until));
             let both = progress.base.get().zip(progress.since.get());
             let is_restorable = both.is_some_and(|(base, since)| base >= since.get());
             report(FollowEvent::Until { time, change_sets, is_restorable });
@@ -289,8 +291,9 @@ impl Follower<'_> {
     }
 
     /// Saves all changes up to the current time. Returns the number of change sets saved.
-    async fn step(&mut self) -> Result<u64, BackupError> {
+    async fn step(&mut self, progress: &Progress) -> Result<u64, BackupError> {
         let mark = self.client.watermark(KeyRange::backed_up()).await?;
+        progress.time.set(mark.time.get());
         // List the catalog after taking the watermark, so that the listing covers every alias that
         // existed at the watermark.
         let after = Timestamp::new(self.last.until);
@@ -394,7 +397,8 @@ async fn base(
     }
     let manifest = create(named(if is_unfinished && can_resume { last } else { last + 1 })).await?;
     report(FollowEvent::Base(&manifest));
-    let first = options.keep.map(|keep| now().saturating_sub(millis(keep)));
+    // Pruning cannot be undone, so both the cluster's clock and this machine's must allow it.
+    let first = options.keep.map(|keep| manifest.time.min(now()).saturating_sub(millis(keep)));
     // If pruning fails, the backup has still succeeded. The next backup retries the pruning.
     if let Some(Err(error)) = first.map(|first| prune(files, first)) {
         report(FollowEvent::Failed(&error));

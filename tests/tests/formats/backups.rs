@@ -4,13 +4,16 @@
 //! changes. The full backup is streamed afterward, so all three restore `backup.txt`. The key in
 //! `backup-key.txt` protects nothing but this test data.
 
+use std::cell::Cell;
 use std::fs::{self, File};
 use std::path::Path;
 use std::time::Duration;
 
 use age::secrecy::ExposeSecret;
 use age::x25519::Identity;
-use aspen_backup::{BackupError, Files, FollowOptions, Keys, Restorable, check, follow, latest};
+use aspen_backup::{
+    BackupError, Files, FollowEvent, FollowOptions, Keys, Restorable, check, follow, latest,
+};
 use aspen_client::{KeyRange, LeaseId, ScanOptions, ttl};
 use aspen_tests::lone_node::{NO_SNAPSHOTS, Store, until};
 use futures::FutureExt;
@@ -143,5 +146,33 @@ async fn backups_of_a_newer_format_are_refused() {
     let before = pack::files(dir.path());
     let error = follow(&store.client, &files, FOLLOW, async {}, |_| {}).await.unwrap_err();
     assert!(is_format(&error) && before == pack::files(dir.path()), "{error}");
+    store.close().await;
+}
+
+/// The cluster's time starts at `BASE`, months behind this machine's clock, and ends far ahead.
+#[tokio::test(flavor = "multi_thread")]
+async fn one_fast_clock_does_not_prune_a_continuous_backup() {
+    let [data, backup] = [(); 2].map(|()| tempdir().unwrap());
+    directories::unpack(&newest(), Kind::Stopped, data.path());
+    let store = Store::open(data.path(), BASE + MINUTE, NO_SNAPSHOTS).await;
+    store.clock.set_frozen(false);
+    let (files, bases) = (Files::new(backup.path(), Keys::default()), Cell::new(0));
+    let day = Duration::from_millis(DAY);
+    let options = FollowOptions { base_interval: day, keep: Some(7 * day), ..FOLLOW };
+    let steps = async {
+        let oldest_after = [(0, 1), (2, 1), (10, 2), (50_000, 3), (50_010, 3)];
+        for (count, (days, oldest)) in (1..).zip(oldest_after) {
+            store.set_clock(BASE + MINUTE + days * DAY);
+            until("a full backup", async || bases.get() >= count).await;
+            let exists = |number: &u32| backup.path().join(format!("base-{number}")).exists();
+            assert_eq!((1..=count).find(exists), Some(oldest), "after {days} days");
+        }
+    };
+    let report = |event: FollowEvent<'_>| {
+        bases.update(|count| count + u32::from(matches!(event, FollowEvent::Base(_))));
+    };
+    let steps = steps.shared();
+    let follower = follow(&store.client, &files, options, steps.clone(), report);
+    futures::future::join(follower, steps).await.0.unwrap();
     store.close().await;
 }
