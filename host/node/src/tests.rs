@@ -68,9 +68,13 @@ fn address(key: &str) -> PeerAddr {
 
 /// Starts node 2 of a cluster, partitioned from all other nodes.
 async fn cut_off_node(directory: &Path) -> Arc<ShardedRaftNode> {
+    cut_off_node_with(directory, Clock::system()).await
+}
+
+async fn cut_off_node_with(directory: &Path, clock: Clock) -> Arc<ShardedRaftNode> {
     let identity = Identity::new(1, NodeId::new(2), 1, address("07"));
     let log = aspen_store::Log::open(directory.join("log"), identity.store()).unwrap();
-    let (states, timing, clock) = (directory.into(), Timing::default(), Clock::system());
+    let (states, timing) = (directory.into(), Timing::default());
     let config = NodeConfig { identity, states, timing, clock };
     let functions = Arc::new(WasmFunctions::new(Default::default()).unwrap());
     ShardedRaftNode::start(config, log, Arc::new(NoNetwork(address("07"))), functions)
@@ -99,6 +103,44 @@ async fn node_timestamps_no_entry_before_checking_its_clock() {
     assert!(context.knows_time(ShardId::SYSTEM) && !context.knows_time(SHARD));
     context.clock().compare(&[context.clock().machine_ms()], 3);
     assert!(context.knows_time(SHARD));
+    node.stop().await;
+}
+
+/// Starts a single node, and then stores a map in which its shard also has an unreachable replica.
+async fn node_with_a_new_peer(directory: &Path, clock: Clock) -> Arc<ShardedRaftNode> {
+    let node = cut_off_node_with(directory, clock).await;
+    let members = [(NodeId::new(2), address("07")), (NodeId::new(3), address("08"))];
+    node.initialize(&members[..1]).await.unwrap();
+    node.wait_until_ready().await;
+    let local = node.local();
+    local.clock().compare(&[], 1);
+    let grown = Placement::initial(members.map(|(id, at)| (id, at.to_string())), 1, 2).unwrap();
+    let grow = |map: &mut Placement| {
+        map.clone_from(&grown);
+        Ok(true)
+    };
+    system::update(local, PLACEMENT_KEY, grow).await.unwrap();
+    local.map_changes().wait_for(|map| map.placement.nodes.len() == 2).await.unwrap();
+    node
+}
+
+#[tokio::test]
+async fn clock_jump_is_ignored_as_soon_as_a_second_node_joins() {
+    let (directory, machine) = (tempfile::tempdir().unwrap(), Clock::system());
+    let node = node_with_a_new_peer(directory.path(), machine.clone()).await;
+    machine.set_ahead(3_600_000);
+    assert!(node.local().clock().now_ms() < Clock::system().now_ms() + 60_000);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn system_group_ignores_a_clock_that_has_not_been_checked() {
+    let (directory, machine) = (tempfile::tempdir().unwrap(), Clock::system());
+    node_with_a_new_peer(directory.path(), machine.clone()).await.stop().await;
+    machine.set_ahead(3_600_000);
+    let node = cut_off_node_with(directory.path(), machine).await;
+    let now = node.local().replica(ShardId::SYSTEM).unwrap().now();
+    assert!(now.get() < Clock::system().now_ms() + 60_000);
     node.stop().await;
 }
 

@@ -83,6 +83,14 @@ impl NodeClock {
             (!others.is_empty()).then(|| (median, Instant::now()));
     }
 
+    /// Makes a clock that has had no peers ignore jumps until the next comparison.
+    pub fn anchor(&self) {
+        if self.is_known() {
+            let mut median = self.median.lock().expect("lock poisoned");
+            median.get_or_insert_with(|| (self.machine_ms(), Instant::now()));
+        }
+    }
+
     /// Returns true if a majority of the clocks have been sampled since startup.
     pub fn is_known(&self) -> bool {
         self.is_known.load(Ordering::Relaxed)
@@ -112,6 +120,11 @@ impl ShardClock {
     /// Returns the milliseconds by which an entry time is ahead of the node's clock.
     pub fn ahead_ms(&self, time: Timestamp) -> u64 {
         time.get().saturating_sub(self.node.now_ms())
+    }
+
+    /// See [`NodeClock::is_known`].
+    pub fn is_known(&self) -> bool {
+        self.node.is_known()
     }
 
     /// Creates a replica's clock.

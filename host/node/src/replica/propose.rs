@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use aspen_core::codec::encode;
 use aspen_core::entry::{Command, Entry, EntryBatch};
-use aspen_core::ids::{Caller, LayoutId, LogIndex, RequestId, Timestamp};
+use aspen_core::ids::{Caller, LayoutId, LogIndex, RequestId, ShardId, Timestamp};
 use bytes::Bytes;
 
 use crate::replica::batches::raft_write;
@@ -17,7 +17,10 @@ use crate::replica::parts::Replica;
 impl Replica {
     /// Returns the timestamp that a new entry would get.
     pub fn now(&self) -> Timestamp {
-        self.clock.now(self.reader.entry_time())
+        let last = self.reader.entry_time();
+        // The system group serves before the clock is checked, so its time stands still until then.
+        let is_unchecked = self.id == ShardId::SYSTEM && !self.clock.is_known();
+        if is_unchecked && last != Timestamp::default() { last } else { self.clock.now(last) }
     }
 
     /// Advances the shard's clock to `time`, which a client saw on another shard. Returns how long

@@ -40,4 +40,5 @@ async fn compare(node: &LocalNode) {
     let now = |(clock, at): (u64, Instant)| clock + at.elapsed().as_millis() as u64;
     let clocks: Vec<u64> = join_all(asked).await.into_iter().flatten().map(now).collect();
     node.clock().compare(&clocks, replicas);
+    node.anchor_clock();
 }

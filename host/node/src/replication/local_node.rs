@@ -155,6 +155,15 @@ impl LocalNode {
     pub fn set_map(&self, map: PlacementMap) {
         self.membership().set_members(Members::from(&map));
         self.map.send_replace(Arc::new(map));
+        self.anchor_clock();
+    }
+
+    /// Stops following jumps of the machine's clock if the cluster has other nodes, even if none of
+    /// their clocks has been read yet.
+    pub(super) fn anchor_clock(&self) {
+        if self.map().placement.nodes.len() > 1 {
+            self.clock().anchor();
+        }
     }
 
     /// Waits up to `limit` for the local map to reach `epoch`, then returns the map.
