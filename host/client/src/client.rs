@@ -114,7 +114,10 @@ impl Client {
             early,
         );
         let found = match connected.await {
-            Ok(client) if client.inner.cluster == ticket.cluster() => return Ok(client),
+            Ok(client) if client.inner.cluster == ticket.cluster() => {
+                tokio::spawn(Link::sync_members(Arc::downgrade(client.link())));
+                return Ok(client);
+            }
             Ok(client) => client.inner.cluster,
             Err(error) => {
                 let relay = socket.relay_error().filter(|_| error.kind() == ErrorKind::Unavailable);

@@ -5,11 +5,12 @@
 //! turn. Guarantees that a dead node delays a new client by at most [`HEDGE_DELAY`]. Out of scope:
 //! requests to a shard (`link.rs`).
 
+use std::sync::Weak;
 use std::time::Duration;
 
 use aspen_core::ids::ShardId;
 use aspen_net::{Backoff, PeerAddr, Purpose};
-use aspen_protocol::{ClusterInfo, Request, Response};
+use aspen_protocol::{ClusterInfo, Request, Response, request};
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::task::JoinHandle;
@@ -25,6 +26,10 @@ const HEDGE_DELAY: Duration = Duration::from_millis(100);
 
 /// Maximum number of nodes that a new client contacts at once. Each costs a handshake.
 const FAN_OUT_MAX: usize = 5;
+
+/// How often a client fetches the map without being redirected. It is several times the keep-alive
+/// interval, to limit the cost of idle clients.
+const SYNC_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The pending replies to a request that was sent before discovery.
 #[derive(Default)]
@@ -83,6 +88,23 @@ impl Link {
             let nodes = [vec![new], self.table().nodes_from_current()].concat();
             // The next redirect repeats a failed lookup.
             let _ = self.discover_hedged(&nodes, 1, self.attempt / 4).await;
+        }
+    }
+
+    /// Fetches the map periodically until the link is closed or dropped. Watches, stale reads and
+    /// idle clients are never redirected, so they would not learn of nodes to fail over to.
+    pub async fn sync_members(link: Weak<Link>) {
+        loop {
+            sleep(SYNC_INTERVAL).await;
+            let Some(link) = link.upgrade().filter(|link| !link.is_closed()) else { return };
+            let node = link.table().node_for(Target::AnyNode);
+            match link.send_to_node(&node, request::Cluster).await {
+                Ok(info) => link.table().learn_if_newer(&info),
+                // Each further attempt would add a denial to the audit log.
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => return,
+                // A failure has already selected another node for the next attempt.
+                Err(_) => {}
+            }
         }
     }
 

@@ -257,6 +257,13 @@ impl RoutingTable {
         is_new
     }
 
+    /// Like [`Self::learn`], but keeps the known leaders if the map has not changed.
+    pub fn learn_if_newer(&mut self, info: &ClusterInfo) {
+        if info.epoch > self.epoch {
+            self.learn(info);
+        }
+    }
+
     /// Adopts a node's view of the cluster, unless its map is older than the cached one.
     pub fn learn(&mut self, info: &ClusterInfo) {
         let nodes = info.placement.nodes.iter();

@@ -186,3 +186,14 @@ async fn redirect_to_an_unknown_node_updates_the_members() {
     link.send(Target::Leader(SHARD), TIMEOUT, &Request::Status, None).await.unwrap();
     assert_eq!(link.nodes(), [new]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn idle_link_fetches_the_map_until_it_is_dropped() {
+    let member = node(2);
+    let link = Arc::new(Link::new(Arc::new(Replaced(member)), vec![member], TIMEOUT, TIMEOUT));
+    let task = tokio::spawn(Link::sync_members(Arc::downgrade(&link)));
+    sleep(TIMEOUT).await;
+    assert_eq!(link.known_epoch(), 2);
+    drop(link);
+    tokio::time::timeout(TIMEOUT, task).await.unwrap().unwrap();
+}
