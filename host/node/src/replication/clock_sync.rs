@@ -39,6 +39,12 @@ async fn compare(node: &LocalNode) {
     // Wait for every node or its timeout, because the first clocks to respond may be wrong.
     let now = |(clock, at): (u64, Instant)| clock + at.elapsed().as_millis() as u64;
     let clocks: Vec<u64> = join_all(asked).await.into_iter().flatten().map(now).collect();
-    node.clock().compare(&clocks, replicas);
-    node.anchor_clock();
+    // A node that is a quorum by itself keeps its last median while its peers are silent.
+    let has_peers = node.map().placement.nodes.len() > 1;
+    if !(has_peers && clocks.is_empty() && node.clock().is_known()) {
+        node.clock().compare(&clocks, replicas);
+    }
+    if has_peers {
+        node.clock().anchor();
+    }
 }

@@ -82,8 +82,8 @@ impl LocalNode {
     }
 
     /// Returns true if this node may timestamp entries for `shard`, which requires that it has
-    /// compared clocks with its peers or is the only node. The system group is exempt: it does not
-    /// depend on time, and the peers are not known until its first entry is written.
+    /// compared clocks with its peers or is the only node. The system group is exempt, because the
+    /// peers are not known until its first entry is written; see [`Replica::now`].
     pub fn knows_time(&self, shard: ShardId) -> bool {
         let is_alone = || self.map().placement.nodes.len() == 1;
         shard == ShardId::SYSTEM || self.clock().is_known() || is_alone()
@@ -154,16 +154,10 @@ impl LocalNode {
     /// node.
     pub fn set_map(&self, map: PlacementMap) {
         self.membership().set_members(Members::from(&map));
-        self.map.send_replace(Arc::new(map));
-        self.anchor_clock();
-    }
-
-    /// Stops following jumps of the machine's clock if the cluster has other nodes, even if none of
-    /// their clocks has been read yet.
-    pub(super) fn anchor_clock(&self) {
-        if self.map().placement.nodes.len() > 1 {
+        if map.placement.nodes.len() > 1 {
             self.clock().anchor();
         }
+        self.map.send_replace(Arc::new(map));
     }
 
     /// Waits up to `limit` for the local map to reach `epoch`, then returns the map.
