@@ -94,17 +94,19 @@ impl Link {
     /// Fetches the map periodically until the link is closed or dropped. Watches, stale reads and
     /// idle clients are never redirected, so they would not learn of nodes to fail over to.
     pub async fn sync_members(link: Weak<Link>) {
+        let mut pause = SYNC_INTERVAL;
         loop {
-            sleep(SYNC_INTERVAL).await;
+            sleep(pause).await;
             let Some(link) = link.upgrade().filter(|link| !link.is_closed()) else { return };
             let node = link.table().node_for(Target::AnyNode);
-            match link.send_to_node(&node, request::Cluster).await {
-                Ok(info) => link.table().learn_if_newer(&info),
-                // Each further attempt would add a denial to the audit log.
-                Err(error) if error.kind() == ErrorKind::PermissionDenied => return,
-                // A failure has already selected another node for the next attempt.
-                Err(_) => {}
+            let reply = link.send_to_node(&node, request::Cluster).await;
+            match &reply {
+                Ok(info) => link.table().learn_if_newer(info),
+                Err(_) => link.table().forget(Target::AnyNode, &node),
             }
+            // Back off so that a client with a revoked key does not fill the audit log.
+            let is_denied = reply.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
+            pause = if is_denied { pause.saturating_mul(2) } else { SYNC_INTERVAL };
         }
     }
 
