@@ -114,7 +114,7 @@ async fn node_with_a_new_peer(directory: &Path, clock: Clock) -> Arc<ShardedRaft
     node.wait_until_ready().await;
     let local = node.local();
     local.clock().compare(&[], 1);
-    let grown = Placement::initial(members.map(|(id, at)| (id, at.to_string())), 1, 2).unwrap();
+    let grown = Placement::initial(members.map(|(id, at)| (id, at.to_string())), 1, 3).unwrap();
     let grow = |map: &mut Placement| {
         map.clone_from(&grown);
         Ok(true)
