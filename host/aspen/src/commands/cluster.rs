@@ -206,7 +206,7 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
                 info.placement.replicas(shard).is_none_or(Replicas::is_settled)
             };
             wait(client, *no_wait, is_done).await?;
-            let info = client.admin().cluster().await?;
+            let info = client.admin().wait_for_placement(|_| true).await?;
             let Some(replicas) = info.placement.replicas(shard) else { return Ok(()) };
             emit(*json, &shard_line(shard, replicas), &shard_json(shard, replicas))
         }

@@ -43,9 +43,12 @@ pub async fn replace_node(server: &Server, replaced: Option<NodeId>, ticket: Opt
         if let (None, Some(zone)) = (map.placement.zone(own), map.placement.zone(node)) {
             server.node().announce_zone(zone).await;
         }
+        // Unlike another member's map, this one cannot predate the replaced node.
+        if !map.placement.nodes.contains_key(&node) {
+            return std::future::pending().await;
+        }
         match remove(node, ticket).await {
-            Ok(true) => eprintln!("node {node} is no longer a member; node {own} has replaced it"),
-            Ok(false) => {}
+            Ok(()) => eprintln!("node {node} is no longer a member; node {own} has replaced it"),
             Err(error) => eprintln!(
                 "aspen: node {node} is still a member: {error}; retry with `aspen cluster \
                  remove-node {}`",
@@ -56,26 +59,19 @@ pub async fn replace_node(server: &Server, replaced: Option<NodeId>, ticket: Opt
     std::future::pending().await
 }
 
-/// Removes a node. Returns false if it was already removed.
-async fn remove(node: NodeId, ticket: &Ticket) -> Result<bool, Box<dyn std::error::Error>> {
+/// Removes a node, and waits until it has left the cluster.
+async fn remove(node: NodeId, ticket: &Ticket) -> Result<(), Box<dyn std::error::Error>> {
     let client = Client::connect_with(ticket, Options::default()).await?;
-    let is_member = client.admin().cluster().await?.placement.nodes.contains_key(&node);
-    if is_member {
-        match client.admin().remove_node(node).await {
-            // An earlier run has already removed the node.
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            removed => removed?,
-        }
-        match client
-            .admin()
-            .wait_for_placement(|info| !info.placement.nodes.contains_key(&node))
-            .await
-        {
-            // The ticket belonged to the replaced node.
-            Err(error) if error.to_string().contains(&aspen_node::removal_notice(node)) => {}
-            settled => drop(settled?),
-        }
+    match client.admin().remove_node(node).await {
+        // An earlier run has already removed the node.
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        removed => removed?,
+    }
+    match client.admin().wait_for_placement(|info| info.placement.has_removed(node)).await {
+        // The ticket belonged to the replaced node.
+        Err(error) if error.to_string().contains(&aspen_node::removal_notice(node)) => {}
+        settled => drop(settled?),
     }
     client.close().await;
-    Ok(is_member)
+    Ok(())
 }
