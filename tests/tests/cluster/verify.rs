@@ -1,17 +1,22 @@
 //! Tests `verify` on real clusters: identical replicas, an otherwise undetected change to a stored
-//! value, a corrupt replica, an offline replica, and idle shards.
+//! value, a corrupt replica, an offline replica, a moved replica, and idle shards.
 
 use std::collections::BTreeSet;
 use std::hash::Hasher;
 use std::path::PathBuf;
+use std::sync::Once;
 use std::time::Duration;
 
 use aspen_client::{Client, NodeId, Options, ShardVerification, VerificationError, VerifyProgress};
 use aspen_core::ids::ShardId;
 use aspen_node::Timing;
 use aspen_tests::cluster::{Cluster, pause};
+use tokio::runtime::Handle;
+use tokio::task::block_in_place;
+use tokio::time::timeout;
 
 const KEY: &[u8] = b"k7";
+const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A single-shard cluster in which every node has flushed its state.
 async fn filled(nodes: u16) -> Cluster {
@@ -163,6 +168,30 @@ async fn cluster_verify_continues_without_a_node_that_is_down() {
     assert_eq!((found.is_equal(), found.differing()), (false, vec![]));
     assert!(found.majority().is_some(), "{found:?}");
     client.close().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_verify_starts_over_when_a_replica_moves() {
+    let cluster = Cluster::with_replicas(4, 1, 3, Timing::default()).await;
+    let (client, operator) = (cluster.client().await, cluster.client().await);
+    assert_eq!(nodes(&verify(&client).await), BTreeSet::from([1, 2, 3]));
+    let shard = ShardId::new(0);
+    let move_replica = async || {
+        operator.admin().move_replica(shard, Some(NodeId::new(3)), NodeId::new(4)).await.unwrap();
+        while cluster.directory(2).join("shard-0").exists() {
+            pause().await;
+        }
+    };
+    // By the first progress report, the verification has chosen its replicas.
+    let once = Once::new();
+    let run = || Handle::current().block_on(timeout(MOVE_TIMEOUT, move_replica())).unwrap();
+    let report = |_| once.call_once(|| block_in_place(run));
+    let found = client.admin().verify_shard(shard, report).await.unwrap();
+    assert_eq!(nodes(&found), BTreeSet::from([1, 2, 4]));
+    assert!(found.is_equal(), "{found:?}");
+    client.close().await;
+    operator.close().await;
     cluster.stop().await;
 }
 

@@ -9,9 +9,10 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use aspen_core::ids::{LogIndex, NodeId, ShardId};
+use aspen_core::placement::Placement;
 use aspen_core::state::{StateHash, Verification};
 use aspen_net::{Backoff, PeerAddr};
-use aspen_protocol::request;
+use aspen_protocol::{ClusterInfo, request};
 use futures::future::join_all;
 use snafu::Snafu;
 use tokio::time::{Instant, sleep};
@@ -130,14 +131,46 @@ impl Admin<'_> {
     }
 
     /// Compares one shard's replicas and reports progress. Has no overall timeout, but gives up on
-    /// a replica that makes no progress within the client's timeout.
+    /// a replica that makes no progress within the client's timeout. Starts over if a replica moves
+    /// in the meantime, unless it has already found different hashes.
     pub async fn verify_shard(
         self,
         shard: ShardId,
         report: impl Fn(VerifyProgress),
     ) -> Result<ShardVerification, Error> {
-        let index = self.client.send(shard, request::Verify { shard }).await?;
-        let placement = self.wait_for_placement(|_| true).await?.placement;
+        loop {
+            let index = self.client.send(shard, request::Verify { shard }).await?;
+            let map = self.wait_for_placement(|_| true).await?;
+            let verified = self.collect_hashes(shard, index, &map.placement, &report).await?;
+            if !verified.differing().is_empty() || !self.has_moved(&verified, &map).await {
+                return Ok(verified);
+            }
+        }
+    }
+
+    /// Returns true if a replica has a map in which the shard has moved since `used`. A node
+    /// deletes its replica only after it has received such a map.
+    async fn has_moved(self, verified: &ShardVerification, used: &ClusterInfo) -> bool {
+        let link = self.client.link();
+        let requests = verified.replicas.iter().map(async |replica| match replica.found {
+            Err(VerificationError::NotReached { .. }) => None,
+            _ => link.send_to_node(&replica.address.parse().ok()?, request::Cluster).await.ok(),
+        });
+        let moves = |map: &ClusterInfo| map.placement.replicas(verified.shard).map(|it| it.changes);
+        let mut maps = join_all(requests).await.into_iter().flatten();
+        let Some(newer) = maps.find(|map| moves(map) > moves(used)) else { return false };
+        link.observe_epoch(newer.epoch);
+        true
+    }
+
+    /// Waits for each replica in `placement` to hash its state as of `index`.
+    async fn collect_hashes(
+        self,
+        shard: ShardId,
+        index: LogIndex,
+        placement: &Placement,
+        report: impl Fn(VerifyProgress),
+    ) -> Result<ShardVerification, Error> {
         let nodes = placement.replicas(shard).ok_or_else(Error::protocol)?.now.iter();
         let nodes = nodes.filter_map(|node| Some((*node, placement.address(*node)?)));
         let progress = Mutex::new(BTreeMap::new());
