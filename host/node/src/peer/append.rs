@@ -127,9 +127,13 @@ impl Follower for RemoteFollower {
 /// Sends a heartbeat, and records a late response even if Raft has stopped waiting for it.
 /// Otherwise, a leader whose link has a long queue would conclude that it has lost its quorum.
 async fn heartbeat(replica: PeerReplica, message: PeerMessage) -> Appended {
-    let (limit, begun) = (replica.timing().heartbeat(), Instant::now());
+    let limit = replica.timing().heartbeat();
+    let deadline = limit.max(ROUND_TRIP_MAX);
     let mut sent = Box::pin(async move {
-        let response = replica.send(Purpose::Raft, message, limit.max(ROUND_TRIP_MAX)).await?;
+        // A dial lasts until a restarting follower is back, so it does not measure the link.
+        replica.connect(Purpose::Raft, deadline).await?;
+        let begun = Instant::now();
+        let response = replica.send(Purpose::Raft, message, deadline).await?;
         if begun.elapsed() > limit && !is_injected(Bug::IgnoreLateHeartbeat) {
             replica.timing().record_late_heartbeat(begun.elapsed());
         }
@@ -151,5 +155,80 @@ impl From<SendError> for RPCError<TypeConfig> {
             } => RPCError::Network(NetworkError::new(&error)),
             _ => RPCError::Unreachable(Unreachable::new(&error)),
         }
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(madsim))]
+mod tests {
+    use aspen_core::codec::encode;
+    use aspen_core::ids::ShardId;
+    use aspen_net::{BoxFuture, PeerAddr, Transport};
+    use bytes::Bytes;
+    use tokio::time::sleep_until;
+
+    use super::*;
+    use crate::config::directory::Identity;
+    use crate::config::{Timing, raft_config};
+    use crate::peer::client::ShardNetwork;
+    use crate::peer::membership::{MemberTransport, Membership};
+    use crate::peer::message::PeerError;
+    use crate::peer::timing::NetworkTiming;
+
+    /// A link to a follower that accepts every heartbeat.
+    struct SlowLink {
+        established: Instant,
+        round_trip: Duration,
+    }
+
+    impl Transport for SlowLink {
+        fn local(&self) -> PeerAddr {
+            format!("{}@127.0.0.1:1", "07".repeat(32)).parse().unwrap()
+        }
+
+        fn connect(&self, _: &PeerAddr, _: Purpose) -> BoxFuture<Result<(), NetError>> {
+            let established = self.established;
+            Box::pin(async move {
+                sleep_until(established).await;
+                Ok(())
+            })
+        }
+
+        fn request(
+            &self,
+            _: &PeerAddr,
+            _: Purpose,
+            _: Bytes,
+            _: Duration,
+        ) -> BoxFuture<Result<Bytes, NetError>> {
+            let answered = self.established + self.round_trip;
+            Box::pin(async move {
+                sleep_until(answered).await;
+                Ok(encode(&Ok::<_, PeerError>(AppendEntriesResponse::<TypeConfig>::Success)))
+            })
+        }
+    }
+
+    /// Sends one heartbeat, and returns the round-trip time that the timeouts then allow for.
+    async fn allowed_after_heartbeat(dial: Duration, round_trip: Duration) -> Duration {
+        let wire = Arc::new(SlowLink { established: Instant::now() + dial, round_trip });
+        let address = wire.local();
+        let membership = Arc::new(Membership::new(&Identity::new(1, NodeId::new(1), 1, address)));
+        let network = ShardNetwork {
+            transport: Arc::new(MemberTransport { wire, membership }),
+            cluster: 1,
+            shard: ShardId::SYSTEM,
+            timing: Arc::new(NetworkTiming::new(&raft_config(&Timing::default(), 1, 1).unwrap())),
+        };
+        heartbeat(network.peer(&address.to_string()), PeerMessage::Ping).await.unwrap();
+        network.timing.round_trip()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_response_extends_the_timeouts_but_slow_dial_does_not() {
+        let ms = Duration::from_millis;
+        assert_eq!(allowed_after_heartbeat(ms(0), ms(300)).await, ms(300));
+        assert_eq!(allowed_after_heartbeat(ms(900), ms(1)).await, ms(0));
+        assert_eq!(allowed_after_heartbeat(ms(600), ms(300)).await, ms(300));
     }
 }

@@ -11,6 +11,7 @@ use aspen_net::{NetError, PeerAddr, Purpose, Transport};
 use aspen_store::Vote;
 use serde::de::DeserializeOwned;
 use snafu::Snafu;
+use tokio::time::timeout;
 
 use crate::limits::{
     CLOCK_WAIT, DIGEST_WAIT, FRESHNESS_INTERVAL, HEARTBEAT_ROUND_TRIPS, HOST_WAIT, PEER_QUERY_WAIT,
@@ -159,6 +160,13 @@ impl PeerReplica {
         wanted: SnapshotPartRequest,
     ) -> Result<Option<SnapshotPart>, SendError> {
         self.send(Purpose::Snapshot, PeerMessage::SnapshotPart(wanted), SNAPSHOT_CHUNK_WAIT).await
+    }
+
+    /// Waits until there is a connection to the peer.
+    pub(super) async fn connect(&self, purpose: Purpose, after: Duration) -> Result<(), SendError> {
+        let peer = self.node.ok_or(SendError::Address)?;
+        let connected = timeout(after, self.network.transport.connect(&peer, purpose)).await;
+        Ok(connected.unwrap_or(Err(NetError::Deadline { peer, after, sent: false }))?)
     }
 
     /// Sends a message and waits for the response.

@@ -259,6 +259,10 @@ impl Transport for MemberTransport {
         self.wire.request(&self.membership.current_address(to), purpose, body, deadline)
     }
 
+    fn connect(&self, to: &PeerAddr, purpose: Purpose) -> BoxFuture<Result<(), NetError>> {
+        self.wire.connect(&self.membership.current_address(to), purpose)
+    }
+
     fn left(&self) -> Vec<PeerAddr> {
         self.wire.left()
     }
