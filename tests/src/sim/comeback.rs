@@ -41,6 +41,7 @@ struct Cast {
 
 /// Runs the scenario once.
 pub async fn come_back_empty(cluster: &SimCluster, client: &Client, trace: &Trace) {
+    liveness::open_sessions(client, cluster.shards).await;
     let cast = timeout(STEP_WAIT, cast(cluster)).await.expect("a shard has a leader");
     let Cast { shard, leader, gone, lags, new } = cast;
     trace.event(format_args!(

@@ -40,10 +40,8 @@ pub async fn run(
     components: Arc<BTreeMap<String, Bytes>>,
     trace: Trace,
 ) {
-    NetSim::current().update_config(|config| {
-        config.packet_loss_rate = plan.loss;
-        config.send_latency = plan.latency.0..plan.latency.1;
-    });
+    NetSim::current().update_config(|config| config.send_latency = plan.latency.0..plan.latency.1);
+    set_datagram_loss(&plan, plan.loss);
     trace.event(format_args!("{plan:?}"));
     let cluster =
         SimCluster::start(&plan, &directory.join("states"), &directory.join("synced"), &trace);
@@ -81,9 +79,7 @@ pub async fn run(
         Some(Scenario::Reroute) => reroute(&site, &client).await,
         None => Attack::new(&cluster, &plan, &trace).run(&client).await,
     }
-    NetSim::current().update_config(|config| {
-        config.packet_loss_rate = plan.lasting_loss.min(LOSS_HEALED_MAX);
-    });
+    set_datagram_loss(&plan, plan.lasting_loss.min(LOSS_HEALED_MAX));
     trace.event("all faults are healed");
     liveness::check(&client, plan.shards).await;
     for mut work in started {
@@ -99,6 +95,13 @@ pub async fn run(
     drop(client);
     cluster.network.elections.forbid(false);
     cluster.stop().await;
+}
+
+/// Sets the fraction of datagrams that are lost. A wide-area network sends no datagrams, and models
+/// packet loss in `links.rs`.
+fn set_datagram_loss(plan: &Plan, loss: f64) {
+    let loss = if plan.wide_area.is_some() { 0.0 } else { loss };
+    NetSim::current().update_config(|config| config.packet_loss_rate = loss);
 }
 
 /// Maximum message loss rate after faults are healed; a higher rate is itself a fault. At a rate of

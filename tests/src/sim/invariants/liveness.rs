@@ -3,9 +3,13 @@
 use std::time::Duration;
 
 use aspen_client::Client;
+use aspen_core::placement::ShardRouter;
+use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use madsim::net::NetSim;
 use madsim::time::timeout;
+
+use crate::sim::site::retry_until_ok;
 
 /// Timeout for a shard to become available. It exceeds the combined time of an election, a snapshot
 /// and a restart.
@@ -24,16 +28,25 @@ const HEDGE_INTERVAL: Duration = Duration::from_secs(2);
 /// Panics if a shard is not available within [`SERVE_WAIT`].
 pub async fn check(client: &Client, shards: u16) {
     for shard in 0..shards {
-        let router = aspen_core::placement::ShardRouter::new(shards).expect("a number of shards");
-        let keys = (0..).map(|number| format!("alive/{number}"));
-        let mut keys = keys.filter(|key| router.shard(key.as_bytes()).get() == shard);
-        let key = keys.next().expect("every shard has keys");
-        let served = timeout(SERVE_WAIT, await_service(client, &key)).await;
+        let served = timeout(SERVE_WAIT, await_service(client, &probe_key(shard, shards))).await;
         assert!(
             served.is_ok(),
             "liveness: shard {shard} is still unavailable after {SERVE_WAIT:?}"
         );
     }
+}
+
+/// Opens the client's session on every shard. Concurrent probes share the request that opens a
+/// session, so [`check`] cannot hedge it.
+pub async fn open_sessions(client: &Client, shards: u16) {
+    let open = |shard| retry_until_ok(move || client.put(probe_key(shard, shards), "yes"));
+    join_all((0..shards).map(open)).await;
+}
+
+fn probe_key(shard: u16, shards: u16) -> String {
+    let router = ShardRouter::new(shards).expect("a number of shards");
+    let mut keys = (0..).map(|number| format!("alive/{number}"));
+    keys.find(|key| router.shard(key.as_bytes()).get() == shard).expect("every shard has keys")
 }
 
 /// Returns once `key` has been written and then read.
@@ -42,6 +55,7 @@ async fn await_service(client: &Client, key: &str) {
         while client.put(key, "yes").await.is_err() {}
         while client.get(key).await.is_err() {}
     };
+    // madsim has no getter for its configuration.
     let mut is_lossy = false;
     NetSim::current().update_config(|config| is_lossy = config.packet_loss_rate > 0.0);
     if !is_lossy {
