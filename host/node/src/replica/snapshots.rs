@@ -6,6 +6,7 @@
 
 use aspen_store::{Snapshot, SnapshotReceiver};
 use openraft::LogIdOptionExt;
+use openraft::raft::AppendEntriesRequest;
 use tokio::time::Instant;
 
 use crate::limits::{SNAPSHOT_BOOST, SNAPSHOT_CHUNK_BYTES};
@@ -54,8 +55,17 @@ impl Replica {
         let receiver = slot.take().ok_or("no snapshot is being received")?;
         self.incoming.progress.update(|_| None);
         let snapshot = receiver.finish().await.map_err(|error| error.to_string())?;
+        // Commit any part of the snapshot that this leader has already appended. If that is all of
+        // it, openraft skips the snapshot and applies the log instead, as etcd's Raft does.
+        let (entries, leader_commit) = (Vec::new(), meta.last_log_id);
+        let commit = AppendEntriesRequest { vote, prev_log_id: None, entries, leader_commit };
+        self.raft.append_entries(commit).await.map_err(|error| error.to_string())?;
+        let path = snapshot.path.clone();
         let installed = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await;
-        installed.map(SnapshotProgress::Installed).map_err(|error| error.to_string())
+        let response = installed.map_err(|error| error.to_string())?;
+        // The file remains only if it was skipped. If this fails, the next startup deletes it.
+        let _: std::io::Result<()> = std::fs::remove_file(path);
+        Ok(SnapshotProgress::Installed(response))
     }
 
     /// Returns a chunk of this replica's snapshot. If the snapshot is too old, starts building a
@@ -89,5 +99,50 @@ impl Replica {
             *slot = Some((Instant::now(), snapshot));
         }
         Ok(Some(SnapshotPart { meta, bytes, checksum, data }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use aspen_core::ids::ShardId;
+    use aspen_store::{LogId, RaftEntry, Vote};
+    use openraft::EntryPayload;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn snapshot_that_the_log_covers_only_commits_its_entries() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = crate::open(directory.path()).await.unwrap();
+        store.client().put("k", "v").await.unwrap();
+        let replica = store.node().local().replica(ShardId::new(0)).unwrap();
+        let wait = || replica.raft.wait(Some(std::time::Duration::from_secs(60)));
+        replica.raft.trigger().snapshot().await.unwrap();
+        wait().metrics(|it| it.snapshot.is_some(), "snapshot").await.unwrap();
+        let wanted = SnapshotPartRequest { at_least: 0, checksum: None, offset: 0 };
+        let part = replica.snapshot_part(wanted).await.unwrap().unwrap();
+        let SnapshotPart { mut meta, bytes, checksum, data } = part;
+
+        let vote = Vote::new_committed(9, 2);
+        let append = |prev_log_id, entries, leader_commit| {
+            replica.append(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
+        };
+        append(None, vec![], None).await.unwrap();
+        let last = replica.raft.with_raft_state(|it| it.log_ids.last().copied()).await.unwrap();
+        let id = |n: u64| LogId::new(vote.leader_id, last.next_index() + n);
+        let entries = (0..3).map(|n| RaftEntry { log_id: id(n), payload: EntryPayload::Blank });
+        append(last, entries.collect(), None).await.unwrap();
+
+        let own = meta.last_log_id.replace(id(2));
+        let chunk = SnapshotChunk { vote, meta, bytes, checksum, offset: 0, data };
+        assert!(matches!(replica.receive(chunk).await.unwrap(), SnapshotProgress::Installed(_)));
+        wait().metrics(|it| it.last_applied >= Some(id(2)), "apply").await.unwrap();
+        let current = replica.raft.get_snapshot().await.unwrap().unwrap();
+        assert_eq!(current.meta.last_log_id, own);
+        for file in std::fs::read_dir(current.snapshot.path.parent().unwrap()).unwrap() {
+            assert!(!file.unwrap().file_name().to_string_lossy().starts_with("incoming-"));
+        }
+        drop((current, replica));
+        store.close().await;
     }
 }
