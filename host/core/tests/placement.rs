@@ -61,6 +61,27 @@ fn removal_that_lowers_the_fault_tolerance_needs_force() {
 }
 
 #[test]
+fn removing_the_failed_replacement_of_a_healthy_node_needs_force_or_a_spare() {
+    let remove = |node, force| PlacementChange::RemoveNode { node: id(node), force };
+    let add = |node| PlacementChange::AddNode { address: address(node) };
+    let alive = |nodes: &[u64]| nodes.iter().copied().map(id).collect();
+    let mut placement = cluster(3, 4, 3);
+    for change in [add(4), remove(3, false)] {
+        placement.change(&change, &all(&placement)).unwrap();
+    }
+    let refused = placement.change(&remove(4, false), &alive(&[1, 2, 3])).unwrap_err().to_string();
+    assert!(refused.contains("replica count to 2"), "{refused}");
+    placement.clone().change(&remove(4, true), &alive(&[1, 2, 3])).unwrap();
+    placement.clone().change(&remove(4, false), &alive(&[1, 2])).unwrap();
+
+    for change in [add(5), remove(4, false)] {
+        placement.change(&change, &alive(&[1, 2, 3, 5])).unwrap();
+    }
+    arrive(&mut placement);
+    assert_eq!(placement.counts(), [1, 2, 5].map(|node| (id(node), 4)).into());
+}
+
+#[test]
 fn bootstrap_spreads_replicas_evenly() {
     for (nodes, factor) in [(1, 1), (1, 3), (2, 3), (3, 3), (4, 3), (5, 3), (5, 5), (7, 3), (16, 5)]
     {

@@ -101,7 +101,7 @@ pub enum PlacementError {
         "{node} is healthy but {down} is unreachable: start or remove {down} first, or use --force"
     ))]
     OtherDown { node: NodeId, down: NodeId },
-    /// No other node can take the replicas of a healthy node.
+    /// A healthy replica would be dropped, and no other node can take it.
     #[snafu(display(
         "removing {node} would reduce a shard's replica count to {replicas}: add a node first, or \
          use --force"
@@ -133,7 +133,7 @@ pub enum PlacementError {
     /// No node is in this zone.
     #[snafu(display("zone {zone}"))]
     NoZone { zone: Name },
-    /// Without a healthy node, a shard would no longer survive the loss of a zone.
+    /// A healthy replica would be dropped, and its shard would not survive the loss of a zone.
     #[snafu(display(
         "without {node}, the loss of one zone could stop {shard}: add a node to the zone of \
          {node} first, or use --force"
@@ -255,23 +255,18 @@ impl Placement {
         if let Some(down) = down.filter(|_| alive.contains(&node) && !force) {
             return OtherDownSnafu { node, down }.fail();
         }
-        let lens = self
-            .shards
-            .iter()
-            .zip(&next.shards)
-            .map(|(old, new)| (old.target.len(), new.target.len()));
-        let fewer = lens.filter(|(before, after)| after < before).map(|(_, after)| after).min();
-        if let Some(replicas) = fewer.filter(|_| alive.contains(&node) && !force) {
-            return FewerReplicasSnafu { node, replicas }.fail();
-        }
         for (shard, (old, new)) in (0..).map(ShardId::new).zip(self.shards.iter().zip(&next.shards))
         {
+            // Removing the failed destination of a move still removes the replica at its source.
+            let is_dropped = |it: &NodeId| alive.contains(it) && !new.target.contains(it);
+            if force || !(alive.contains(&node) || old.now.iter().any(is_dropped)) {
+                continue;
+            }
+            let replicas = new.target.len();
+            ensure!(replicas >= old.target.len(), FewerReplicasSnafu { node, replicas });
             let is_weaker =
                 self.survives_zone_loss(&old.target) && !self.survives_zone_loss(&new.target);
-            ensure!(
-                !is_weaker || force || !alive.contains(&node),
-                NeededInZoneSnafu { node, shard }
-            );
+            ensure!(!is_weaker, NeededInZoneSnafu { node, shard });
         }
         *self = next;
         Ok(())
