@@ -123,6 +123,9 @@ mod tests {
         let part = replica.snapshot_part(wanted).await.unwrap().unwrap();
         let SnapshotPart { mut meta, bytes, checksum, data } = part;
 
+        // Otherwise this sole voter would depose the leader that the test plays.
+        store.node().local().begin_leave();
+        replica.raft.runtime_config().elect(false);
         let vote = Vote::new_committed(9, 2);
         let append = |prev_log_id, entries, leader_commit| {
             replica.append(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
@@ -131,12 +134,12 @@ mod tests {
         let last = replica.raft.with_raft_state(|it| it.log_ids.last().copied()).await.unwrap();
         let id = |n: u64| LogId::new(vote.leader_id, last.next_index() + n);
         let entries = (0..3).map(|n| RaftEntry { log_id: id(n), payload: EntryPayload::Blank });
-        append(last, entries.collect(), None).await.unwrap();
+        assert!(append(last, entries.collect(), None).await.unwrap().is_success());
 
         let own = meta.last_log_id.replace(id(2));
         let chunk = SnapshotChunk { vote, meta, bytes, checksum, offset: 0, data };
         assert!(matches!(replica.receive(chunk).await.unwrap(), SnapshotProgress::Installed(_)));
-        wait().metrics(|it| it.last_applied >= Some(id(2)), "apply").await.unwrap();
+        wait().metrics(|it| it.last_applied == Some(id(2)), "apply").await.unwrap();
         let current = replica.raft.get_snapshot().await.unwrap().unwrap();
         assert_eq!(current.meta.last_log_id, own);
         for file in std::fs::read_dir(current.snapshot.path.parent().unwrap()).unwrap() {
