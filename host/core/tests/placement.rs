@@ -70,7 +70,7 @@ fn removing_the_failed_replacement_of_a_healthy_node_needs_force_or_a_spare() {
         placement.change(&change, &all(&placement)).unwrap();
     }
     let refused = placement.change(&remove(4, false), &alive(&[1, 2, 3])).unwrap_err().to_string();
-    assert!(refused.contains("replica count to 2"), "{refused}");
+    assert!(refused.contains("healthy replica of s0 on n3"), "{refused}");
     placement.clone().change(&remove(4, true), &alive(&[1, 2, 3])).unwrap();
     placement.clone().change(&remove(4, false), &alive(&[1, 2])).unwrap();
 

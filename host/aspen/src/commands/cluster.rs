@@ -73,7 +73,8 @@ pub enum Cluster {
         #[arg(value_parser = node_number)]
         node: u64,
         /// Remove a healthy node even if another node is down or its replicas cannot be moved
-        /// elsewhere, or if a shard would no longer tolerate the loss of a zone.
+        /// elsewhere, or if a shard would no longer tolerate the loss of a zone. Also needed to
+        /// remove a healthy node's failed replacement, if no other node can take over.
         #[arg(long)]
         force: bool,
         /// Do not wait until the node is removed.

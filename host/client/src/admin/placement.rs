@@ -74,7 +74,7 @@ impl Admin<'_> {
 
     /// Moves a node's replicas to other nodes where possible, then removes the node. Removing a
     /// healthy node is rejected if another node is down or if the replicas cannot be moved
-    /// elsewhere.
+    /// elsewhere. The latter also applies to the failed replacement of a healthy node.
     ///
     /// # Errors
     /// `NotFound` if the node does not exist; `FailedPrecondition` if the change is not safe.

@@ -34,7 +34,8 @@ pub enum PlacementChange {
     RemoveNode {
         node: NodeId,
         /// Remove a healthy node even if another node is down, or if no other node can take over
-        /// its replicas without making a shard depend on one zone.
+        /// its replicas without making a shard depend on one zone. The latter also applies to the
+        /// failed replacement of a healthy node.
         force: bool,
     },
     /// Move a replica of a shard.
@@ -107,6 +108,12 @@ pub enum PlacementError {
          use --force"
     ))]
     FewerReplicas { node: NodeId, replicas: usize },
+    /// A failed node was taking over from a healthy one, and no other node can do so.
+    #[snafu(display(
+        "removing {node} would also remove the healthy replica of {shard} on {from}, and reduce \
+         fault tolerance: restart or replace {node}, or use --force"
+    ))]
+    DropsHealthyReplica { node: NodeId, shard: ShardId, from: NodeId },
     /// The shard already has a move in progress.
     #[snafu(display("{shard} is already being moved: wait for the move to complete"))]
     MoveInProgress { shard: ShardId },
@@ -257,16 +264,22 @@ impl Placement {
         }
         for (shard, (old, new)) in (0..).map(ShardId::new).zip(self.shards.iter().zip(&next.shards))
         {
-            // Removing the failed destination of a move still removes the replica at its source.
-            let is_dropped = |it: &NodeId| alive.contains(it) && !new.target.contains(it);
-            if force || !(alive.contains(&node) || old.now.iter().any(is_dropped)) {
-                continue;
-            }
             let replicas = new.target.len();
-            ensure!(replicas >= old.target.len(), FewerReplicasSnafu { node, replicas });
+            let is_smaller = replicas < old.target.len();
             let is_weaker =
                 self.survives_zone_loss(&old.target) && !self.survives_zone_loss(&new.target);
-            ensure!(!is_weaker, NeededInZoneSnafu { node, shard });
+            if force || !(is_smaller || is_weaker) {
+                continue;
+            }
+            if alive.contains(&node) {
+                ensure!(!is_smaller, FewerReplicasSnafu { node, replicas });
+                return NeededInZoneSnafu { node, shard }.fail();
+            }
+            // Removing the failed destination of a move still removes the replica at its source.
+            let is_dropped = |it: &NodeId| alive.contains(it) && !new.target.contains(it);
+            if let Some(from) = old.now.iter().copied().find(is_dropped) {
+                return DropsHealthyReplicaSnafu { node, shard, from }.fail();
+            }
         }
         *self = next;
         Ok(())
