@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use aspen_client::{Client, Error, ErrorKind, Timestamp};
-use aspen_core::access::{AccessChange, Permission, Policy};
+use aspen_core::access::{AccessChange, Policy};
 use aspen_core::ids::ComponentHash;
 use aspen_core::limits::{ALIASES_MAX, COMPONENTS_MAX};
 use aspen_node::ShardedRaftNode;
@@ -120,10 +120,6 @@ pub async fn restore(
 
 async fn restore_policy(client: &Client, policy: &Policy) -> Result<(), Error> {
     for (role, permissions) in policy.roles.clone() {
-        // The new cluster's first ticket has the `admin` role and must be able to issue all other
-        // tickets.
-        let permissions =
-            if role.as_str() == "admin" { vec![Permission::Admin] } else { permissions };
         client.admin().change_access(AccessChange::SetRole { role, permissions }).await?;
     }
     for (names, keys) in policy.key_scopes.clone() {

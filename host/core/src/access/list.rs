@@ -23,6 +23,10 @@ use crate::limits::{
 /// The key of the access list in the system group.
 pub const ACCESS_KEY: &str = "access";
 
+/// The built-in role, which always grants `admin`. The first ticket of a new or restored cluster
+/// has this role.
+const ADMIN_ROLE: &str = "admin";
+
 /// The roles and principals of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessList {
@@ -84,9 +88,9 @@ pub struct AccessEvent {
 /// A change to the access list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessChange {
-    /// Creates a role or replaces its permissions.
+    /// Creates a role or replaces its permissions. The role `admin` must keep `admin`.
     SetRole { role: Name, permissions: Vec<Permission> },
-    /// Removes an unused role. Succeeds if it does not exist.
+    /// Removes an unused role other than `admin`. Succeeds if it does not exist.
     RemoveRole { role: Name },
     /// Creates a principal, or updates its roles, expiry or budget.
     SetPrincipal {
@@ -151,6 +155,11 @@ pub enum AccessError {
     /// ensures that at least one administrator remains.
     #[snafu(display("cannot revoke your own permissions: another administrator must do so"))]
     Own,
+    #[snafu(display(
+        "role {ADMIN_ROLE} is built in and must keep the permission admin: to restrict a \
+         principal, give it another role"
+    ))]
+    BuiltInRole,
     /// The pattern cannot match a valid name.
     #[snafu(display("{source}"), context(false))]
     BadNames { source: NameError },
@@ -163,7 +172,7 @@ debug_is_text!(AccessError);
 impl AccessList {
     /// Returns a cluster's initial list, in which previously admitted keys have the `admin` role.
     pub fn bootstrap(keys: impl IntoIterator<Item = Caller>) -> AccessList {
-        let admin = Name::new("admin").expect("the literal is a valid name");
+        let admin = Name::new(ADMIN_ROLE).expect("the literal is a valid name");
         let name = |number| match number {
             1 => Name::new("founder"),
             _ => Name::new(format!("founder-{number}")),
@@ -276,6 +285,7 @@ impl AccessList {
         let cuts_own_key = matches!(change, AccessChange::RotateKey { principal, key, overlap_ms }
             if self.find(by) == Some(principal) && *key != by && *overlap_ms < OWN_ROTATION_MS_MIN);
         ensure!(!is_own && !cuts_own_key, OwnSnafu);
+        ensure!(next.has_admin_role(), BuiltInRoleSnafu);
         let by = self.find(by).map_or_else(|| by.to_string(), Name::to_string);
         let mut what = change.to_string();
         what.truncate(what.floor_char_boundary(ACCESS_EVENT_BYTES_MAX));
@@ -284,6 +294,11 @@ impl AccessList {
         next.events.drain(..too_many);
         *self = next;
         Ok(true)
+    }
+
+    fn has_admin_role(&self) -> bool {
+        let role = self.roles.iter().find(|(role, _)| role.as_str() == ADMIN_ROLE);
+        role.is_some_and(|(_, permissions)| permissions.contains(&Permission::Admin))
     }
 
     fn apply(&mut self, change: &AccessChange, now: Timestamp) -> Result<(), AccessError> {

@@ -44,6 +44,18 @@ fn list_starts_with_existing_keys_and_keeps_an_administrator() {
 }
 
 #[test]
+fn built_in_role_can_be_extended_but_not_restricted_or_removed() {
+    let mut list = AccessList::bootstrap([caller(1)]);
+    let mut change = |change| list.change(&change, caller(1), Timestamp::new(1));
+    change(role("root", &["admin"])).unwrap();
+    change(set("founder", 1, &["root"])).unwrap();
+    for refused in [role("admin", &["read"]), AccessChange::RemoveRole { role: name("admin") }] {
+        assert_eq!(change(refused), Err(AccessError::BuiltInRole));
+    }
+    assert_eq!(change(role("admin", &["admin", "sign:shop"])), Ok(true));
+}
+
+#[test]
 fn access_list_changes_are_atomic() {
     let mut list = AccessList::bootstrap([caller(1)]);
     let before = list.clone();
