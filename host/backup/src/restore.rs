@@ -10,14 +10,15 @@
 //! unchanged; otherwise they get new ones. Out of scope: creating the node, which must not be
 //! serving clients yet (`join.rs`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use aspen_core::access::Policy;
 use aspen_core::entry::RestoredPart;
 use aspen_core::ids::Name;
 use aspen_core::ids::{ShardId, Timestamp};
-use aspen_core::key::Key;
+use aspen_core::key::{Key, Pattern};
 use aspen_core::placement::ShardRouter;
+use aspen_core::state::QuotaLimit;
 use aspen_core::view::Record;
 use aspen_node::ShardedRaftNode;
 use futures::future::join;
@@ -98,6 +99,11 @@ impl Restorable {
     /// Returns the access policy that will be restored.
     pub fn policy(&self) -> &Policy {
         &self.functions.policy
+    }
+
+    /// Returns the quotas that will be restored, by prefix.
+    pub fn quotas(&self) -> &BTreeMap<Pattern, QuotaLimit> {
+        &self.functions.quotas
     }
 
     /// Reads the records as a restore does, and returns their size and hash.

@@ -199,6 +199,9 @@ fn differences(recovered: &Recovered) -> Vec<String> {
     if let Some(more @ 1..) = recovered.doubts.len().checked_sub(IN_DOUBT_LISTED_MAX) {
         lines.push(format!("{more} more transactions are partially applied or in doubt"));
     }
+    lines.extend(recovered.policy_as_of.map(|time| {
+        format!("access changes since {}, including revocations, may be lost", exact_time(time))
+    }));
     if recovered.policy.is_none() {
         lines.push("the access policy is lost: no replica of the system group is readable".into());
     }

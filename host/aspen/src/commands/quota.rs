@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use aspen_client::{Client, Pattern, QuotaLimit, QuotaUsage};
+use aspen_core::placement::ShardRouter;
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
@@ -83,14 +84,7 @@ pub async fn run(client: &Client, options: &Quota) -> Result<(), Failure> {
     }
     let before = before.map(|quota| quota.limit).unwrap_or_default();
     let (keys, bytes) = (keys.map_or(before.keys, |it| it.0), size.map_or(before.bytes, |it| it.0));
-    let (shards, home) =
-        (client.router().shards(), client.router().range_shard(&prefix.prefix_range()));
-    if home.is_none() && keys.is_some_and(|keys| (1..shards.into()).contains(&keys)) {
-        let message = format!(
-            "{prefix} spans {shards} shards: allow at least one key per shard, or use a {{tag}}"
-        );
-        return Err(Failure::usage(message));
-    }
+    check_key_limit(prefix, keys, client.router()).map_err(Failure::usage)?;
     client.admin().set_quota(prefix, Some(QuotaLimit { keys, bytes })).await?;
     let bar = ProgressBar::new_spinner();
     loop {
@@ -105,6 +99,21 @@ pub async fn run(client: &Client, options: &Quota) -> Result<(), Failure> {
         ));
         tokio_real::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Fails if a nonzero limit would leave one of the prefix's shards without any keys.
+pub fn check_key_limit(
+    prefix: &Pattern,
+    keys: Option<u64>,
+    router: &ShardRouter,
+) -> Result<(), String> {
+    let (shards, home) = (router.shards(), router.range_shard(&prefix.prefix_range()));
+    if home.is_none() && keys.is_some_and(|keys| (1..shards.into()).contains(&keys)) {
+        return Err(format!(
+            "{prefix} spans {shards} shards: allow at least one key per shard, or use a {{tag}}"
+        ));
+    }
+    Ok(())
 }
 
 /// Prints a quota and its usage.

@@ -4,8 +4,9 @@
 use std::path::PathBuf;
 
 use aspen_client::{Client, PausedConsumer, Timestamp};
-use aspen_core::access::{Policy, PrincipalPolicy};
+use aspen_core::access::{Permission, Policy, PrincipalPolicy};
 use aspen_core::limits::REPLICATION_FACTOR_DEFAULT;
+use aspen_core::placement::ShardRouter;
 use aspen_node::ShardedRaftNode;
 use clap::Args;
 use serde_json::json;
@@ -13,6 +14,7 @@ use serde_json::json;
 use crate::commands::backup::{BACKUP_HELP, secret_keys};
 use crate::commands::backup_bar::Bar;
 use crate::commands::import::wait_for_disk_failure;
+use crate::commands::quota::check_key_limit;
 use crate::commands::serving::{compile_in_subprocess, keep_files_private};
 use crate::commands::values::{now, past};
 use crate::failure::Failure;
@@ -92,6 +94,13 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
             restore_point.components()
         );
     }
+    if let Some(Ok(router)) = shards.map(ShardRouter::new) {
+        for (prefix, limit) in restore_point.quotas() {
+            if let Err(problem) = check_key_limit(prefix, limit.keys, &router) {
+                eprintln!("aspen: warning: quota {problem}");
+            }
+        }
+    }
     // The old cluster may have revoked the permissions of a timer's creator, which the new
     // cluster cannot detect.
     let paused = *paused || !policy.roles.is_empty();
@@ -110,15 +119,32 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
              records hash"
         );
     }
+    if has_restricted_founder(&policy) {
+        eprintln!(
+            "aspen: warning: `founder` was removed or restricted in the old cluster, but is an \
+             administrator in the new one; before you unpause, cancel any unwanted timers that \
+             have `founder` or no principal as their author"
+        );
+    }
     if !json {
         eprintln!("start the cluster: aspen node --data {}", data.display());
         print_credentials(&policy);
         eprintln!(
-            "{}consumers are paused until you run `aspen cluster unpause`",
+            "any {}consumers are paused until you run `aspen cluster unpause`",
             if paused { "timers and " } else { "" }
         );
     }
     Ok(())
+}
+
+/// Returns true if the policy gives `founder` less access than the new cluster's first ticket has.
+fn has_restricted_founder(policy: &Policy) -> bool {
+    let founder = policy.principals.iter().find(|(name, _)| name.as_str() == "founder");
+    let is_unrestricted = founder.is_some_and(|(_, PrincipalPolicy { roles, until, budget })| {
+        let mut permissions = roles.iter().filter_map(|role| policy.roles.get(role)).flatten();
+        until.is_none() && budget.is_none() && permissions.any(|it| *it == Permission::Admin)
+    });
+    !policy.roles.is_empty() && !is_unrestricted
 }
 
 /// Prints the commands that reissue each principal's credentials with its original limits.

@@ -217,7 +217,13 @@ fn row(timer: &Timer) -> String {
         None => format!(", last returned {}", print_time(last.time)),
     });
     let (args, last) = (arguments(&call.args), last.unwrap_or_default());
-    format!("{name}: {component} {function}({args}), {every}, {next}, {runs} runs{last}")
+    let author = author(timer).map(|name| format!(" by {name}")).unwrap_or_default();
+    format!("{name}: {component} {function}({args}){author}, {every}, {next}, {runs} runs{last}")
+}
+
+/// Returns the principal that set the timer, if it was set by one.
+fn author(timer: &Timer) -> Option<&str> {
+    timer.call.scope.principal.as_ref().map(|principal| principal.name.as_str())
 }
 
 /// Formats a call's arguments. The node redacts them if the client is not allowed to see them.
@@ -232,6 +238,6 @@ fn timer_json(timer: &Timer) -> Json {
         "name": bytes_json(call.key.as_bytes()), "component": call.component.to_string(),
         "function": call.function, "args": arguments(&call.args), "caller": caller.to_string(),
         "state": state.as_str(), "due_ms": due.get(), "every_ms": every_ms, "runs": runs,
-        "last": last,
+        "last": last, "author": author(timer),
     })
 }

@@ -190,8 +190,54 @@ fn process_restore_keeps_tenant_timers_and_reports_limits() {
         node.run(&["backup", "restore", &backup, "--shards", "1", "--data", &data]);
     assert_eq!(code, 0, "{report}");
     assert!(report.contains("auth add eve --role app --budget 700 --expires 259"), "{report}");
+    assert!(!report.contains("warning"), "{report}");
     let _server = Server::start(&["node", "--data", &data]);
-    assert_eq!(with(&data, "function timer list").1.lines().count(), 12);
+    assert_eq!(with(&data, "function timer list").1.matches("touch() by eve,").count(), 12);
+    assert_eq!(timer(&data, "a")["author"], "eve");
+}
+
+#[test]
+fn process_restore_warns_if_the_first_administrator_regains_access() {
+    let node = Node::start(1);
+    node.does("auth role reader read");
+    let ada = node.does("auth add ada --role admin");
+    let changes = [
+        "change founder --role reader",
+        "change founder --role admin --expires 1h",
+        "remove founder",
+    ];
+    for (number, change) in changes.iter().enumerate() {
+        let [backup, data] = ["backup", "data"].map(|it| node.file(&format!("{it}{number}")));
+        assert_eq!(with(&ada, &format!("auth {change}")).0, 0);
+        assert_eq!(with(&ada, &format!("backup {backup}")).0, 0);
+        let (code, _, report) =
+            node.run(&["backup", "restore", &backup, "--data", &data, "--json"]);
+        assert!(code == 0 && report.contains("`founder` was removed or restricted"), "{report}");
+    }
+}
+
+#[test]
+fn process_restore_keeps_the_signature_requirement_of_the_built_in_role() {
+    let node = Node::start(1);
+    node.does("auth role admin admin sign:shop");
+    node.does(&format!("backup {}", node.file("backup")));
+    let restored = Node::restore(&node.file("backup"));
+    let upload = format!("upload {} --name shop", bank(&node));
+    restored.fails(&upload, 9, "accepts only components signed by");
+}
+
+#[test]
+fn process_resharding_reports_a_quota_with_fewer_keys_than_shards() {
+    let node = Node::start(1);
+    for quota in ["small/* --keys 2", "large/* --keys 3", "{tagged}/* --keys 1"] {
+        node.does(&format!("auth quota {quota}"));
+    }
+    let (backup, data) = (node.file("backup"), node.file("restored"));
+    node.does(&format!("backup {backup}"));
+    let (code, _, report) =
+        node.run(&["backup", "restore", &backup, "--shards", "3", "--data", &data]);
+    assert_eq!((code, report.matches("warning: quota").count()), (0, 1), "{report}");
+    assert!(report.contains("small/* spans 3 shards"), "{report}");
 }
 
 #[test]

@@ -85,6 +85,7 @@ fn process_cluster_recovers_from_quorum_loss_with_one_node() {
     let again = run(third, &["backup", "from-node", path(third), path(&backup)]);
     assert!(again.0 == 1 && again.2.contains("is not empty"), "{again:?}");
     assert!(errors.contains("s1 was recovered from n3: writes since"), "{errors}");
+    assert!(errors.contains("including revocations, may be lost"), "{errors}");
     let left: Vec<_> =
         directory.path().read_dir().unwrap().map(|it| it.unwrap().file_name()).collect();
     assert_eq!(left.len(), 2, "the copy is gone: {left:?}");

@@ -46,6 +46,9 @@ pub struct Recovered {
     pub shards: Vec<RecoveredShard>,
     /// The access policy; `None` if no replica of the system group could be read.
     pub policy: Option<Policy>,
+    /// The time after which policy changes may be lost, if only a minority of the system group
+    /// survived.
+    pub policy_as_of: Option<Timestamp>,
     /// The cross-shard transactions whose outcome may differ from what was reported to their
     /// clients.
     pub doubts: Vec<InDoubtTransaction>,
@@ -119,12 +122,13 @@ pub async fn recover(
         progress(shard);
     }
     let system = shards.pop_if(|last| last.shard == ShardId::SYSTEM);
+    let policy_as_of = system.as_ref().filter(|it| !it.is_complete).map(|it| it.time);
     let policy = system.map(|mut system| policy(&mut system.state)).transpose();
     let policy = policy.boxed().context(RaftSnafu { what: "cannot read the access policy" })?;
     let doubts = transactions::resolve(&mut shards, functions).await;
     let doubts = doubts.boxed().context(RaftSnafu { what: "cannot resolve transactions" })?;
     ensure!(!shards.is_empty(), SourcesSnafu { reason: no_replica(&unreadable) });
-    Ok(Recovered { cluster, router, shards, policy, doubts, unreadable })
+    Ok(Recovered { cluster, router, shards, policy, policy_as_of, doubts, unreadable })
 }
 
 fn no_replica(unreadable: &[(NodeId, ShardId, String)]) -> String {
