@@ -16,7 +16,9 @@ use aspen_protocol::{ErrorReply, PROTOCOL_VERSION, Request};
 
 use crate::limits::{BUDGETS_MAX, OUTGOING_KEEP};
 use crate::node::NoNetwork;
-use crate::peer::{LeaderReply, LeaderRequest, SnapshotPart, SnapshotPartRequest, SnapshotStep};
+use crate::peer::{
+    LeaderReply, LeaderRequest, PlacementMap, SnapshotPart, SnapshotPartRequest, SnapshotStep,
+};
 use crate::placement::{PROTOCOL_KEY, raise};
 use crate::replica::Replica;
 use crate::replication::system;
@@ -101,6 +103,11 @@ async fn node_timestamps_no_entry_before_checking_its_clock() {
     let node = cut_off_node(directory.path()).await;
     let context = node.local();
     assert!(context.knows_time(ShardId::SYSTEM) && !context.knows_time(SHARD));
+    // A joining node replays the map in which the bootstrap node was alone.
+    let placement =
+        Placement::initial([(NodeId::new(1), address("06").to_string())], 1, 3).unwrap();
+    context.set_map(PlacementMap { epoch: 1, placement });
+    assert!(!context.knows_time(SHARD));
     context.clock().compare(&[context.clock().machine_ms()], 3);
     assert!(context.knows_time(SHARD));
     node.stop().await;

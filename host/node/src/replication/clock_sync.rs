@@ -7,7 +7,8 @@
 
 use std::sync::Weak;
 
-use aspen_core::ids::ShardId;
+use aspen_core::ids::{NodeId, ShardId};
+use aspen_core::placement::{Placement, Replicas};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
@@ -26,9 +27,7 @@ pub async fn compare_clocks(node: Weak<LocalNode>) {
 
 async fn compare(node: &LocalNode) {
     let map = node.map();
-    // Use the shard with the smallest quorum.
-    let replicas = map.placement.shards.iter().map(|shard| shard.now.len()).min();
-    let Some(replicas) = replicas else { return };
+    let Some(replicas) = group_size(&map.placement, node.id()) else { return };
     let others = map.placement.nodes.iter().filter(|(id, _)| **id != node.id());
     let asked = others.map(|(_, other)| async move {
         let begun = Instant::now();
@@ -46,5 +45,37 @@ async fn compare(node: &LocalNode) {
     }
     if has_peers {
         node.clock().anchor();
+    }
+}
+
+/// Returns the size of the smallest group, of which `node` must sample a majority.
+///
+/// Returns `None` if the map does not list `node`. A joining node replays such maps from the system
+/// group's log, and they say nothing about its current peers.
+fn group_size(placement: &Placement, node: NodeId) -> Option<usize> {
+    placement.nodes.get(&node)?;
+    // Only a shard's sole replica is a quorum by itself.
+    let size = |shard: &Replicas| if shard.now == [node] { 1 } else { shard.now.len().max(2) };
+    placement.shards.iter().map(size).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the group size for `node` in a cluster with one shard.
+    fn size(nodes: u64, factor: u8, node: u64) -> Option<usize> {
+        let nodes = (1..=nodes).map(|id| (NodeId::new(id), String::new()));
+        group_size(&Placement::initial(nodes, 1, factor).unwrap(), NodeId::new(node))
+    }
+
+    #[test]
+    fn joining_node_ignores_maps_that_predate_it() {
+        assert_eq!([1, 3, 4].map(|nodes| size(nodes, 3, 4)), [None, None, Some(3)]);
+    }
+
+    #[test]
+    fn only_a_sole_replica_trusts_its_clock_without_a_peer() {
+        assert_eq!([1, 2].map(|node| size(2, 1, node)), [Some(1), Some(2)]);
     }
 }

@@ -85,7 +85,7 @@ impl LocalNode {
     /// compared clocks with its peers or is the only node. The system group is exempt, because the
     /// peers are not known until its first entry is written; see [`Replica::now`].
     pub fn knows_time(&self, shard: ShardId) -> bool {
-        let is_alone = || self.map().placement.nodes.len() == 1;
+        let is_alone = || self.map().placement.nodes.keys().eq([&self.id()]);
         shard == ShardId::SYSTEM || self.clock().is_known() || is_alone()
     }
 
