@@ -8,7 +8,8 @@
 //! and every commit acknowledged before the backup began. A backup blocks no other work. An
 //! interrupted backup resumes with the remaining shards, copying them as of the same timestamp, or
 //! restarts if the cluster has dropped the changes made since that timestamp. If the change log is
-//! disabled or is missing a required old value, the backup uses a snapshot read.
+//! disabled or is missing a required old value, or if the shards' times are far apart, the backup
+//! uses a snapshot read.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -80,13 +81,13 @@ pub(crate) async fn create_with(
         }
     }
     if has_history {
-        let manifest = begin(client, &files, cluster).await?;
+        let manifest = begin(client, &files, cluster, true).await?;
         match finish(client, &files, manifest, rate, &progress).await {
             Err(error) if fallback == Fallback::SnapshotRead && is_history_unavailable(&error) => {}
             made => return made,
         }
     }
-    let manifest = begin(client, &files, cluster).await?;
+    let manifest = begin(client, &files, cluster, false).await?;
     finish_from_view(client, &files, manifest, rate, &progress).await
 }
 
@@ -94,7 +95,8 @@ pub(crate) async fn create_with(
 /// a failure.
 fn is_history_unavailable(error: &BackupError) -> bool {
     let BackupError::Request { source } = error else { return false };
-    source.kind() == ErrorKind::Compacted
+    // A shard rejects a timestamp that is far ahead of its own, or has too many changes after it.
+    matches!(source.kind(), ErrorKind::Compacted | ErrorKind::InvalidArgument)
 }
 
 /// Saves the catalog as of the manifest's timestamp.
@@ -198,24 +200,31 @@ async fn finish(
 }
 
 /// Empties the directory, chooses the backup's timestamp, and saves the leases.
-async fn begin(client: &Client, files: &Files, cluster: u128) -> Result<Manifest, BackupError> {
+async fn begin(
+    client: &Client,
+    files: &Files,
+    cluster: u128,
+    is_historical: bool,
+) -> Result<Manifest, BackupError> {
     Manifest::claim(files)?;
     let router = client.router();
     // List leases twice, because a lease may be granted or expire while the timestamp is being
     // chosen.
-    let mut leases: BTreeMap<ShardId, BTreeMap<_, LeaseImage>> = BTreeMap::new();
+    let mut leases: BTreeMap<ShardId, (Timestamp, BTreeMap<_, LeaseImage>)> = BTreeMap::new();
     let mut time = Timestamp::default();
     for round in 0..2 {
         let lists = router.all().map(|shard| client.leases().list(shard, LeaseId::NONE));
         let lists = try_join_all(lists).await?;
         for (shard, (now, of_shard)) in router.all().zip(lists) {
             time = if round == 0 { time.max(now) } else { time };
-            let known = leases.entry(shard).or_default();
+            let (_, known) = leases.entry(shard).or_insert((now, BTreeMap::new()));
             known.extend(of_shard.into_iter().map(|lease| (lease.lease, lease)));
         }
     }
     let mut manifest = Manifest::new(files, cluster, router.shards(), time);
-    for (shard, of_shard) in leases {
+    for (shard, (shard_time, of_shard)) in leases {
+        // Unlike a historical read, a snapshot read does not wait for each shard to reach `time`.
+        let time = if is_historical { time } else { shard_time };
         let leases = Some(save_leases(files, shard.get(), of_shard.values(), time)?);
         manifest.content.insert(shard.get(), ShardContent { leases, ..ShardContent::default() });
     }

@@ -4,7 +4,9 @@
 
 use std::time::Duration;
 
-use aspen_client::{Lease, Timestamp, ttl};
+use aspen_backup::{Files, Keys, Restorable};
+use aspen_client::{KeyRange, Lease, Timestamp, ttl};
+use aspen_core::ids::LeaseId;
 use aspen_tests::lone_node::{NO_SNAPSHOTS, Store, until};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -68,5 +70,35 @@ async fn cluster_time_advances_after_the_clock_was_ahead() {
     let first = left().await;
     until("the lease has less time left", async || left().await < first).await;
     assert!(is_there(&store, "lock").await);
+    store.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_backup_and_restore_reset_a_shard_whose_time_is_ahead() {
+    let dir = tempfile::tempdir().unwrap();
+    let [old, backup, new] = ["old", "backup", "new"].map(|name| dir.path().join(name));
+    aspen_node::open_sharded(&old, 2).await.unwrap().close().await;
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
+    let store = Store::open(&old, now + 24 * HOUR_MS, NO_SNAPSHOTS).await;
+    store.client.put("ahead", "").await.unwrap();
+    store.close().await;
+
+    let store = Store::open(&old, now, NO_SNAPSHOTS).await;
+    store.clock.set_frozen(false);
+    let shard = |key: &str| store.client.router().shard(key.as_bytes());
+    let other = ('a'..='z').map(String::from).find(|key| shard(key) != shard("ahead")).unwrap();
+    store.client.put_expiring(&other, "", ttl(60 * MINUTE)).await.unwrap();
+    let (other_shard, files) = (shard(&other), Files::new(&backup, Keys::default()));
+    assert!(store.client.watermark(KeyRange::all()).await.is_err(), "the shards' times differ");
+    aspen_backup::create(&store.client, &files, None, drop).await.unwrap();
+    store.close().await;
+
+    let store = aspen_node::open_sharded(&new, 2).await.unwrap();
+    Restorable::find(&files, None).unwrap().restore(store.node(), false, drop).await.unwrap();
+    let client = store.client();
+    assert!(client.get("ahead").await.unwrap().is_some());
+    assert!(client.watermark(KeyRange::all()).await.unwrap().time.get() < now + HOUR_MS);
+    let (time, leases) = client.leases().list(other_shard, LeaseId::NONE).await.unwrap();
+    assert!(leases.iter().any(|lease| lease.due.since(time) > HOUR_MS / 2), "{leases:?}");
     store.close().await;
 }
