@@ -435,10 +435,13 @@ async fn slow_peer_stays_connected_even_if_it_stops_reading() {
 
 #[test]
 fn request_detects_a_dead_peer_before_the_idle_timeout() {
-    let (runtime, doomed) = (Runtime::new().unwrap(), Runtime::new().unwrap());
+    // While a multi-threaded runtime drops its tasks, another worker can still send a close frame.
+    let doomed = Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = Runtime::new().unwrap();
     let (server, client) =
         (doomed.block_on(server(&Script::new(None))), runtime.block_on(client()));
-    runtime.block_on(echoes(&client, server.local()));
+    let echo = client.request(&server.local(), Purpose::Client, "x".into(), PLENTY);
+    assert_eq!(doomed.block_on(runtime.spawn(echo)).unwrap().unwrap(), "x");
     drop(doomed);
     let error = runtime.block_on(ask(&client, server.local(), Purpose::Client, b"x")).unwrap_err();
     let NetError::ConnectionLost { source, .. } = &error else { panic!("{error:?}") };
