@@ -43,6 +43,7 @@ mod join;
 mod links;
 mod network;
 mod plan;
+mod relapse;
 mod removal;
 mod reroute;
 mod run;

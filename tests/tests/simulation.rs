@@ -425,6 +425,11 @@ fn simulation_timeouts_follow_the_round_trip_but_not_a_pause() {
     Simulator::build().must_pass(&["--scenario reroute"], SCENARIO_SEEDS);
 }
 
+#[test]
+fn simulation_lease_survives_an_interrupted_recovery() {
+    Simulator::build().must_pass(&["--scenario relapse"], SCENARIO_SEEDS);
+}
+
 /// Seed 5: leader balancing chose a follower that was a few entries, but megabytes, behind. The
 /// transfer timed out and caused an election. The target must now catch up first.
 #[test]

@@ -191,6 +191,11 @@ impl Plan {
                 (self.nodes, self.shards, self.loss, self.skew_ms) = (3, 3, 0.0, 0);
                 self.latency = (Duration::from_millis(1), Duration::from_millis(5));
             }
+            Scenario::Relapse => {
+                self.workloads.clear();
+                (self.nodes, self.shards, self.loss, self.skew_ms) = (3, 1, 0.0, 0);
+                self.latency = (Duration::from_millis(10), Duration::from_millis(20));
+            }
             Scenario::Hostile => {
                 self.workloads.extend([Workload::Leases, Workload::Timers]);
                 self.workloads.extend(self.seed.is_multiple_of(5).then_some(Workload::Restores));

@@ -22,6 +22,7 @@ use super::invariants::{leaks, liveness, replicas};
 use super::operator::{lose_the_replacement, roll_back};
 use super::plan::Plan;
 use super::quorum_loss::lose_quorum;
+use super::relapse::interrupt_recovery;
 use super::removal::remove_while_partitioned;
 use super::reroute::reroute;
 use super::scenario::Scenario;
@@ -77,6 +78,7 @@ pub async fn run(
         Some(Scenario::Distance | Scenario::Hidden) => use_every_feature(&site).await,
         Some(Scenario::Backlog) => saturate_links(&site).await,
         Some(Scenario::Reroute) => reroute(&site, &client).await,
+        Some(Scenario::Relapse) => interrupt_recovery(&cluster, &client).await,
         None => Attack::new(&cluster, &plan, &trace).run(&client).await,
     }
     set_datagram_loss(&plan, plan.lasting_loss.min(LOSS_HEALED_MAX));

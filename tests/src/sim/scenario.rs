@@ -37,11 +37,13 @@ pub enum Scenario {
     Zones,
     /// The replication factor changes while nodes fail.
     Replicas,
+    /// A second outage begins just as the cluster recovers from a long one.
+    Relapse,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 17] = [
+    pub const ALL: [Scenario; 18] = [
         Scenario::Diverge,
         Scenario::Upgrade,
         Scenario::Shapes,
@@ -59,5 +61,6 @@ impl Scenario {
         Scenario::Reroute,
         Scenario::Zones,
         Scenario::Replicas,
+        Scenario::Relapse,
     ];
 }

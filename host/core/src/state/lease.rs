@@ -20,7 +20,7 @@
 //! l2 |---------|xxxxxxxxxxxx|---...---|     1 h remained; not extended, since over 10 s remain
 //! ```
 //!
-//! The remaining TTL never increases, so frequent outages cannot extend a lease forever.
+//! No lease gets more time than it had at the previous entry.
 //!
 //! Leases are held in memory; [`Leases::take_changes`] returns the changes to persist with the
 //! batch. Each record stores its key's lease. Modeled on etcd's lease API.

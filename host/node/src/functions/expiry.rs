@@ -15,7 +15,7 @@ use aspen_core::view::View;
 use tokio::time::Instant;
 
 use crate::functions::runner::FunctionRunner;
-use crate::limits::{EXPIRY_CHECK_INTERVAL, EXPIRY_CHECK_SHARE};
+use crate::limits::{EXPIRY_CHECK_INTERVAL, EXPIRY_CHECK_SHARE, LEASE_CHECKPOINT_MS};
 use crate::replica::Replica;
 use crate::replication::ShardJobs;
 
@@ -34,7 +34,7 @@ pub async fn tick(runner: Weak<FunctionRunner>) {
         let shards = node.router().all().count() as u32;
         next = Instant::now() + EXPIRY_CHECK_INTERVAL.max(EXPIRY_CHECK_SHARE * shards);
         for replica in node.replicas().filter(|replica| node.serves(replica.id)) {
-            let has_work = replica.must_resume() || is_due(&replica);
+            let has_work = replica.must_resume() || is_due(&replica) || needs_checkpoint(&replica);
             if has_work && !jobs.is_busy(replica.id) {
                 jobs.start(replica.id, propose_due(Arc::downgrade(&runner), replica));
             }
@@ -48,10 +48,22 @@ fn is_due(replica: &Replica) -> bool {
     replica.reader.next_due().is_some_and(|due| due <= replica.now()) && replica.has_quorum()
 }
 
+/// Returns true if the log must record that time has passed. A new leader gives leases back the
+/// time since the last entry, so elections could otherwise extend them indefinitely. etcd's lease
+/// checkpoints have the same purpose.
+fn needs_checkpoint(replica: &Replica) -> bool {
+    let is_idle = || replica.now().since(replica.reader.entry_time()) >= LEASE_CHECKPOINT_MS;
+    replica.is_due_soon() && is_idle() && replica.has_quorum()
+}
+
 /// Keeps proposing entries as long as work is due and each entry makes progress. A failed step is
 /// retried later, by this leader or the next.
 async fn propose_due(runner: Weak<FunctionRunner>, replica: Arc<Replica>) {
     if replica.resume().await.is_err() {
+        return;
+    }
+    let tick = || replica.encoded_entry(Caller::LOCAL, None, Command::Tick);
+    if needs_checkpoint(&replica) && replica.propose(tick()).await.is_err() {
         return;
     }
     let has_work = |runner: &Arc<FunctionRunner>| runner.node.leads(replica.id) && is_due(&replica);
@@ -66,7 +78,6 @@ async fn propose_due(runner: Weak<FunctionRunner>, replica: Arc<Replica>) {
         let Ok(left) = replica.reader.inspect(inspect).await else { return };
         // A lease with a locked key cannot expire yet.
         let has_progress = left.is_some_and(|left| left < mem::replace(&mut leases, left));
-        let tick = || replica.encoded_entry(Caller::LOCAL, None, Command::Tick);
         if !has_progress || replica.propose(tick()).await.is_err() {
             return;
         }

@@ -1,10 +1,10 @@
 //! Service gaps: periods in which a shard had no leader with a quorum.
 //!
 //! Guarantees that the first entry after a gap is [`Command::Resume`], which gives leases a grace
-//! period. The entry is omitted if no lease needs it. A gap starts at the last time this replica
-//! heard from a leader or acted as leader. It ends when the replica, as leader, proposes an entry
-//! or hears from a quorum. A newly opened replica does not know when the gap started, so the gap is
-//! measured from the last entry. Out of scope: the effect on leases (`aspen_core::state::Leases`).
+//! period. The entry is omitted if no lease needs it. A leader that regains its quorum knows how
+//! long the gap was. A new leader does not, because its predecessor may have sent heartbeats
+//! without serving, so it measures the gap from the last entry. `functions/expiry.rs` keeps that
+//! entry recent. Out of scope: the effect on leases (`aspen_core::state::Leases`).
 
 use std::time::Duration;
 
@@ -12,8 +12,10 @@ use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, NodeId, ShardId};
 use aspen_core::limits::LEASE_RESUME_MS;
 use aspen_store::Proposal;
+use futures::FutureExt;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
+use openraft::impls::ProgressResponder;
 use tokio::time::Instant;
 
 use crate::limits::{REQUEST_ROUND_TRIPS, RESUME_WAIT, SERVICE_GAP_MIN};
@@ -27,7 +29,7 @@ impl Replica {
         let is_served = self.has_quorum();
         let has_gap = self.gap().is_some();
         if is_served && !has_gap {
-            self.mark_in_service();
+            self.mark_in_service(Instant::now());
         }
         is_served && has_gap
     }
@@ -53,17 +55,40 @@ impl Replica {
         let leads = tokio::time::timeout(wait, Box::pin(self.leads())).await;
         leads.unwrap_or(Err(ReplicaError::NoQuorum))?;
         let has_all = tokio::time::timeout(wait, Box::pin(self.linearize())).await;
-        let soon = self.now().after(LEASE_RESUME_MS);
-        let is_idle = || self.reader.next_due().is_none_or(|due| due >= soon);
         let Some(gap) = self.gap() else { return Ok(()) };
-        if !(matches!(has_all, Ok(Ok(()))) && is_idle()) {
-            let gap_ms = gap.as_millis().try_into().unwrap_or(u64::MAX);
-            let entry = self.encoded_entry(Caller::LOCAL, None, Command::Resume { gap_ms });
-            // This fails only if the Raft group has stopped.
-            let _ = self.raft.client_write_ff(Proposal(entry), None).await;
+        // A delay after this point belongs to the next gap.
+        let ended = Instant::now();
+        if !matches!(has_all, Ok(Ok(()))) || self.is_due_soon() {
+            self.append_resume(gap).await?;
         }
-        self.mark_in_service();
+        self.mark_in_service(ended);
         Ok(())
+    }
+
+    /// Appends [`Command::Resume`] to the log without waiting for it to commit. Fails if Raft
+    /// rejects the entry because the quorum or the leadership has been lost again.
+    async fn append_resume(&self, gap: Duration) -> Result<(), ReplicaError> {
+        let gap_ms = gap.as_millis().try_into().unwrap_or(u64::MAX);
+        let entry = self.encoded_entry(Caller::LOCAL, None, Command::Resume { gap_ms });
+        let (responder, mut outcome) = ProgressResponder::complete_only();
+        let handled = async {
+            self.raft.client_write_ff(Proposal(entry), Some(responder)).await?;
+            // Raft handles requests in order, so any rejection arrives before this returns.
+            self.raft.with_raft_state(|_| ()).await
+        };
+        handled.await.map_err(|fatal| ReplicaError::Stopped(fatal.to_string()))?;
+        match (&mut outcome).now_or_never() {
+            Some(Ok(Ok(_))) => {}
+            Some(_) => return Err(ReplicaError::NoQuorum),
+            // openraft logs a warning if nothing receives the outcome.
+            None => drop(tokio::spawn(outcome)),
+        }
+        Ok(())
+    }
+
+    /// Returns true if something expires soon enough that a gap could extend it.
+    pub fn is_due_soon(&self) -> bool {
+        self.reader.next_due().is_some_and(|due| due < self.now().after(LEASE_RESUME_MS))
     }
 
     /// Returns true if a quorum has responded recently. Call only on the leader.
@@ -76,17 +101,17 @@ impl Replica {
     }
 
     /// Returns the length of the current gap, if it is longer than the normal interval between a
-    /// leader's messages. Call only on the leader.
+    /// leader's messages. An unknown length is [`Duration::MAX`]. Call only on the leader.
     fn gap(&self) -> Option<Duration> {
         let is_leader = || self.leader() == Some(NodeId::new(*self.raft.node_id()));
         let served = *self.served.lock().expect("lock poisoned");
         let heard = *self.heard.lock().expect("lock poisoned");
         let gap = served.max(heard).map_or(Duration::MAX, |last| last.elapsed());
         let is_long = self.id != ShardId::SYSTEM && gap > SERVICE_GAP_MIN.max(2 * self.heartbeat());
-        (is_long && is_leader()).then_some(gap)
+        (is_long && is_leader()).then_some(if heard > served { Duration::MAX } else { gap })
     }
 
-    fn mark_in_service(&self) {
-        *self.served.lock().expect("lock poisoned") = Some(Instant::now());
+    fn mark_in_service(&self, at: Instant) {
+        *self.served.lock().expect("lock poisoned") = Some(at);
     }
 }

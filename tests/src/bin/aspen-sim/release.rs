@@ -21,7 +21,7 @@ const HEADING: &str = "\n## Results\n";
 
 /// The weights and options of runs with random faults. In addition, each scenario has weight 1.
 const MIX: [(usize, &str); 9] = [
-    (55, ""),
+    (54, ""),
     (5, "--round-trip 80"),
     (4, "--round-trip 300 --hidden 1"),
     (3, "--round-trip 160 --far-node 2"),
