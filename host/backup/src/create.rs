@@ -73,7 +73,8 @@ pub(crate) async fn create_with(
         ensure!(is_same, OtherClusterSnafu { path: files.directory() });
         files = files.continued(&begun.recipients)?;
         let is_lost = |part: &Part| part.ensure_exists(&files).is_err();
-        if has_history && !begun.content.values().flat_map(ShardContent::parts).any(is_lost) {
+        let is_resumable = has_history && !begun.content.is_empty();
+        if is_resumable && !begun.content.values().flat_map(ShardContent::parts).any(is_lost) {
             match finish(client, &files, begun, rate, &progress).await {
                 Err(error) if is_history_unavailable(&error) => {}
                 made => return made,
@@ -115,7 +116,7 @@ async fn copy_catalog(
     }
     listed.rewind(time);
     manifest.functions = functions::encrypt(files, listed, "functions.json".into())?;
-    manifest.save_pending(files)
+    Ok(())
 }
 
 /// Copies all shards in one pass over a snapshot read, which needs no change log.
@@ -169,6 +170,7 @@ async fn finish(
     }
     if manifest.functions == Functions::default() {
         copy_catalog(client, files, &mut manifest, true).await?;
+        manifest.save_pending(files)?;
     }
     let left = manifest.missing_shards();
     // Skip the default throttling if some shards must wait their turn. A waiting shard has no view
@@ -228,7 +230,9 @@ async fn begin(
         let leases = Some(save_leases(files, shard.get(), of_shard.values(), time)?);
         manifest.content.insert(shard.get(), ShardContent { leases, ..ShardContent::default() });
     }
-    manifest.save_pending(files)?;
+    // A snapshot read cannot be resumed, so its pending manifest lists no files.
+    let content = if is_historical { manifest.content.clone() } else { BTreeMap::new() };
+    Manifest { content, ..manifest.clone() }.save_pending(files)?;
     Ok(manifest)
 }
 

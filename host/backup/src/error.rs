@@ -43,9 +43,10 @@ pub enum BackupError {
         format_ranges(ranges)
     ))]
     PartiallyRestorable { source: Box<BackupError>, ranges: Vec<(Timestamp, Timestamp)> },
-    /// The snapshot read ended prematurely on a cluster without a change log.
+    /// The snapshot read ended prematurely, and a historical read was not possible.
     #[snafu(display(
-        "{source}; a backup of this size requires the change log: see `aspen cluster retention`"
+        "{source}; a backup of this size requires a change log that covers it (see `aspen cluster \
+         retention`) and shards whose times are within ten seconds of each other"
     ))]
     NoHistory { source: Error },
     /// The path is a file, such as a streamed backup, rather than a directory.

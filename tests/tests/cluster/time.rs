@@ -4,10 +4,11 @@
 
 use std::time::Duration;
 
-use aspen_backup::{Files, Keys, Restorable};
+use aspen_backup::{Files, Keys, Restorable, Totals};
 use aspen_client::{KeyRange, Lease, Timestamp, ttl};
 use aspen_core::ids::LeaseId;
 use aspen_tests::lone_node::{NO_SNAPSHOTS, Store, until};
+use tokio::sync::Notify;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR_MS: u64 = 3_600_000;
@@ -70,6 +71,42 @@ async fn cluster_time_advances_after_the_clock_was_ahead() {
     let first = left().await;
     until("the lease has less time left", async || left().await < first).await;
     assert!(is_there(&store, "lock").await);
+    store.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_backup_restarts_after_an_interrupted_snapshot_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let [data, backup] = ["data", "backup"].map(|name| dir.path().join(name));
+    aspen_node::open_sharded(&data, 2).await.unwrap().close().await;
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
+    let store = Store::open(&data, now + HOUR_MS, NO_SNAPSHOTS).await;
+    store.client.put("ahead", "").await.unwrap();
+    store.client.delete("ahead").await.unwrap();
+    store.close().await;
+
+    let store = Store::open(&data, now, NO_SNAPSHOTS).await;
+    store.clock.set_frozen(false);
+    let shard = |key: &str| store.client.router().shard(key.as_bytes());
+    let other = ('a'..='z').map(String::from).find(|key| shard(key) != shard("ahead")).unwrap();
+    store.client.put(&other, vec![0; 10_000]).await.unwrap();
+    // Only the snapshot read can copy that key. At one byte per second, it then stalls.
+    let (files, copied) = (Files::new(&backup, Keys::default()), Notify::new());
+    let progress = |size: Totals| {
+        if size.keys > 0 {
+            copied.notify_one();
+        }
+    };
+    tokio::select! {
+        ended = aspen_backup::create(&store.client, &files, Some(1), progress) => {
+            panic!("the backup ended before it was interrupted: {ended:?}");
+        }
+        () = copied.notified() => {}
+    }
+    let later = now + HOUR_MS + 300_000;
+    store.set_clock(later);
+    let manifest = aspen_backup::create(&store.client, &files, None, drop).await.unwrap();
+    assert!(manifest.time >= later, "the backup kept leases from before its timestamp");
     store.close().await;
 }
 

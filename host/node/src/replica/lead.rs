@@ -100,8 +100,7 @@ impl Replica {
     /// necessary round trips.
     pub async fn transfer_leadership(&self, to: NodeId, limit: Duration) -> bool {
         let (me, to) = (*self.raft.node_id(), to.get());
-        // The successor would not notice a service gap that is still open.
-        if self.resume().await.is_err() || self.raft.trigger().transfer_leader(to).await.is_err() {
+        if self.raft.trigger().transfer_leader(to).await.is_err() {
             return false;
         }
         let reported = |m: &RaftMetrics<TypeConfig>| m.current_leader.is_some_and(|id| id != me);
