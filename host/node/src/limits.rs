@@ -253,9 +253,9 @@ pub const CLOCK_SLEW_DIVISOR: u64 = 16;
 /// This is shorter than a leader failover.
 pub const SERVICE_GAP_MIN: Duration = Duration::from_millis(500);
 
-/// The interval between entries on an idle shard whose next lease is about to expire. A lease can
-/// gain about this much time in a failover.
-pub const LEASE_CHECKPOINT_MS: u64 = 1_000;
+/// The interval between entries on an idle shard when a lease, an upload or a part of the change
+/// log is about to expire. A lease can gain about this much time in a failover.
+pub const LEASE_CHECKPOINT: Duration = Duration::from_secs(1);
 
 /// How long a leader waits for a quorum when it tries to resume service after an outage.
 pub const RESUME_WAIT: Duration = Duration::from_secs(1);

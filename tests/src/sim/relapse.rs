@@ -23,6 +23,20 @@ const FAILOVER: Duration = Duration::from_secs(5);
 pub async fn interrupt_recovery(cluster: &SimCluster, client: &Client) {
     let grant = async || retry_until_ok(|| client.leases().grant("held", TTL)).await;
     let exists = async |lease| retry_until_ok(|| client.leases().get(lease)).await.is_some();
+
+    // This comes first, because the expiry of another lease would act as a checkpoint.
+    let lease = grant().await;
+    for _ in 0..ROUNDS {
+        // A restarted node cannot know when the outage began.
+        for number in 1..=3 {
+            cluster.crash(number).await;
+        }
+        (1..=3).for_each(|number| cluster.restart(number));
+        exists(lease).await;
+        sleep(TTL / 2).await;
+    }
+    assert!(!exists(lease).await, "leases: elections kept {} alive", lease.id);
+
     let isolate_all = |is_cut| (1..=3).for_each(|number| isolate(cluster, number, is_cut));
     for _ in 0..ROUNDS {
         let lease = grant().await;
@@ -40,13 +54,6 @@ pub async fn interrupt_recovery(cluster: &SimCluster, client: &Client) {
         retry_until_ok(|| client.put("held", "")).await;
         assert!(exists(lease).await, "leases: {} expired during an outage", lease.id);
     }
-
-    let lease = grant().await;
-    for _ in 0..ROUNDS {
-        depose(cluster, lease).await;
-        sleep(Duration::from_secs(3)).await;
-    }
-    assert!(!exists(lease).await, "leases: elections kept {} alive", lease.id);
 }
 
 /// Isolates the leader of the lease's shard, if it has one, until it has been replaced.

@@ -117,6 +117,7 @@ pub enum Command {
     /// Proposed by the leader before any other command.
     Resume {
         /// The duration of the outage in milliseconds, capped at the time since the last entry.
+        /// `u64::MAX` means that it is unknown.
         gap_ms: u64,
     },
     /// Changes the retention limits of the shard's change log.

@@ -1,4 +1,4 @@
-//! Proposes time-driven entries for expired leases.
+//! Proposes time-driven entries for leases that have expired or are about to.
 //!
 //! Guarantees that the leader keeps proposing entries until, according to its clock, no lease
 //! expiry is due. Shards are independent, so one without a quorum does not delay the others. Leases
@@ -15,7 +15,7 @@ use aspen_core::view::View;
 use tokio::time::Instant;
 
 use crate::functions::runner::FunctionRunner;
-use crate::limits::{EXPIRY_CHECK_INTERVAL, EXPIRY_CHECK_SHARE, LEASE_CHECKPOINT_MS};
+use crate::limits::{EXPIRY_CHECK_INTERVAL, EXPIRY_CHECK_SHARE, LEASE_CHECKPOINT};
 use crate::replica::Replica;
 use crate::replication::ShardJobs;
 
@@ -52,8 +52,7 @@ fn is_due(replica: &Replica) -> bool {
 /// time since the last entry, so elections could otherwise extend them indefinitely. etcd's lease
 /// checkpoints have the same purpose.
 fn needs_checkpoint(replica: &Replica) -> bool {
-    let is_idle = || replica.now().since(replica.reader.entry_time()) >= LEASE_CHECKPOINT_MS;
-    replica.is_due_soon() && is_idle() && replica.has_quorum()
+    replica.is_due_soon() && replica.idle_time() >= LEASE_CHECKPOINT && replica.has_quorum()
 }
 
 /// Keeps proposing entries as long as work is due and each entry makes progress. A failed step is

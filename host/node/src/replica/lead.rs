@@ -32,12 +32,12 @@ impl Replica {
         if self.leader() != Some(NodeId::new(me)) || !self.has_possible_successor() {
             return;
         }
+        let entry = self.encoded_entry(Caller::LOCAL, None, Command::Noop);
         // Shutdown proceeds without a successor; the other voters will elect one.
         if self.resume().await.is_err() {
             return;
         }
         let last = self.raft.metrics().borrow_watched().last_log_index;
-        let entry = self.encoded_entry(Caller::LOCAL, None, Command::Noop);
         // Do not wait for the outcome, because apply may have a backlog.
         if self.raft.client_write_ff(Proposal(entry), None).await.is_err() {
             return;

@@ -8,17 +8,17 @@
 
 use std::time::Duration;
 
-use aspen_core::entry::Command;
-use aspen_core::ids::{Caller, NodeId, ShardId};
+use aspen_core::codec::encode;
+use aspen_core::entry::{Command, Entry};
+use aspen_core::ids::{NodeId, ShardId, Timestamp};
 use aspen_core::limits::LEASE_RESUME_MS;
-use aspen_store::Proposal;
-use futures::FutureExt;
+use aspen_store::{Proposal, TypeConfig};
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::impls::ProgressResponder;
 use tokio::time::Instant;
 
-use crate::limits::{REQUEST_ROUND_TRIPS, RESUME_WAIT, SERVICE_GAP_MIN};
+use crate::limits::{LEASE_CHECKPOINT, REQUEST_ROUND_TRIPS, RESUME_WAIT, SERVICE_GAP_MIN};
 use crate::replica::error::ReplicaError;
 use crate::replica::parts::Replica;
 
@@ -26,10 +26,10 @@ impl Replica {
     /// Returns true if a service gap must be closed before anything else is proposed; otherwise
     /// records that the shard is in service. Call only on a leader with a quorum.
     pub fn must_resume(&self) -> bool {
-        let is_served = self.has_quorum();
+        let (now, is_served) = (Instant::now(), self.has_quorum());
         let has_gap = self.gap().is_some();
         if is_served && !has_gap {
-            self.mark_in_service(Instant::now());
+            self.mark_in_service(now);
         }
         is_served && has_gap
     }
@@ -55,11 +55,11 @@ impl Replica {
         let leads = tokio::time::timeout(wait, Box::pin(self.leads())).await;
         leads.unwrap_or(Err(ReplicaError::NoQuorum))?;
         let has_all = tokio::time::timeout(wait, Box::pin(self.linearize())).await;
+        // Read the clocks first, so that a pause of this process cannot shorten the gap.
+        let (ended, stamp) = (Instant::now(), self.now());
         let Some(gap) = self.gap() else { return Ok(()) };
-        // A delay after this point belongs to the next gap.
-        let ended = Instant::now();
         if !matches!(has_all, Ok(Ok(()))) || self.is_due_soon() {
-            self.append_resume(gap).await?;
+            self.append_resume(gap, stamp).await?;
         }
         self.mark_in_service(ended);
         Ok(())
@@ -67,19 +67,20 @@ impl Replica {
 
     /// Appends [`Command::Resume`] to the log without waiting for it to commit. Fails if Raft
     /// rejects the entry because the quorum or the leadership has been lost again.
-    async fn append_resume(&self, gap: Duration) -> Result<(), ReplicaError> {
+    async fn append_resume(&self, gap: Duration, stamp: Timestamp) -> Result<(), ReplicaError> {
         let gap_ms = gap.as_millis().try_into().unwrap_or(u64::MAX);
-        let entry = self.encoded_entry(Caller::LOCAL, None, Command::Resume { gap_ms });
-        let (responder, mut outcome) = ProgressResponder::complete_only();
+        let entry = self.entry(self.reader.router().layout(), Command::Resume { gap_ms });
+        let entry = encode(&Entry { stamp, ..entry });
+        let (responder, mut outcome) = ProgressResponder::<TypeConfig, _>::complete_only();
         let handled = async {
             self.raft.client_write_ff(Proposal(entry), Some(responder)).await?;
             // Raft handles requests in order, so any rejection arrives before this returns.
             self.raft.with_raft_state(|_| ()).await
         };
         handled.await.map_err(|fatal| ReplicaError::Stopped(fatal.to_string()))?;
-        match (&mut outcome).now_or_never() {
-            Some(Ok(Ok(_))) => {}
-            Some(_) => return Err(ReplicaError::NoQuorum),
+        match outcome.try_recv().ok() {
+            Some(Ok(_)) => {}
+            Some(Err(_)) => return Err(ReplicaError::NoQuorum),
             // openraft logs a warning if nothing receives the outcome.
             None => drop(tokio::spawn(outcome)),
         }
@@ -107,8 +108,17 @@ impl Replica {
         let served = *self.served.lock().expect("lock poisoned");
         let heard = *self.heard.lock().expect("lock poisoned");
         let gap = served.max(heard).map_or(Duration::MAX, |last| last.elapsed());
-        let is_long = self.id != ShardId::SYSTEM && gap > SERVICE_GAP_MIN.max(2 * self.heartbeat());
-        (is_long && is_leader()).then_some(if heard > served { Duration::MAX } else { gap })
+        let normal = SERVICE_GAP_MIN.max(2 * self.heartbeat());
+        let is_new = heard > served;
+        // Even a leadership transfer can follow an outage, which then shows as a missed checkpoint.
+        let is_long = gap > normal || (is_new && self.idle_time() > LEASE_CHECKPOINT + normal);
+        let length = if is_new { Duration::MAX } else { gap };
+        (is_long && self.id != ShardId::SYSTEM && is_leader()).then_some(length)
+    }
+
+    /// Returns the time since the last applied entry.
+    pub fn idle_time(&self) -> Duration {
+        Duration::from_millis(self.now().since(self.reader.entry_time()))
     }
 
     fn mark_in_service(&self, at: Instant) {
