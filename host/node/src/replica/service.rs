@@ -16,6 +16,7 @@ use aspen_store::{Proposal, TypeConfig};
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::impls::ProgressResponder;
+use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
 use crate::limits::{LEASE_CHECKPOINT, REQUEST_ROUND_TRIPS, RESUME_WAIT, SERVICE_GAP_MIN};
@@ -78,11 +79,11 @@ impl Replica {
             self.raft.with_raft_state(|_| ()).await
         };
         handled.await.map_err(|fatal| ReplicaError::Stopped(fatal.to_string()))?;
-        match outcome.try_recv().ok() {
-            Some(Ok(_)) => {}
-            Some(Err(_)) => return Err(ReplicaError::NoQuorum),
+        match outcome.try_recv() {
+            Ok(Ok(_)) => {}
+            Ok(Err(_)) | Err(TryRecvError::Closed) => return Err(ReplicaError::NoQuorum),
             // openraft logs a warning if nothing receives the outcome.
-            None => drop(tokio::spawn(outcome)),
+            Err(TryRecvError::Empty) => drop(tokio::spawn(outcome)),
         }
         Ok(())
     }
