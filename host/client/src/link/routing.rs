@@ -193,8 +193,20 @@ impl RoutingTable {
         self.nodes.iter().find(|known| known.id == node.id).copied().unwrap_or(node)
     }
 
-    /// Rotates to the next node and stops treating `node` as the shard's leader.
+    /// Records that `node` responded but cannot serve the request.
     pub fn forget(&mut self, target: Target, node: &PeerAddr) {
+        match target {
+            // Leave the current node too. If it is partitioned, it would name this leader again.
+            Target::Leader(shard) if self.leaders.get(&shard) == Some(node) => {
+                self.leaders.remove(&shard);
+                self.rotate();
+            }
+            _ => self.skip(target, node),
+        }
+    }
+
+    /// Stops treating `node` as the shard's leader and as the current node.
+    fn skip(&mut self, target: Target, node: &PeerAddr) {
         if let Some(shard) = target.shard()
             && self.leaders.get(&shard) == Some(node)
         {
@@ -211,7 +223,7 @@ impl RoutingTable {
 
     /// Records that `node` did not respond.
     pub fn record_failure(&mut self, target: Target, node: &PeerAddr) {
-        self.forget(target, node);
+        self.skip(target, node);
         self.failed.insert(*node, Instant::now());
     }
 

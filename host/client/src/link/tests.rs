@@ -110,6 +110,21 @@ async fn clients_spread_over_near_replicas_and_watch_the_leader_only_if_it_is_ne
     }
 }
 
+#[test]
+fn client_leaves_a_node_that_keeps_naming_a_former_leader() {
+    let nodes @ [isolated, former, ..] = [1, 2, 3, 4, 5].map(node);
+    let (mut table, target) = (RoutingTable::new(nodes.into()), Target::Leader(SHARD));
+    table.prefer(&isolated);
+    for _ in 0..10 {
+        let asked = table.node_for(target);
+        if asked != isolated && asked != former {
+            return;
+        }
+        table.record_redirect(target, &asked, (asked == isolated).then_some(former));
+    }
+    panic!("the client never asked a member of the quorum");
+}
+
 #[tokio::test(start_paused = true)]
 async fn new_client_dials_up_to_five_distant_nodes_at_once() {
     let (link, network) = link(&[80; 7]);
