@@ -77,7 +77,8 @@ check: format spelling dependencies
 
 ## bench: run the benchmarks with the production profile
 ## PARTS="cluster embedded" selects benchmarks; BASE=<revision> compares with that revision
-## With BASE, the default is PARTS=path: puts and gets against their targets
+## With BASE, the default is PARTS=path: puts and gets against their targets; its last rows need
+## micromamba, to install etcd and Valkey
 bench: guest-toolchain
 ifdef BASE
 	test -d $(BASE_DIR) || git archive --prefix=$(BASE_DIR)/ $(BASE) | tar x
@@ -91,6 +92,7 @@ ifdef BASE
 endif
 	$(CARGO) build --profile dist --workspace $(LOAD_PROGRAMS) --bin aspen-bench $(if $(OTHER_PARTS),--lib)
 	target/dist/aspen-bench $(if $(BASE),--base $(BASE_DIR)/target/dist/bench) $(PARTS)
+	$(if $(and $(BASE),$(filter path transfers,$(or $(PARTS),path))),python3 benches/suite targets)
 
 ## bench-peers: compare with etcd, Valkey and PostgreSQL, and write docs/performance.md
 ## bench-scale: load 20 million keys, and write the results to docs/operations/sizing.md

@@ -14,6 +14,7 @@ from pathlib import Path
 import pages
 import peers
 import scale
+import targets
 from system import ROOT, Failure, describe, log
 
 
@@ -43,15 +44,18 @@ def parse():
         ("--build", str, None, "commit and profile of those binaries; required if either is given"),
         ("--data", path, "/var/tmp", "a directory on the disk to measure"),
     ]
-    command(
-        "peers", "compare Aspen with etcd, Valkey and PostgreSQL", *common,
-        ("--keys", positive(int), 100_000, "number of keys, and of accounts"),
+    comparison = [
         ("--rounds", positive(int), 3, "number of rounds"),
         ("--seconds", positive(float), 5, "duration of a concurrent workload"),
         ("--peers", path, None, "directory of the other stores' binaries [default: install them]"),
         ("--peer-load", path, None, "their load generator [default: build it]"),
         ("--bank", path, None, "the component of examples/bank [default: build it]"),
+    ]
+    command(
+        "peers", "compare Aspen with etcd, Valkey and PostgreSQL", *common, *comparison,
+        ("--keys", positive(int), 100_000, "number of keys, and of accounts"),
     )
+    command("targets", "print watch latency and transfers against targets", *common, *comparison)
     command(
         "scale", "measure three nodes that have more data than memory", *common,
         ("--keys", positive(int), 20_000_000, "number of keys"),
@@ -82,6 +86,10 @@ def write(path, text):
 
 def main():
     options = parse()
+    if options.command == "targets":
+        with tempfile.TemporaryDirectory(prefix="aspen-bench-", dir=options.data) as directory:
+            targets.check(options, Path(directory))
+        return
     if options.command in ("peers", "scale"):
         measure(options)
     for name, text in pages.generate(options.output):

@@ -6,12 +6,14 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use h2::client::SendRequest;
+use h2::client::{ResponseFuture, SendRequest};
+use h2::{RecvStream, SendStream};
 use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_varint};
 
 use crate::peer::{NO_QUERY, Peer, Result};
 use crate::workload::{
-    OPENING_BALANCE, Operation, Store, account_key, check_value, join, key, value,
+    Histogram, OPENING_BALANCE, Operation, Store, WATCHED_PUTS, account_key, check_value, join,
+    key, value,
 };
 
 /// Keys and accounts per transaction while filling. etcd allows 128 operations.
@@ -92,13 +94,24 @@ impl Etcd {
         }
     }
 
-    async fn call(&self, method: &str, request: &[u8]) -> Result<Bytes> {
-        let head = http::Request::post(format!("http://etcd/etcdserverpb.KV/{method}"));
+    /// Starts a call and sends its first message.
+    async fn send(
+        &self,
+        method: &str,
+        request: &[u8],
+        is_last: bool,
+    ) -> Result<(ResponseFuture, SendStream<Bytes>)> {
+        let head = http::Request::post(format!("http://etcd/etcdserverpb.{method}"));
         let head = head.header("content-type", "application/grpc").header("te", "trailers");
         let (reply, mut stream) =
             self.0.clone().ready().await?.send_request(head.body(())?, false)?;
         let frame = [&[0][..], &(request.len() as u32).to_be_bytes(), request].concat();
-        stream.send_data(frame.into(), true)?;
+        stream.send_data(frame.into(), is_last)?;
+        Ok((reply, stream))
+    }
+
+    async fn call(&self, method: &str, request: &[u8]) -> Result<Bytes> {
+        let (reply, _stream) = self.send(&["KV/", method].concat(), request, true).await?;
         let ((head, mut body), mut frame) = (reply.await?.into_parts(), vec![]);
         while let Some(data) = body.data().await.transpose()? {
             body.flow_control().release_capacity(data.len())?;
@@ -110,6 +123,35 @@ impl Etcd {
         }
         Ok(Bytes::from(frame).slice(5..))
     }
+}
+
+/// Returns the latencies of [`WATCHED_PUTS`] puts as JSON.
+pub async fn watch(address: &str) -> Result<String> {
+    let (writer, watcher) = (Etcd::connect(address).await?, Etcd::connect(address).await?);
+    let create = message(&[(1, &message(&[(1, &key(0))]))]);
+    let (reply, _stream) = watcher.send("Watch/Watch", &create, false).await?;
+    let (mut events, latencies) = (reply.await?.into_body(), Histogram::new());
+    // The first message confirms the watch.
+    receive(&mut events).await?;
+    for number in 0..WATCHED_PUTS {
+        let begun = Instant::now();
+        writer.call("Put", &put(&key(0), &value(number))).await?;
+        check_value(number, nested(&receive(&mut events).await?, &[11, 2, 5])?)?;
+        latencies.record(begun.elapsed());
+    }
+    Ok(format!("{{{}}}", latencies.json_fields()))
+}
+
+/// Reads a message from a stream on which only one is pending.
+async fn receive(body: &mut RecvStream) -> Result<Vec<u8>> {
+    let mut frame = vec![];
+    while frame.len() < 5 || frame.len() - 5 < u32::from_be_bytes(frame[1..5].try_into()?) as usize
+    {
+        let data = body.data().await.ok_or("etcd ended the watch")??;
+        body.flow_control().release_capacity(data.len())?;
+        frame.extend_from_slice(&data);
+    }
+    Ok(frame.split_off(5))
 }
 
 fn put(key: &[u8], value: &[u8]) -> Vec<u8> {

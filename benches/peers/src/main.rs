@@ -21,6 +21,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str = "\
 usage: peer-load put|get|transfer|fill|audit-accounts --connect URL [OPTION VALUE]...
+       peer-load watch-key --connect etcd://HOST:PORT
   --connect      the leader: etcd://HOST:PORT, valkey://HOST:PORT or postgresql://USER@HOST:PORT";
 
 fn main() -> ExitCode {
@@ -46,6 +47,7 @@ async fn select() -> Result<String> {
     let mut arguments = Arguments::read().ok_or_else(usage)?;
     let url = arguments.given.remove("--connect").ok_or_else(usage)?;
     match url.split_once("://") {
+        Some(("etcd", address)) if arguments.command == "watch-key" => etcd::watch(address).await,
         Some(("etcd", address)) => run::<etcd::Etcd>(address, arguments).await,
         Some(("valkey", address)) => run::<valkey::Valkey>(address, arguments).await,
         Some(("postgresql", _)) => run::<postgres::Postgres>(&url, arguments).await,

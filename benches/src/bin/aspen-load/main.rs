@@ -30,6 +30,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const USAGE: &str = "\
 usage: aspen-load put|get|transfer|query [OPTION VALUE]...
        aspen-load fill-keys|fill-accounts|audit-keys|audit-accounts --connect FILE [--keys NUMBER]
+       aspen-load watch-key --connect FILE
   --connect      use the cluster in this ticket file, and print JSON [default: a new, filled one]
   --nodes        number of nodes in a new cluster [default: 3]
   --shards       number of shards in a new cluster [default: 1]";
@@ -71,6 +72,8 @@ async fn on_existing(ticket: String, command: String, options: Options) -> Resul
         clients.push(Client::connect(&ticket).await?);
     }
     let result = match command.as_str() {
+        #[cfg(feature = "bulk")]
+        "watch-key" => bulk::watch(&clients[0], &Client::connect(&ticket).await?).await?,
         #[cfg(feature = "bulk")]
         name if name.contains('-') => bulk::run(&clients[0], name, options.keys).await?,
         name => Load::new(Operation::parse(name)?, options).run(clients.clone()).await?,

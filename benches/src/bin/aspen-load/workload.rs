@@ -29,6 +29,10 @@ pub const OPTIONS: &str = "
 
 pub const OPENING_BALANCE: u64 = 1 << 40;
 
+/// The number of puts in `watch-key`. Each is timed until it has been acknowledged and a watcher on
+/// another connection has received it.
+pub const WATCHED_PUTS: u64 = 1_000;
+
 /// A prime. Multiplying a rank by it scatters the popular keys over the key space.
 const SCATTER: u64 = 2_654_435_761;
 
@@ -159,8 +163,7 @@ impl Load {
         }
         let count = self.latencies.count() - self.late.load(Relaxed);
         let rate = count as f64 / self.options.time.as_secs_f64();
-        let [p50, p99, max] = [50, 99, 100].map(|it| self.latencies.percentile_ms(it));
-        let latencies = format!(r#""p50_ms":{p50:.4},"p99_ms":{p99:.4},"max_ms":{max:.4}"#);
+        let latencies = self.latencies.json_fields();
         Ok(format!(
             r#"{{"rate":{rate:.0},{latencies},"checksum":{}}}"#,
             self.checksum.load(Relaxed)
@@ -286,16 +289,21 @@ fn spread(n: u64) -> u64 {
 pub struct Histogram(Vec<AtomicU64>);
 
 impl Histogram {
-    fn new() -> Histogram {
+    pub fn new() -> Histogram {
         Histogram((0..=u16::MAX).map(|_| AtomicU64::new(0)).collect())
     }
 
-    fn record(&self, latency: Duration) {
+    pub fn record(&self, latency: Duration) {
         self.0[(latency.as_secs_f32().to_bits() >> 16) as usize].fetch_add(1, Relaxed);
     }
 
     pub fn count(&self) -> u64 {
         self.0.iter().map(|bucket| bucket.load(Relaxed)).sum()
+    }
+
+    pub fn json_fields(&self) -> String {
+        let [p50, p99, max] = [50, 99, 100].map(|it| self.percentile_ms(it));
+        format!(r#""p50_ms":{p50:.4},"p99_ms":{p99:.4},"max_ms":{max:.4}"#)
     }
 
     pub fn percentile_ms(&self, percent: u64) -> f32 {
