@@ -302,6 +302,7 @@ fn on_disk() -> Vec<Phrase> {
                 ),
             ],
         ),
+        ("share of {} per node", vec![bytes(log / node("LOG_SHARED_DIVISOR"))]),
         ("twice the size of the logs plus {}", vec![bytes(2 * store("LOG_SEGMENT_BYTES"))]),
         ("memtables, per replica | two of {}", vec![bytes(store("MEMTABLE_BYTES_MAX"))]),
         ("caches, per replica | two of {}", vec![bytes(store("STATE_PAGE_CACHE_KIB") << 10)]),

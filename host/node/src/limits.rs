@@ -372,9 +372,13 @@ pub const LOG_KEEP: u64 = 20_000;
 /// being built.
 pub const LOG_BYTES_MAX: u64 = 1 << 30;
 
-/// The log that a shard has written since its last snapshot is limited to [`LOG_BYTES_MAX`] divided
+/// A small shard's log since its last snapshot is limited to [`LOG_BYTES_MAX`] divided
 /// by this value, or 64 MiB. Snapshotting a state of that size takes about a second.
 pub const LOG_SINCE_DIVISOR: u64 = 16;
+
+/// A node's shards share [`LOG_BYTES_MAX`] divided by this value equally. Within its share, a
+/// shard's log may grow to the size of its state before the next snapshot.
+pub const LOG_SHARED_DIVISOR: u64 = 2;
 
 /// The log retained behind a snapshot is limited to [`LOG_BYTES_MAX`] divided by this value, or 16
 /// MiB. This is smaller than most snapshots, so a lagging node catches up more cheaply from the log

@@ -9,6 +9,9 @@
 //! all logs  | <= the limit plus half the states; otherwise the largest logs are fully purged
 //! ```
 //!
+//! A node with fewer than 8 shards has unused log capacity. Each log may then grow to the size of
+//! its state before the next snapshot, within an equal share of half the limit.
+//!
 //! While a responsive follower is behind the leader's snapshot, only the total limit applies.
 //! Otherwise, the entries written during a slow transfer would be purged before it ends, and the
 //! follower would need one snapshot after another.
@@ -28,7 +31,9 @@ use std::time::Duration;
 use aspen_core::bug::{Bug, is_injected};
 use tokio::time::sleep;
 
-use crate::limits::{LOG_CHECK_INTERVAL, LOG_KEPT_DIVISOR, LOG_OVERRUN_FACTOR, LOG_SINCE_DIVISOR};
+use crate::limits::{
+    LOG_CHECK_INTERVAL, LOG_KEPT_DIVISOR, LOG_OVERRUN_FACTOR, LOG_SHARED_DIVISOR, LOG_SINCE_DIVISOR,
+};
 use crate::replica::{LogBytes, Replica};
 use crate::replication::local_node::LocalNode;
 
@@ -86,8 +91,13 @@ struct PurgePlan {
 
 /// Returns a purge plan for each log, in order, to stay within `bytes_max`.
 fn cuts(logs: &[LogBytes], bytes_max: u64) -> Vec<PurgePlan> {
+    // One of the logs belongs to the system group, which stays small.
+    let share = bytes_max / LOG_SHARED_DIVISOR / (logs.len().max(2) as u64 - 1);
+    let since_max = |log: &LogBytes| {
+        log.of_state().max(log.state.min(share)).max(bytes_max / LOG_SINCE_DIVISOR)
+    };
     let usual = |log: &LogBytes| PurgePlan {
-        snapshot: log.since_snapshot > log.of_state().max(bytes_max / LOG_SINCE_DIVISOR),
+        snapshot: log.since_snapshot > since_max(log),
         keep: log.of_state().max(bytes_max / LOG_KEPT_DIVISOR),
     };
     let mut cuts: Vec<PurgePlan> = logs.iter().map(usual).collect();
@@ -150,6 +160,17 @@ mod tests {
     #[test]
     fn log_of_a_large_state_may_reach_a_quarter_of_its_size() {
         check(&[log(0, 2000, 8000), log(0, 2001, 8000)], &[(false, 2000), (true, 2000)]);
+    }
+
+    #[test]
+    fn few_shards_use_the_spare_capacity_to_take_fewer_snapshots() {
+        for (shards, state, bound) in [(1, 400, 400), (1, 900, 512), (2, 400, 256), (8, 400, 100)] {
+            let mut logs = vec![log(0, 0, 0); shards + 1];
+            for since in [bound, bound + 1] {
+                logs[0] = log(0, since, state);
+                assert_eq!(cuts(&logs, 1024 * MIB)[0].snapshot, since > bound, "{logs:?}");
+            }
+        }
     }
 
     #[test]
