@@ -8,12 +8,17 @@ pub mod sim_files;
 
 use std::fs::{self, File};
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use snafu::ResultExt;
 
 use crate::error::{FileSnafu, StoreError};
-use crate::limits::{COPY_FREE_BYTES_MIN, WRITE_BACK_BYTES, WRITE_BACK_COST_BYTES};
+use crate::limits::{
+    COPY_FREE_BYTES_MIN, WRITE_BACK_BYTES, WRITE_BACK_CHECK_INTERVAL, WRITE_BACK_COST_BYTES,
+    WRITE_BACK_WINDOW_BYTES,
+};
 use crate::throttle::IoThrottle;
 
 /// Writes everything in `path` to disk.
@@ -101,13 +106,57 @@ pub fn remove_database(path: &Path) -> Result<(), StoreError> {
 
 /// Writes the dirty pages of `file` from offset `from` to disk, [`WRITE_BACK_BYTES`] at a time. A
 /// single 64 MiB sync would block Raft log writes for up to a second. While throttling is
-/// suspended, the writes are started but not awaited. Durability still requires a subsequent sync.
+/// suspended, several chunks are in flight. Durability still requires a subsequent sync.
 pub fn write_back(file: &File, from: u64, throttle: &IoThrottle) -> io::Result<()> {
-    for offset in (from..file.metadata()?.len()).step_by(WRITE_BACK_BYTES as usize) {
-        write_back_chunk(file, offset, !throttle.is_boosted())?;
+    let range = from..file.metadata()?.len();
+    write_back_with(range, throttle, |offset, wait| write_back_chunk(file, offset, wait))
+}
+
+/// `write` starts writing the chunk at an offset, and waits for it if passed true.
+fn write_back_with(
+    range: Range<u64>,
+    throttle: &IoThrottle,
+    mut write: impl FnMut(u64, bool) -> io::Result<()>,
+) -> io::Result<()> {
+    for offset in range.step_by(WRITE_BACK_BYTES as usize) {
+        let is_boosted = throttle.is_boosted();
+        if is_boosted && let Some(oldest) = offset.checked_sub(WRITE_BACK_WINDOW_BYTES) {
+            write(oldest, true)?;
+        }
+        write(offset, !is_boosted)?;
         throttle.acquire(WRITE_BACK_COST_BYTES);
     }
     Ok(())
+}
+
+/// Writes a file back while SQLite appends to it, so that the final sync has little left to write.
+pub struct GrowingFile {
+    file: File,
+    written: u64,
+    checked_at: Instant,
+}
+
+impl GrowingFile {
+    pub fn open(path: &Path) -> io::Result<Self> {
+        let file = File::open(path)?;
+        Ok(Self { written: file.metadata()?.len(), file, checked_at: Instant::now() })
+    }
+
+    /// Writes back the appended data if it amounts to a chunk, and returns its size.
+    pub fn write_back(&mut self, throttle: &IoThrottle) -> io::Result<u64> {
+        // Simulated time stands still while SQLite runs.
+        if !cfg!(madsim) && self.checked_at.elapsed() < WRITE_BACK_CHECK_INTERVAL {
+            return Ok(0);
+        }
+        self.checked_at = Instant::now();
+        let appended = self.file.metadata()?.len().saturating_sub(self.written);
+        if appended < WRITE_BACK_BYTES {
+            return Ok(0);
+        }
+        write_back(&self.file, self.written, throttle)?;
+        self.written += appended;
+        Ok(appended)
+    }
 }
 
 #[cfg(all(target_os = "linux", not(madsim)))]
@@ -161,6 +210,38 @@ pub fn has_capacity(path: &Path, bytes: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn storage_write_back_bounds_the_data_in_flight_even_when_boosted() {
+        for (throttle, bound) in [
+            (IoThrottle::new(), WRITE_BACK_BYTES),
+            (IoThrottle::unlimited(), WRITE_BACK_WINDOW_BYTES),
+        ] {
+            let (mut started, mut finished, mut peak) = (0, 0, 0);
+            let write = |offset, wait| {
+                started = u64::max(started, offset + WRITE_BACK_BYTES);
+                peak = u64::max(peak, started - finished);
+                finished += if wait && offset == finished { WRITE_BACK_BYTES } else { 0 };
+                Ok(())
+            };
+            write_back_with(0..8 << 20, &throttle, write).unwrap();
+            assert_eq!((started, peak), (8 << 20, bound));
+        }
+    }
+
+    #[test]
+    fn storage_growing_file_writes_back_only_new_chunks() {
+        let (file, chunk) = (tempfile::NamedTempFile::new().unwrap(), WRITE_BACK_BYTES);
+        file.as_file().set_len(chunk).unwrap();
+        let mut growing = GrowingFile::open(file.path()).unwrap();
+        for (length, written) in
+            [(2 * chunk - 1, 0), (3 * chunk, 2 * chunk), (3 * chunk, 0), (0, 0)]
+        {
+            file.as_file().set_len(length).unwrap();
+            growing.checked_at -= WRITE_BACK_CHECK_INTERVAL;
+            assert_eq!(growing.write_back(&IoThrottle::unlimited()).unwrap(), written);
+        }
+    }
 
     #[test]
     fn storage_copy_requires_disk_headroom() {

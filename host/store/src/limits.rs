@@ -12,7 +12,7 @@ use std::time::Duration;
 /// stack, and `aspen-node` asserts that it is large enough.
 pub const APPLY_STACK_BYTES: usize = 18 << 20;
 
-/// Stack size for flush threads, whose SQLite calls do not recurse deeply.
+/// Stack size for flush and prefetch threads, whose SQLite calls do not recurse deeply.
 #[cfg(not(madsim))]
 pub const FLUSH_STACK_BYTES: usize = 2 << 20;
 
@@ -39,6 +39,14 @@ pub const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 /// Size of the chunks in which state files are written back to disk. Writing one chunk delays a
 /// Raft log write by less than a millisecond.
 pub const WRITE_BACK_BYTES: u64 = 256 << 10;
+
+/// Amount of write-back in flight while throttling is suspended. It keeps the disk busy, and delays
+/// a Raft log write by a few milliseconds.
+pub const WRITE_BACK_WINDOW_BYTES: u64 = 1 << 20;
+
+/// Minimum interval between checks of a growing file's size. Each check is a system call, which
+/// costs more than copying a few small rows.
+pub const WRITE_BACK_CHECK_INTERVAL: Duration = Duration::from_micros(500);
 
 /// Number of SQLite virtual machine instructions between calls to a progress handler. The interval
 /// spans only a few rows, because a single row can be as large as 1 MiB.
@@ -187,6 +195,14 @@ pub const RECORD_CACHE_BYTES_DEFAULT: u64 = 32 << 20;
 
 /// Memory overhead of a record in the record cache, in addition to its key and value.
 pub const CACHED_RECORD_OVERHEAD_BYTES: usize = 160;
+
+/// Minimum number of uncached keys in a batch of puts for which a second thread prefetches records.
+/// Waking the thread costs as much as a few reads. A state that fits in [`STATE_PAGE_CACHE_KIB`] is
+/// never prefetched.
+pub const PREFETCH_KEYS_MIN: usize = 16;
+
+/// Amount of data after which prefetching for a batch stops, to bound its memory.
+pub const PREFETCH_BYTES_MAX: usize = 1 << 20;
 
 /// Maximum number of aliases cached by the apply worker. The cache is cleared when it is full. The
 /// limit is higher than the number of aliases expected to be in use at one time.

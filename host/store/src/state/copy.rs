@@ -12,8 +12,8 @@ use rusqlite::Connection;
 use snafu::ResultExt;
 
 use crate::error::{FileSnafu, StoreError, state_error};
-use crate::files;
-use crate::limits::{PROGRESS_INSTRUCTIONS, WRITE_BACK_BYTES};
+use crate::files::{self, GrowingFile};
+use crate::limits::PROGRESS_INSTRUCTIONS;
 use crate::throttle::IoThrottle;
 
 /// Durably copies `db` to the new file `path`, in key order and without free pages. This reads, and
@@ -30,14 +30,10 @@ pub fn copy(
     let file = file.context(context)?;
     // Linux reports a write-back error once per open file description. The progress handler can
     // therefore ignore errors on its own handle, because syncing `file` will still report them.
-    let growing = File::open(path).context(context)?;
-    let (throttle, mut written) = (throttle.clone(), 0);
+    let (mut growing, throttle) = (GrowingFile::open(path).context(context)?, throttle.clone());
     let handler = move || {
-        let length = growing.metadata().map_or(0, |metadata| metadata.len());
-        if length >= written + WRITE_BACK_BYTES {
-            let _ = files::write_back(&growing, written, &throttle);
-            throttle.acquire(length - written);
-            written = length;
+        if let Ok(bytes @ 1..) = growing.write_back(&throttle) {
+            throttle.acquire(bytes);
         }
         is_interrupted()
     };

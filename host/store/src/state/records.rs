@@ -15,11 +15,7 @@ use super::row::{execute, record_sum, sum};
 use crate::limits::{FLUSH_CHARGE_BYTES, INLINE_BYTES_MAX};
 use crate::throttle::IoThrottle;
 
-const SET: &str =
-    "INSERT INTO kv VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7) ON CONFLICT (key) DO UPDATE SET
-    value = excluded.value, version = excluded.version,
-    create_revision = excluded.create_revision, mod_revision = excluded.mod_revision,
-    lease = excluded.lease, sum = excluded.sum";
+const SET: &str = "INSERT OR REPLACE INTO kv VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
 
 const SET_LARGE: &str = "INSERT INTO large VALUES (?1, ?2)
     ON CONFLICT (key) DO UPDATE SET value = excluded.value";

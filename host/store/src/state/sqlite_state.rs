@@ -10,6 +10,7 @@
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
@@ -32,7 +33,7 @@ use super::state_file::StateFile;
 use super::{change_index, records, schema};
 use crate::error::{FileSnafu, StoreError, state_error};
 use crate::files::{
-    remove, remove_database, sync_directory, sync_if_present, with_suffix, write_back,
+    GrowingFile, remove, remove_database, sync_directory, sync_if_present, with_suffix, write_back,
 };
 use crate::limits::{
     CHECKPOINT_BYTES, CHECKPOINT_WAIT, EXPIRED_CHANGE_SEGMENTS_MAX, FLUSH_CHARGE_BYTES,
@@ -208,6 +209,7 @@ impl SqliteState {
 
     /// Writes `flush`, and checkpoints if a checkpoint is due.
     pub fn write(&mut self, flush: &Flush, throttle: &IoThrottle) -> Result<(), StoreError> {
+        let write_back_errors = self.throttle_statements(throttle)?;
         let written = self.write_all(flush, throttle);
         // Remove the progress handler, so that it does not throttle later uses of this connection.
         // The call fails only for a connection that is borrowed from another library.
@@ -216,6 +218,7 @@ impl SqliteState {
             // If the rollback fails, closing the file rolls the transaction back instead.
             let _: Result<(), _> = execute(&self.db, "ROLLBACK", []);
         }
+        write_back_errors.try_recv().map_or(Ok(()), Err)?;
         written.map_err(state_error("flush", &self.file.path))?;
         self.progress = flush.progress;
         self.checkpoint_if_due(throttle)
@@ -224,13 +227,6 @@ impl SqliteState {
     fn write_all(&mut self, flush: &Flush, throttle: &IoThrottle) -> Result<(), StateFileError> {
         let Flush { memtables, cache, fills_cache, changes, resident, progress, membership } =
             flush;
-        let handler_throttle = throttle.clone();
-        let handler = move || {
-            handler_throttle.acquire(FLUSH_CHARGE_BYTES);
-            false
-        };
-        let steps = (FLUSH_CHARGE_BYTES / PROGRESS_COST_BYTES) as i32;
-        self.db.progress_handler(steps * PROGRESS_INSTRUCTIONS, Some(handler))?;
         execute(&self.db, "BEGIN IMMEDIATE", [])?;
         let all = KeyRange::stored();
         let writes = merge(memtables.newest_first(), &all, false);
@@ -261,6 +257,28 @@ impl SqliteState {
         self.reclaim_segments(throttle)
     }
 
+    /// Installs a progress handler that throttles a flush and writes the WAL back as it grows. A
+    /// write-back error interrupts the flush and is sent to the receiver, because Linux does not
+    /// report it to handles that are opened later.
+    fn throttle_statements(
+        &mut self,
+        throttle: &IoThrottle,
+    ) -> Result<Receiver<StoreError>, StoreError> {
+        let (path, throttle) = (with_suffix(&self.file.path, "-wal"), throttle.clone());
+        let (mut wal, (sender, errors)) = (GrowingFile::open(&path).ok(), channel());
+        let handler = move || {
+            throttle.acquire(FLUSH_CHARGE_BYTES);
+            let written = wal.as_mut().map_or(Ok(0), |wal| wal.write_back(&throttle));
+            let written = written.context(FileSnafu { what: "syncing", path: &path });
+            written.map_err(|error| drop(sender.send(error))).is_err()
+        };
+        let steps = (FLUSH_CHARGE_BYTES / PROGRESS_COST_BYTES) as i32;
+        self.db
+            .progress_handler(steps * PROGRESS_INSTRUCTIONS, Some(handler))
+            .map_err(state_error("flush", &self.file.path))?;
+        Ok(errors)
+    }
+
     fn checkpoint_if_due(&mut self, throttle: &IoThrottle) -> Result<(), StoreError> {
         if self.wal_bytes() < self.checkpoint_at {
             return self.write_back_wal(throttle);
@@ -281,10 +299,10 @@ impl SqliteState {
     }
 
     /// Performs a large checkpoint's writes incrementally, leaving little for [`Self::checkpoint`]
-    /// to sync. Does nothing while throttling is suspended. Follows SQLite's ordering: the WAL is
-    /// synced before the database changes, and the database is synced before the WAL is reset.
+    /// to sync. Follows SQLite's ordering: the WAL is synced before the database changes, and the
+    /// database is synced before the WAL is reset.
     pub fn prepare_checkpoint(&mut self, throttle: &IoThrottle) -> Result<(), StoreError> {
-        if cfg!(madsim) || throttle.is_boosted() || self.wal_bytes() <= UNSYNCED_BYTES_MAX {
+        if cfg!(madsim) || self.wal_bytes() <= UNSYNCED_BYTES_MAX {
             return Ok(());
         }
         let (what, path) = ("checkpointing", &self.file.path);
