@@ -204,7 +204,7 @@ fn part_name(thread: &str) -> &str {
     match thread {
         "client" => "client",
         name if name.starts_with("aspen-net") => "network",
-        name if name.starts_with("aspen-apply") => "apply",
+        name if name.starts_with("aspen-apply") || name == "aspen-prefetch" => "apply",
         name if name.starts_with("aspen-flush") => "flush",
         name if name.starts_with("aspen-log") => "log",
         name if name.starts_with("tokio-rt") => "network and consensus",

@@ -35,7 +35,7 @@ const OPEN_LOOPS: [&str; 2] = ["put", "get"];
 const BACKLOG_MAX: f64 = 4096.0;
 
 /// The minimum duration of a run on a large state, which must span several flushes and a snapshot.
-const LARGE_STATE_TIME: Duration = Duration::from_secs(30);
+const LARGE_STATE_TIME: Duration = Duration::from_secs(90);
 
 const ALLOCATIONS_TARGET: Target = Target::AtMost(15.0);
 const NO_WORSE: Target = Target::AtMost(1.0);

@@ -165,11 +165,15 @@ impl Cost {
 
 fn cpu_seconds() -> Cost {
     let threads = cpu::threads("self");
-    let of = |prefix: &str| {
+    let of = |prefix: &str| -> f64 {
         let named = threads.iter().filter(|(name, _)| name.starts_with(prefix));
         named.map(|(_, seconds)| seconds).sum()
     };
-    Cost { apply: of("aspen-apply"), flush: of("aspen-flush"), read: of("aspen-bench") }
+    Cost {
+        apply: of("aspen-apply") + of("aspen-prefetch"),
+        flush: of("aspen-flush"),
+        read: of("aspen-bench"),
+    }
 }
 
 fn key(n: u64) -> Result<Key, Failure> {

@@ -340,7 +340,7 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::LateRegistration | Bug::HomeShardOnly | Bug::CachedFirstResult => SUBSCRIPTIONS,
         Bug::ForgetLostReply => "--workload counters",
         Bug::UnsyncedRoll => "--fault powerfailure --fault blackout",
-        Bug::MixedBatch => "--workload batches",
+        Bug::MixedBatch | Bug::LostPrefetch => "--workload batches",
         Bug::SharedPermission | Bug::IgnoreLayout | Bug::ReadAnyShard => HOSTILE,
         Bug::StaleCache => "--workload leases",
         Bug::RunAgain | Bug::StaleTimer | Bug::DropFailedTimer | Bug::LocalTimers => {

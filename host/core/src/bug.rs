@@ -129,6 +129,8 @@ pub enum Bug {
     SharedPermission,
     /// A deleted key stays in the record cache.
     StaleCache,
+    /// Prefetching reports a stored key as absent.
+    LostPrefetch,
     /// A cross-shard call is given the next revision of its coordinator's shard.
     GuessedRevision,
     /// A cross-shard call's timestamp is not advanced to that of the records it reads.
@@ -205,7 +207,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 90] = [
+    pub const ALL: [Bug; 91] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -261,6 +263,7 @@ impl Bug {
         Bug::LateReadRound,
         Bug::SharedPermission,
         Bug::StaleCache,
+        Bug::LostPrefetch,
         Bug::GuessedRevision,
         Bug::EarlyCallTime,
         Bug::AbortOnRecovery,

@@ -14,6 +14,7 @@ mod digests;
 mod flusher;
 mod live_state;
 mod overlay;
+mod prefetch;
 
 pub use buffered_state::BufferedState;
 pub use flusher::{FileResult, Flusher};

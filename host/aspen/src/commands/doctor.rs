@@ -42,9 +42,9 @@ const FREE_MIN: u64 = 256 * 1024 * 1024;
 /// nodes can advance these timestamps by a few seconds.
 const AHEAD_MAX_MS: u64 = 60_000;
 
-/// Number of open files per replica: two for each of the three state database connections, their
-/// shared-memory file, a handle for checkpoints, the snapshot and a change log segment.
-const FILES_PER_REPLICA: u64 = 10;
+/// Number of open files per replica: two for each of the four state database connections, their
+/// shared-memory file, two handles for write-back, the snapshot and a change log segment.
+const FILES_PER_REPLICA: u64 = 13;
 
 /// Number of open files per node, excluding replicas: the log, sockets, threads and uploads.
 const FILES_PER_NODE: u64 = 100;

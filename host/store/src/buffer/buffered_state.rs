@@ -23,10 +23,11 @@ use rusqlite::Connection;
 
 use super::live_state::LiveState;
 use super::overlay::{OverlayView, find};
+use super::prefetch::Prefetcher;
 use crate::error::StoreError;
 use crate::limits::{
-    ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, MEMTABLE_SCALE_BYTES, NODE_MEMTABLES_MAX,
-    RECORD_OVERHEAD_BYTES, UNFLUSHED_MEMTABLES_MAX,
+    ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, MEMTABLE_SCALE_BYTES, NODE_MEMTABLES_MAX, PREFETCH_KEYS_MIN,
+    RECORD_OVERHEAD_BYTES, STATE_PAGE_CACHE_KIB, UNFLUSHED_MEMTABLES_MAX,
 };
 use crate::memtable::{ChangeBatch, ChangeBatches, Memtable, Memtables, RecordCache, write_bytes};
 use crate::state::{self, Flush, Progress, SqliteState, SqliteView};
@@ -39,6 +40,9 @@ pub struct BufferedState {
     /// The read connection. Holds a transaction open during any batch that uses it.
     db: Connection,
     is_reading: Cell<bool>,
+    pub(crate) prefetcher: Prefetcher,
+    /// The size of the state file's used pages.
+    file_bytes: u64,
     batch: Memtable,
     /// The batch's change sets that have already been grouped into full blocks. The remaining
     /// change sets are in `open_changes`.
@@ -81,6 +85,8 @@ impl BufferedState {
             live,
             db: state::open_for_apply(&file.file.path)?,
             is_reading: Cell::default(),
+            prefetcher: Prefetcher::new(&file.file.path),
+            file_bytes: file.bytes().pages,
             batch: Memtable::default(),
             changes: vec![],
             open_changes: ChangeBatch::default(),
@@ -101,6 +107,7 @@ impl BufferedState {
     pub fn read_from(&mut self, path: &Path) -> Result<(), StoreError> {
         assert!(!self.is_reading.get(), "a batch is still reading the file");
         self.db = state::open_for_apply(path)?;
+        self.prefetcher = Prefetcher::new(path);
         Ok(())
     }
 
@@ -116,6 +123,7 @@ impl BufferedState {
 
     /// Adapts the memtable limit to a state file of `state_bytes`, in a cluster of `shards` shards.
     pub fn scale_to(&mut self, state_bytes: u64, shards: u16) {
+        self.file_bytes = state_bytes;
         let share = NODE_MEMTABLES_MAX / usize::from(shards);
         self.scale = ((state_bytes / MEMTABLE_SCALE_BYTES) as usize).min(share).max(1);
     }
@@ -141,8 +149,18 @@ impl BufferedState {
     }
 
     /// Prepares for writes to `keys`. Affects only performance.
-    pub fn prefetch_records(&self, keys: &[&[u8]]) {
+    pub fn prefetch_records(&mut self, keys: &[&[u8]]) {
         self.below.newest_first().take(2).for_each(|memtable| memtable.prefetch(keys));
+        // The simulator writes too little to reach the thresholds.
+        let is_large = cfg!(madsim) || self.file_bytes >> 10 > STATE_PAGE_CACHE_KIB as u64;
+        let keys_min = if cfg!(madsim) { 1 } else { PREFETCH_KEYS_MIN };
+        if is_large && keys.len() >= keys_min {
+            let keys = keys.iter().filter_map(|key| Key::new(key).ok());
+            let uncached: Vec<_> = keys.filter(|key| self.read_cached(key).is_none()).collect();
+            if uncached.len() >= keys_min {
+                self.prefetcher.start(uncached);
+            }
+        }
     }
 
     /// Starts a batch.
@@ -171,6 +189,7 @@ impl BufferedState {
 
     /// Commits a batch, making its changes visible.
     pub fn commit(&mut self) -> Result<(), HostError> {
+        self.prefetcher.clear();
         if self.is_reading.take() {
             let end = self.db.prepare_cached("COMMIT").and_then(|mut end| end.execute([]));
             end.map_err(|error| HostError::new("committing a batch", error))?;
@@ -214,14 +233,17 @@ impl BufferedState {
 
     /// Returns a record, and passes it to `on_miss` if it had to be read from the file.
     fn read(&self, key: &Key, on_miss: impl FnOnce(&Record)) -> Result<Option<Record>, HostError> {
+        if let Some(record) = self.read_cached(key) {
+            return Ok(record);
+        }
+        let read = || SqliteView(self.file()?).get(key);
+        Ok(self.prefetcher.get_or_read(key, read)?.inspect(on_miss))
+    }
+
+    /// Searches the memtables and the record cache. An inner `None` means that the key was deleted.
+    fn read_cached(&self, key: &Key) -> Option<Option<Record>> {
         let memtables = std::iter::once(&self.batch).chain(self.below.newest_first());
-        if let Some(record) = find(memtables, key) {
-            return Ok(record.clone());
-        }
-        if let Some(record) = self.cache.get(key) {
-            return Ok(Some(record));
-        }
-        Ok(SqliteView(self.file()?).get(key)?.inspect(on_miss))
+        find(memtables, key).cloned().or_else(|| self.cache.get(key).map(Some))
     }
 
     fn write(&mut self, key: &Key, record: Option<Record>) {

@@ -15,14 +15,16 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-/// A thread pool for workers. An apply worker may wait for a flush worker; no other worker may wait
-/// for a pooled worker.
+/// A thread pool for workers. An apply worker may wait for a flush or prefetch worker; no other
+/// worker may wait for a pooled worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pool {
     /// Applies entries.
     Apply,
     /// Flushes memtables.
     Flush,
+    /// Reads records before apply needs them.
+    Prefetch,
     /// Runs functions that are not invoked by a log entry, and computes state hashes.
     Background,
 }
@@ -69,6 +71,13 @@ pub async fn worker_timeout<F: Future>(timeout: Duration, future: F) -> Option<F
 /// Waits up to `timeout` for `future`. Blocks the worker's dedicated thread, which has no timers.
 #[cfg(not(madsim))]
 pub async fn worker_timeout<F: Future>(timeout: Duration, future: F) -> Option<F::Output> {
+    block_for(timeout, future)
+}
+
+/// Blocks this thread until `future` completes or `timeout` elapses. Unlike `block_on`, it may be
+/// called inside an executor.
+#[cfg(not(madsim))]
+fn block_for<F: Future>(timeout: Duration, future: F) -> Option<F::Output> {
     use std::pin::pin;
     use std::sync::Arc;
     use std::task::{Context, Poll, Wake, Waker};
@@ -124,7 +133,7 @@ impl Pool {
         use super::threads::Threads;
         use crate::limits;
 
-        static STARTED: Mutex<[Option<Arc<Threads>>; 3]> = Mutex::new([None, None, None]);
+        static STARTED: Mutex<[Option<Arc<Threads>>; 4]> = Mutex::new([const { None }; 4]);
         let mut started = crate::sync::lock(&STARTED);
         let threads = match &mut started[self as usize] {
             Some(threads) => threads,
@@ -132,6 +141,7 @@ impl Pool {
                 let (name, stack_bytes) = match self {
                     Pool::Apply => ("aspen-apply", limits::APPLY_STACK_BYTES),
                     Pool::Flush => ("aspen-flush", limits::FLUSH_STACK_BYTES),
+                    Pool::Prefetch => ("aspen-prefetch", limits::FLUSH_STACK_BYTES),
                     Pool::Background => ("aspen-backg", limits::APPLY_STACK_BYTES),
                 };
                 let cores = thread::available_parallelism().map_or(1, usize::from);
@@ -156,7 +166,7 @@ impl Pool {
 #[cfg(not(madsim))]
 impl Drop for Worker {
     fn drop(&mut self) {
-        let Some(ended) = self.ended.take() else { return };
+        let Some(mut ended) = self.ended.take() else { return };
         // This destructor can run on the worker itself, if the worker drops a request that holds
         // the last handle.
         let waits_for_itself = match self.thread {
@@ -167,7 +177,7 @@ impl Drop for Worker {
         if !waits_for_itself {
             // Any panic has already been reported by the panic hook, and as an error to every
             // pending request.
-            let _: Result<(), _> = futures::executor::block_on(ended);
+            while block_for(Duration::from_secs(60), &mut ended).is_none() {}
         }
     }
 }

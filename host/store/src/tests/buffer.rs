@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use crate::StateReader;
 use crate::buffer::{BufferedState, LiveState};
-use crate::limits::{INLINE_BYTES_MAX, RECORD_OVERHEAD_BYTES};
+use crate::limits::{INLINE_BYTES_MAX, PREFETCH_BYTES_MAX, RECORD_OVERHEAD_BYTES};
 use crate::replica::Shared;
 use crate::snapshot::Snapshots;
 use crate::state::{self, Flush, SqliteState, StateFile, schema_tests};
@@ -183,6 +183,96 @@ fn storage_flushed_records_are_read_from_the_cache() {
     // The cache now holds a newer record, so the reader must read from the state file.
     state.cache.insert(&key, &Record { mod_revision: revision.next(), ..record.clone() });
     assert_eq!(passes(), 2);
+}
+
+/// Returns keys and their record, which are flushed to a state that counts as large.
+fn large_state(value_bytes: usize) -> (Parts, Vec<Key>, Record) {
+    let (mut parts, value) = (open(), Value::new(vec![1; value_bytes]).unwrap());
+    let keys = Vec::from_iter((1..=64).map(|number| Key::new([number]).unwrap()));
+    let record = Record::written(None, value, Revision::new(1), LeaseId::NONE);
+    parts.state.cache.resize(0);
+    parts.state.scale_to(1 << 30, 1);
+    keys.iter().for_each(|key| parts.state.set(key, record.clone()));
+    parts.flush();
+    (parts, keys, record)
+}
+
+impl Parts {
+    /// Ends the batch, flushes it, and begins another.
+    fn flush(&mut self) {
+        self.state.commit().unwrap();
+        self.file.write(&self.state.flush(), &IoThrottle::unlimited()).unwrap();
+        lock(&self.reader.shared.live).end_flush(None);
+        self.state.begin();
+    }
+
+    fn prefetch(&mut self, keys: &[Key]) {
+        self.state.prefetch_records(&Vec::from_iter(keys.iter().map(Key::as_bytes)));
+    }
+
+    /// Modifies the file without the state's knowledge.
+    fn tamper(&self, sql: &str) {
+        rusqlite::Connection::open(&self.file.file.path).unwrap().execute_batch(sql).unwrap();
+    }
+}
+
+#[test]
+fn storage_prefetch_replaces_reads_within_its_memory_limit() {
+    for (value_bytes, expected) in [(1, 64), (PREFETCH_BYTES_MAX / 10, 10)] {
+        let (mut parts, keys, record) = large_state(value_bytes);
+        parts.prefetch(&keys);
+        parts.state.prefetcher.wait();
+        parts.tamper("DELETE FROM kv");
+        let found = Vec::from_iter(keys.iter().filter_map(|key| parts.state.get(key).unwrap()));
+        assert_eq!(found, vec![record; expected]);
+    }
+}
+
+#[test]
+fn storage_prefetched_record_never_hides_a_later_write() {
+    let (mut parts, keys, _) = large_state(1);
+    parts.prefetch(&keys);
+    parts.state.prefetcher.wait();
+    parts.state.remove(&keys[63]);
+    assert_eq!(parts.state.get(&keys[63]).unwrap(), None);
+    parts.flush();
+    assert_eq!(parts.state.get(&keys[63]).unwrap(), None);
+}
+
+/// Quorum-loss recovery replays the log inside this executor.
+#[test]
+fn storage_state_that_has_prefetched_can_be_dropped_in_an_executor() {
+    futures::executor::block_on(async {
+        let (mut parts, keys, _) = large_state(1);
+        parts.prefetch(&keys);
+    });
+}
+
+#[test]
+fn storage_prefetch_leaves_corruption_for_apply_to_report() {
+    let (mut parts, keys, record) = large_state(1);
+    parts.tamper("UPDATE kv SET version = 9 WHERE key = x'20'");
+    parts.prefetch(&keys);
+    parts.state.prefetcher.wait();
+    for key in &keys {
+        let expected = (key.as_bytes() != [0x20]).then(|| Some(record.clone()));
+        assert_eq!(parts.state.get(key).ok(), expected, "{key}");
+    }
+}
+
+#[test]
+fn storage_prefetch_that_races_with_apply_sees_every_flush() {
+    let (mut parts, keys, mut record) = large_state(1);
+    for _ in 0..100 {
+        parts.prefetch(&keys);
+        let next = Record { version: record.version.next(), ..record.clone() };
+        for key in &keys {
+            assert_eq!(parts.state.get_for_write(key).unwrap().as_ref(), Some(&record));
+            parts.state.set(key, next.clone());
+        }
+        record = next;
+        parts.flush();
+    }
 }
 
 #[test]
