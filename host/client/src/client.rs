@@ -9,7 +9,7 @@ pub(crate) mod idempotency;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -97,12 +97,7 @@ impl Client {
     ) -> Result<Client, Error> {
         let secret = ticket.secret().cloned();
         let secret = secret.ok_or_else(|| Error::invalid("ticket has no secret key"))?;
-        let bind = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-        let is_loopback =
-            |node: &PeerAddr| node.addr.socket().is_some_and(|at| at.ip().is_loopback());
-        let relay = ticket.relay().cloned();
-        let local = relay.is_none() && ticket.nodes().iter().all(is_loopback);
-        let bind = if local { SocketAddr::from((Ipv4Addr::LOCALHOST, 0)) } else { bind };
+        let (bind, relay) = (bind_address(ticket), ticket.relay().cloned());
         let socket =
             IrohTransport::bind_client_with_relay(IrohConfig { secret, bind }, relay).await;
         let socket = socket.map_err(|error| Error::new(ErrorKind::Unavailable, text_of(&error)))?;
@@ -279,5 +274,20 @@ impl Client {
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Client").field("cluster", &self.inner.cluster).finish_non_exhaustive()
+    }
+}
+
+/// Returns the local address for a client's socket, in the address family that the nodes use.
+fn bind_address(ticket: &Ticket) -> SocketAddr {
+    let all_nodes = |test: fn(&IpAddr) -> bool| {
+        let passes = |node: &PeerAddr| node.addr.socket().is_some_and(|at| test(&at.ip()));
+        ticket.relay().is_none() && ticket.nodes().iter().all(passes)
+    };
+    let is_ipv6 = all_nodes(|ip| ip.to_canonical().is_ipv6());
+    match (is_ipv6, all_nodes(IpAddr::is_loopback)) {
+        (false, false) => (Ipv4Addr::UNSPECIFIED, 0).into(),
+        (false, true) => (Ipv4Addr::LOCALHOST, 0).into(),
+        (true, false) => (Ipv6Addr::UNSPECIFIED, 0).into(),
+        (true, true) => (Ipv6Addr::LOCALHOST, 0).into(),
     }
 }

@@ -1,4 +1,4 @@
-//! The socket transport: QUIC via iroh, with one UDP socket per process and address family.
+//! The socket transport: QUIC via iroh, with UDP sockets that all connections share.
 //!
 //! ```text
 //! request -> links (per peer, address, purpose) -> link: pending calls, outbox -> writer ~~~>
@@ -39,7 +39,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use iroh::{Endpoint, endpoint::QuicTransportConfig};
+use iroh::endpoint::QuicTransportConfig;
 use snafu::ensure;
 use tokio_real::{
     runtime::Handle,
@@ -51,6 +51,7 @@ use accept::Server;
 pub use close::CloseCode;
 pub use congestion::CongestionControl;
 pub use endpoint::IrohConfig;
+use endpoint::{Endpoints, Families};
 use links::{LinkEntry, Links};
 use lock::lock;
 use traversal::Traversal;
@@ -80,7 +81,7 @@ struct Core {
 
 /// The resources that `close` releases.
 struct LiveSocket {
-    endpoint: Endpoint,
+    endpoints: Arc<Endpoints>,
     tasks: JoinSet<()>,
     runtime: Handle,
 }
@@ -110,7 +111,7 @@ impl IrohTransport {
         let dial_config = endpoint::node_dial_config(congestion);
         let traversal = Traversal { relay, ..Traversal::default() };
         // Box the future so that it is compiled once in this crate, not in every binary.
-        Box::pin(Self::bind_endpoint(config, traversal, congestion, dial_config))
+        Box::pin(Self::bind_endpoint(config, traversal, congestion, Families::Both, dial_config))
     }
 
     /// Like [`bind`](Self::bind), but idle connections send fewer keep-alive packets, so that a
@@ -128,17 +129,20 @@ impl IrohTransport {
         let traversal = Traversal::of_client(&mut config.secret, relay);
         let congestion = CongestionControl::default();
         let dial_config = endpoint::client_dial_config(congestion);
-        Box::pin(Self::bind_endpoint(config, traversal, congestion, dial_config))
+        // Hole punching may succeed in only one of the families.
+        let families = if traversal.relay.is_some() { Families::Both } else { Families::Single };
+        Box::pin(Self::bind_endpoint(config, traversal, congestion, families, dial_config))
     }
 
     async fn bind_endpoint(
         config: IrohConfig,
         traversal: Traversal,
         congestion: CongestionControl,
+        families: Families,
         dial_config: QuicTransportConfig,
     ) -> Result<Arc<Self>, NetError> {
-        let endpoint = endpoint::open(&config, &traversal, congestion).await?;
-        let mut sockets = endpoint.bound_sockets();
+        let endpoints = Arc::new(Endpoints::bind(&config, &traversal, congestion, families).await?);
+        let mut sockets = endpoints.primary.bound_sockets();
         let is_asked = |addr: &&SocketAddr| addr.is_ipv4() == config.bind.is_ipv4();
         let bound = sockets.iter().find(is_asked).copied().unwrap_or(config.bind);
         sockets.retain(|addr| addr.port() == bound.port());
@@ -146,8 +150,8 @@ impl IrohTransport {
         let links = Arc::<Links>::default();
         let server = Arc::new(Server::new(links.silent_dials.clone()));
         let mut tasks = JoinSet::new();
-        tasks.spawn(accept::run(endpoint.clone(), server.clone()));
-        let running = Mutex::new(Some(LiveSocket { endpoint, tasks, runtime: Handle::current() }));
+        tasks.spawn(accept::run(endpoints.primary.clone(), server.clone()));
+        let running = Mutex::new(Some(LiveSocket { endpoints, tasks, runtime: Handle::current() }));
         let core = Arc::new(Core { links, dial_config, traversal: traversal.into(), running });
         Ok(Arc::new(Self { local, sockets, server, core }))
     }
@@ -159,7 +163,7 @@ impl IrohTransport {
 
     /// Waits up to `limit` for the connection to the relay. Returns immediately without a relay.
     pub async fn wait_for_relay(&self, limit: Duration) {
-        let endpoint = lock(&self.core.running).as_ref().map(|it| it.endpoint.clone());
+        let endpoint = lock(&self.core.running).as_ref().map(|it| it.endpoints.primary.clone());
         if let Some(endpoint) = endpoint.filter(|_| self.core.traversal.relay.is_some()) {
             // `relay_error` reports a failure.
             let _ = timeout(limit, endpoint.online()).await;
@@ -198,16 +202,16 @@ impl IrohTransport {
     async fn close_endpoint(&self) {
         let running = lock(&self.core.running).take();
         *lock(&self.server.handler) = None;
-        let Some(LiveSocket { endpoint, mut tasks, .. }) = running else {
+        let Some(LiveSocket { endpoints, mut tasks, .. }) = running else {
             return;
         };
         // Closes every connection, which stops the tasks waiting on it.
-        endpoint.close().await;
+        endpoints.close().await;
         let ended = async { while tasks.join_next().await.is_some() {} };
         // The remaining tasks are not yet connected or are stuck in a handler.
         let _ = timeout(CLOSE_GRACE, ended).await;
         tasks.shutdown().await;
-        drop(endpoint);
+        drop(endpoints);
         for addr in &self.sockets {
             let _ = timeout(CLOSE_GRACE, socket_freed(*addr)).await;
         }
@@ -249,7 +253,7 @@ impl Transport for IrohTransport {
     }
 
     fn relay_error(&self) -> Option<String> {
-        self.core.traversal.error(&lock(&self.core.running).as_ref()?.endpoint)
+        self.core.traversal.error(&lock(&self.core.running).as_ref()?.endpoints.primary)
     }
 
     fn left(&self) -> Vec<PeerAddr> {
@@ -274,10 +278,10 @@ impl fmt::Debug for IrohTransport {
 impl Core {
     /// Starts the task that dials and then runs a link, unless the transport is closed.
     fn dial(&self, entry: LinkEntry) {
-        if let Some(LiveSocket { endpoint, tasks, runtime }) = &mut *lock(&self.running) {
+        if let Some(LiveSocket { endpoints, tasks, runtime }) = &mut *lock(&self.running) {
             while tasks.try_join_next().is_some() {}
             tasks.spawn_on(
-                entry.run(endpoint.clone(), self.traversal.clone(), self.dial_config.clone()),
+                entry.run(endpoints.clone(), self.traversal.clone(), self.dial_config.clone()),
                 runtime,
             );
         }

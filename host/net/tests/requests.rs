@@ -13,11 +13,11 @@ mod peers;
 use std::{sync::atomic::Ordering, time::Duration};
 
 use aspen_net::{
-    NetError, NoReplyCause, Purpose, Transport,
+    NetError, NoReplyCause, Purpose, Secret, Transport,
     limits::{BODY_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX},
 };
 use bytes::Bytes;
-use peers::{HANG, HUGE, PANIC, PLENTY, Script, ask, client, server};
+use peers::{HANG, HUGE, PANIC, PLENTY, Script, ask, bind, client, server};
 use tokio_real::task::JoinSet;
 
 /// A deadline that is expected to expire.
@@ -139,4 +139,22 @@ async fn dropped_requests_release_their_permits() {
 
     // Other streams to the same peer are unaffected.
     assert_eq!(ask(&client, to, Purpose::Raft, b"x").await.unwrap(), "x");
+}
+
+#[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
+async fn client_reaches_the_other_address_family_until_it_is_closed() {
+    let (script, client) = (Script::new(None), client().await);
+    let ipv4 = server(&script).await;
+    let ipv6 = bind(Secret::generate(), "[::1]:0".parse().unwrap()).await.unwrap();
+    ipv6.serve(script.clone());
+    let mut requests = JoinSet::new();
+    for to in [ipv4.local(), ipv6.local(), ipv4.local()] {
+        assert_eq!(ask(&client, to, Purpose::Client, b"echo").await.unwrap(), "echo");
+        requests.spawn(client.request(&to, Purpose::Client, Bytes::from_static(HANG), PLENTY));
+        script.hanging.acquire().await.unwrap().forget();
+    }
+    client.close().await;
+    for reply in requests.join_all().await {
+        assert!(matches!(reply, Err(NetError::ConnectionLost { sent: true, .. })), "{reply:?}");
+    }
 }

@@ -7,7 +7,7 @@ use std::{io, net::SocketAddr, sync::Arc};
 
 use bytes::Bytes;
 use iroh::{
-    Endpoint, EndpointAddr, EndpointId,
+    EndpointAddr, EndpointId,
     endpoint::{
         ConnectOptions, ConnectingError, Connection, ConnectionError, QuicTransportConfig,
         SendStream, TransportErrorCode, VarInt,
@@ -16,6 +16,7 @@ use iroh::{
 use tokio_real::{net::lookup_host, time::timeout};
 
 use super::close::{CloseCode, ConnectionEnd};
+use super::endpoint::Endpoints;
 use super::reader::FrameReader;
 use super::traversal::Traversal;
 use crate::address::Address;
@@ -29,7 +30,7 @@ use crate::transport::Purpose;
 
 /// Returns a connection and its stream. The peer has not admitted this process yet.
 pub(super) async fn open(
-    endpoint: &Endpoint,
+    endpoints: &Endpoints,
     traversal: &Traversal,
     config: QuicTransportConfig,
     to: PeerAddr,
@@ -43,6 +44,8 @@ pub(super) async fn open(
         Err(_) if traversal.relay.is_some() => vec![],
         Err(error) => return Err(unreachable(to, Arc::new(error))),
     };
+    let endpoint = endpoints.for_peer(&sockets).await;
+    let endpoint = endpoint.map_err(|error| unreachable(to, Arc::new(error)))?;
     let addr = sockets.into_iter().fold(EndpointAddr::new(id), EndpointAddr::with_ip_addr);
     let (addr, alpn) = (traversal.with_relay(addr), traversal.alpn(purpose));
     let options = ConnectOptions::new().with_transport_config(config);

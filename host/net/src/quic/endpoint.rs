@@ -1,11 +1,13 @@
-//! The settings of the iroh endpoint.
+//! The iroh endpoints of a transport, and their settings.
 //!
-//! Binds one socket at the requested address and one in the other address family, so that both IPv4
-//! and IPv6 peers are reachable. Address lookup, port mapping and datagrams are disabled.
-//! Each connection has one main stream, and one bulk stream in each direction.
+//! Guarantees that both IPv4 and IPv6 peers are reachable. Address lookup, port mapping and
+//! datagrams are disabled. Each connection has one main stream, and one bulk stream in each
+//! direction.
 //!
 //! One iroh feature cannot be disabled: connected peers exchange their socket addresses and try
-//! those too. Traffic may therefore use an address other than the one dialed.
+//! those too. Traffic may therefore use an address other than the one dialed. Each extra path also
+//! makes a node examine every connection that shares the client's key, so a client does not bind a
+//! socket in a second address family until it needs one.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -17,6 +19,7 @@ use iroh::{
     Endpoint, RelayMode, SecretKey,
     endpoint::{BindOpts, QuicTransportConfig, VarInt, presets},
 };
+use tokio_real::{join, sync::OnceCell, task::JoinSet};
 
 use super::congestion::CongestionControl;
 use super::traversal::{DELEGATED_ALPN, Traversal};
@@ -37,21 +40,81 @@ pub struct IrohConfig {
     pub bind: SocketAddr,
 }
 
-/// Binds the endpoint.
-pub(super) async fn open(
+/// The address families in which an endpoint has a socket.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Families {
+    /// Only the family of [`IrohConfig::bind`].
+    Single,
+    Both,
+}
+
+/// A transport's endpoints. iroh cannot add a socket to an existing endpoint.
+pub(super) struct Endpoints {
+    pub primary: Endpoint,
+    families: Families,
+    config: IrohConfig,
+    /// The endpoint for peers that the primary one cannot reach, and the task that refuses
+    /// connections to it. Holds `None` if the transport was closed before it needed one.
+    dual_stack: OnceCell<Option<(Endpoint, JoinSet<()>)>>,
+}
+
+impl Endpoints {
+    pub async fn bind(
+        config: &IrohConfig,
+        traversal: &Traversal,
+        congestion: CongestionControl,
+        families: Families,
+    ) -> Result<Self, NetError> {
+        let primary = open(config, traversal, congestion, families).await?;
+        Ok(Self { primary, families, config: config.clone(), dual_stack: OnceCell::new() })
+    }
+
+    /// Returns an endpoint that can dial all of a peer's addresses.
+    pub async fn for_peer(&self, addresses: &[SocketAddr]) -> Result<&Endpoint, NetError> {
+        let IrohConfig { secret, bind } = &self.config;
+        let is_same_family =
+            |addr: &SocketAddr| addr.ip().to_canonical().is_ipv4() == bind.is_ipv4();
+        if self.families == Families::Both || addresses.iter().all(is_same_family) {
+            return Ok(&self.primary);
+        }
+        let bound = self.dual_stack.get_or_try_init(|| async {
+            let config = IrohConfig { secret: secret.clone(), bind: (bind.ip(), 0).into() };
+            let (traversal, congestion) = Default::default();
+            // Box this future because it is large and rarely needed.
+            let endpoint = Box::pin(open(&config, &traversal, congestion, Families::Both)).await?;
+            let (listener, mut task) = (endpoint.clone(), JoinSet::new());
+            task.spawn(async move {
+                while let Some(incoming) = listener.accept().await {
+                    incoming.refuse();
+                }
+            });
+            Ok::<_, NetError>(Some((endpoint, task)))
+        });
+        bound.await?.as_ref().map(|(endpoint, _)| endpoint).ok_or(NetError::Closed)
+    }
+
+    /// Closes every connection, and prevents new ones.
+    pub async fn close(&self) {
+        join!(self.primary.close(), async {
+            if let Some((endpoint, _)) = self.dual_stack.get_or_init(|| async { None }).await {
+                endpoint.close().await;
+            }
+        });
+    }
+}
+
+async fn open(
     config: &IrohConfig,
     traversal: &Traversal,
     congestion: CongestionControl,
+    families: Families,
 ) -> Result<Endpoint, NetError> {
     let addr = config.bind;
     let failed = |source: Cause| NetError::Bind { addr, source };
-    let builder = Endpoint::builder(presets::Minimal)
+    let mut builder = Endpoint::builder(presets::Minimal)
         .relay_mode(RelayMode::Disabled)
         .clear_ip_transports()
         .bind_addr(addr)
-        .map_err(|error| failed(Arc::new(error)))?
-        // A machine may not support both address families.
-        .bind_addr_with_opts(of_other_family(addr), BindOpts::default().set_is_required(false))
         .map_err(|error| failed(Arc::new(error)))?
         .secret_key(SecretKey::from_bytes(&config.secret.to_bytes()))
         .alpns(vec![
@@ -61,6 +124,12 @@ pub(super) async fn open(
         ])
         // The dialing peer sends the keep-alive packets, and may negotiate a shorter timeout.
         .transport_config(transport_config(CLIENT_IDLE_TIMEOUT, CLIENT_IDLE_TIMEOUT, congestion));
+    if families == Families::Both {
+        // A machine may not support both address families.
+        builder = builder
+            .bind_addr_with_opts(of_other_family(addr), BindOpts::default().set_is_required(false))
+            .map_err(|error| failed(Arc::new(error)))?;
+    }
     let builder = traversal.configure(builder).map_err(failed)?;
     builder.bind().await.map_err(|error| failed(Arc::new(error)))
 }

@@ -10,10 +10,11 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use iroh::{Endpoint, endpoint::QuicTransportConfig};
+use iroh::endpoint::QuicTransportConfig;
 use tokio_real::sync::watch;
 use tokio_real::time::{Instant, timeout};
 
+use super::endpoint::Endpoints;
 use super::traversal::Traversal;
 use super::{close::ConnectionEnd, dial, link::Link, lock::lock, silent_dials::SilentDials};
 use crate::error::NetError;
@@ -100,16 +101,16 @@ impl LinkEntry {
     /// Dials, notifies the waiting requests, and transfers data until the link closes.
     pub async fn run(
         self,
-        endpoint: Endpoint,
+        endpoints: Arc<Endpoints>,
         traversal: Arc<Traversal>,
         config: QuicTransportConfig,
     ) {
         let ((to, purpose), begun) = (self.key, Instant::now());
         let opened =
-            timeout(DIAL_TIMEOUT, dial::open(&endpoint, &traversal, config, to, purpose)).await;
+            timeout(DIAL_TIMEOUT, dial::open(&endpoints, &traversal, config, to, purpose)).await;
         // A link must not keep the socket alive, because `close` waits for this task and then
         // releases the socket.
-        drop(endpoint);
+        drop(endpoints);
         match opened.unwrap_or(Err(dial::unreachable(to, Arc::new(ConnectionEnd::Timeout)))) {
             Ok((connection, send, frames)) => {
                 let link = Arc::new(Link::new(to, connection));
