@@ -100,7 +100,9 @@ impl Client {
         let (bind, relay) = (bind_address(ticket), ticket.relay().cloned());
         let socket =
             IrohTransport::bind_client_with_relay(IrohConfig { secret, bind }, relay).await;
-        let socket = socket.map_err(|error| Error::new(ErrorKind::Unavailable, text_of(&error)))?;
+        let hint = if bind.is_ipv6() { "; the ticket has only IPv6 addresses" } else { "" };
+        let socket =
+            socket.map_err(|it| Error::new(ErrorKind::Unavailable, text_of(&it) + hint))?;
         let connected = Self::new(
             socket.clone(),
             Some(socket.clone()),

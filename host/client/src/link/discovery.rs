@@ -29,7 +29,7 @@ const FAN_OUT_MAX: usize = 5;
 
 /// How often a client fetches the map without being redirected. It is several times the keep-alive
 /// interval, to limit the cost of idle clients.
-const SYNC_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const SYNC_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The pending replies to a request that was sent before discovery.
 #[derive(Default)]
@@ -98,16 +98,33 @@ impl Link {
         loop {
             sleep(pause).await;
             let Some(link) = link.upgrade().filter(|link| !link.is_closed()) else { return };
-            let node = link.table().node_for(Target::AnyNode);
-            let reply = link.send_to_node(&node, request::Cluster).await;
-            match &reply {
-                Ok(info) => link.table().learn_if_newer(info),
-                Err(_) => link.table().forget(Target::AnyNode, &node),
-            }
+            let reply = link.fetch_map().await;
             // Back off so that a client with a revoked key does not fill the audit log.
             let is_denied = reply.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
             pause = if is_denied { pause.saturating_mul(2) } else { SYNC_INTERVAL };
         }
+    }
+
+    /// Asks each node in turn until one is available. During a rolling replacement, the last known
+    /// node may be gone before the next [`SYNC_INTERVAL`] ends.
+    async fn fetch_map(&self) -> Result<(), Error> {
+        let (nodes, mut result) = (self.table().nodes_from_current(), Ok(()));
+        for node in nodes {
+            match self.send_to_node(&node, request::Cluster).await {
+                Ok(info) => {
+                    self.table().learn_if_newer(&info);
+                    return Ok(());
+                }
+                Err(error) => {
+                    self.table().forget(Target::AnyNode, &node);
+                    if error.kind() != ErrorKind::Unavailable || self.is_closed() {
+                        return Err(error);
+                    }
+                    result = Err(error);
+                }
+            }
+        }
+        result
     }
 
     /// Asks the first `at_once` nodes, and then the others in turn, until one responds.

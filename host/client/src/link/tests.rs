@@ -212,3 +212,13 @@ async fn idle_link_fetches_the_map_until_it_is_dropped() {
     drop(link);
     tokio::time::timeout(TIMEOUT, task).await.unwrap().unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn idle_link_finds_the_last_available_node_within_one_interval() {
+    let nodes @ [first, _, member] = [1, 2, 3].map(node);
+    let link = Arc::new(Link::new(Arc::new(Replaced(member)), nodes.into(), TIMEOUT, TIMEOUT));
+    link.table().prefer(&first);
+    tokio::spawn(Link::sync_members(Arc::downgrade(&link)));
+    sleep(discovery::SYNC_INTERVAL * 3 / 2).await;
+    assert_eq!(link.nodes(), [member]);
+}
