@@ -68,7 +68,8 @@ impl<T: Into<SocketAddr>> From<T> for ListenConfig {
 
 /// Reads the value of `--advertise`: an IP address or a host name, with or without a port.
 pub fn advertised(text: &str) -> Result<Address, String> {
-    let address = match text.parse::<IpAddr>() {
+    let bracketed = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let address = match bracketed.unwrap_or(text).parse::<IpAddr>() {
         Ok(ip) => Address::Ip((ip, 0).into()),
         Err(_) => match HostName::new(text) {
             Some(name) => Address::Name(name, 0),
@@ -206,6 +207,7 @@ mod tests {
         check(plain, listen_config("127.0.0.1:4002", ""), Ok(("127.0.0.1:4002", "127.0.0.1:4002")));
         check(plain, listen_config("0.0.0.0:4001", ""), Err(()));
         check(plain, listen_config("", "n1"), Ok(("127.0.0.1:4001", "n1:4001")));
+        check(plain, listen_config("[::]:7", "[fd00::1]"), Ok(("[::]:7", "[fd00::1]:7")));
         let named = Some(("n1:5", "0.0.0.0:4001"));
         check(named, listen_config("", ""), Ok(("0.0.0.0:4001", "n1:5")));
         check(named, listen_config("0.0.0.0:4002", ""), Ok(("0.0.0.0:4002", "n1:5")));
