@@ -29,12 +29,13 @@ NEXTEST = $(CARGO) nextest list --workspace $(FLAGS) --list-type binaries-only -
 # `CHECK=1` runs Clippy and rustdoc during compilation, which is faster than `make check` in a
 # clean clone.
 FLAGS = $(if $(CHECK),--config "build.rustc-workspace-wrapper='.ci/checked'") $(FEATURES)
+BUILD = $(if $(filter dist,$(PROFILE)),release/build,$(CARGO) build $(FLAGS) --profile $(PROFILE) --workspace)
 
 # $(call timed,NAME,COMMAND) runs the command and appends its duration to the file $STEPS, if set.
 timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s) - start)) $(1)" >> "$${STEPS:-/dev/null}"
 
 .NOTPARALLEL:
-.PHONY: correctness clients demo test test-programs test-all format spelling dependencies check bench bench-peers bench-scale release package image book sim sim-release guest-toolchain language-toolchains monitoring-tools network-tools
+.PHONY: correctness clients demo test test-programs test-all format spelling dependencies check bench bench-peers bench-scale dist release package image book sim sim-release guest-toolchain language-toolchains monitoring-tools network-tools
 
 ## demo: load 69,659 real purchases into a table on three nodes, add an index and kill the leader
 demo: guest-toolchain
@@ -90,7 +91,7 @@ ifdef BASE
 	printf '#!/bin/sh\ncd $(BASE_DIR) && exec target/dist/aspen-bench "$$@"\n' > $(BASE_DIR)/target/dist/bench
 	chmod +x $(BASE_DIR)/target/dist/bench
 endif
-	$(CARGO) build --profile dist --workspace $(LOAD_PROGRAMS) --bin aspen-bench $(if $(OTHER_PARTS),--lib)
+	release/build $(LOAD_PROGRAMS) --bin aspen-bench $(if $(OTHER_PARTS),--lib)
 	target/dist/aspen-bench $(if $(BASE),--base $(BASE_DIR)/target/dist/bench) $(PARTS)
 	$(if $(and $(BASE),$(filter path transfers,$(or $(PARTS),path))),python3 benches/suite targets)
 
@@ -98,11 +99,13 @@ endif
 ## bench-scale: load 20 million keys, and write the results to docs/operations/sizing.md
 ## ARGS passes options; `python3 benches/suite peers --help` lists them
 bench-peers bench-scale: guest-toolchain
-	$(CARGO) build --profile dist --workspace $(LOAD_PROGRAMS)
+	release/build $(LOAD_PROGRAMS)
 	python3 benches/suite $(@:bench-%=%) $(ARGS)
 
-# The test crates are written for Linux.
-RELEASE_CRATES = $(if $(filter Linux,$(shell uname -s)),--workspace,-p aspen -p aspen-python -p aspen-javascript -p aspen-embedded)
+## dist: build target/dist/aspen for production, with profile-guided optimization
+## PGO=0 omits that here and in every other production build, which halves the build time
+dist: guest-toolchain
+	release/build --bin aspen
 
 ## release: build this platform's release files in target/artifacts, then install and test each one
 release: guest-toolchain
@@ -111,26 +114,24 @@ release: guest-toolchain
 	@python3 -c 'import ensurepip, tomllib' && npm --version >/dev/null \
 	&& { test "$$(uname -s)" != Linux || dpkg-deb --version >/dev/null; } \
 	|| { echo "a release needs Python 3.11 with venv, Node.js with npm and, on Linux, dpkg-deb"; exit 1; }
-	@$(call timed,release: build,$(CARGO) build --locked --profile dist $(RELEASE_CRATES) --bin aspen --lib)
+	@$(call timed,release: build,release/build --bin aspen --lib)
 	@$(call timed,release: assemble,rm -rf target/artifacts && release/assemble.py target/dist target/artifacts)
 	@$(call timed,release: verify,release/verify.py target/artifacts)
 
 ## package: build a Debian package in target/
-package:
-	$(CARGO) build --profile dist --bin aspen
+package: dist
 	host/aspen/package/debian.sh target/dist/aspen target
 
 ## clients: build the Python wheels and npm tarballs in target/clients; PROFILE=dist optimizes them
-clients:
-	$(CARGO) build --profile $(PROFILE) --workspace --lib
+clients: $(if $(filter dist,$(PROFILE)),guest-toolchain)
+	$(BUILD) --lib
 	python3 host/bindings/package.py target/$(if $(filter dev,$(PROFILE)),debug,$(PROFILE)) target/clients
 
 # The image builder: podman, buildah or docker.
 ENGINE ?= podman
 
 ## image: build the container image `aspen`
-image:
-	$(CARGO) build --profile dist --bin aspen
+image: dist
 	install -D target/dist/aspen target/image/aspen
 	$(ENGINE) build --tag aspen --file host/aspen/package/Containerfile target/image
 
@@ -151,7 +152,7 @@ correctness: guest-toolchain
 	$(CARGO) --config .cargo/bugs.toml build $(FEATURES) --workspace --bin aspen
 	mkdir -p target/correctness && rm -f $(BUG_BINARY) && mv target/debug/aspen $(BUG_BINARY)
 	$(CARGO) build $(FLAGS) --workspace --bin aspen --bin aspen-correctness
-	$(if $(BINARY),,$(CARGO) build $(FLAGS) --profile $(PROFILE) --workspace --bin aspen)
+	$(if $(BINARY),,$(BUILD) --bin aspen)
 	target/debug/aspen-correctness --bug-binary $(BUG_BINARY) --page docs/correctness.md \
 	  --binary $(or $(BINARY),target/$(PROFILE:dev=debug)/aspen \
 	  --build "commit $$(release/commit) with the $(PROFILE) profile") $(ARGS)

@@ -15,6 +15,7 @@ import pages
 import peers
 import scale
 import targets
+import train
 from system import ROOT, Failure, describe, log
 
 
@@ -64,6 +65,10 @@ def parse():
         ("--seconds", positive(float), 180, "duration of a put workload on the large database"),
         ("--cgroup", path, None, "parent of the nodes' cgroups [default: this process's cgroup]"),
     )
+    command(
+        "train", "run the workload for profile-guided optimization", *common,
+        ("--seconds", positive(float), 1, "duration of each load, per replica"),
+    )
     command("render", "generate the pages again from the saved results")
     command("check", "fail if a page differs from the saved results")
     return parser.parse_args()
@@ -86,9 +91,9 @@ def write(path, text):
 
 def main():
     options = parse()
-    if options.command == "targets":
+    if action := {"targets": targets.check, "train": train.train}.get(options.command):
         with tempfile.TemporaryDirectory(prefix="aspen-bench-", dir=options.data) as directory:
-            targets.check(options, Path(directory))
+            action(options, Path(directory))
         return
     if options.command in ("peers", "scale"):
         measure(options)

@@ -185,6 +185,8 @@ impl CompileCheck {
         // Do not inherit the node's working directory or environment. The node's file descriptors
         // are closed on exec.
         command.env_clear().current_dir("/");
+        // An instrumented binary (`release/build`) would otherwise write its profile to `/`.
+        command.envs(std::env::vars_os().filter(|(name, _)| name == "LLVM_PROFILE_FILE"));
         command.env("RAYON_NUM_THREADS", THREADS.to_string());
         // By default, mimalloc reserves a GiB of address space at startup, which would use up the
         // whole memory limit.
