@@ -80,6 +80,7 @@ check: format spelling dependencies
 ## PARTS="cluster embedded" selects benchmarks; BASE=<revision> compares with that revision
 ## With BASE, the default is PARTS=path: puts and gets against their targets; its last rows need
 ## micromamba, to install etcd and Valkey
+## BASE is built without profile-guided optimization, so add PGO=0 to measure a code change
 bench: guest-toolchain
 ifdef BASE
 	test -d $(BASE_DIR) || git archive --prefix=$(BASE_DIR)/ $(BASE) | tar x

@@ -1,5 +1,6 @@
 """Runs the benchmarks whose results are published, and generates their pages.
 
+It also runs the training workload for profile-guided optimization.
 The load comes from aspen-load and benches/peers; this only controls processes. Requires Linux.
 """
 
