@@ -15,6 +15,7 @@
 
 mod close;
 mod traversal;
+mod wake;
 mod congestion;
 mod endpoint;
 mod lock;
@@ -294,5 +295,20 @@ impl Core {
 async fn socket_freed(addr: SocketAddr) {
     while UdpSocket::bind(addr).is_err() {
         sleep(SOCKET_POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::secret::Secret;
+
+    #[tokio_real::test(crate = "tokio_real")]
+    async fn client_starts_with_one_socket() {
+        let bind = "127.0.0.1:0".parse().unwrap();
+        let config = IrohConfig { secret: Secret::generate(), bind };
+        let client = IrohTransport::bind_client(config).await.unwrap();
+        let running = lock(&client.core.running);
+        assert_eq!(running.as_ref().unwrap().endpoints.primary.bound_sockets().len(), 1);
     }
 }
