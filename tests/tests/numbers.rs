@@ -306,6 +306,7 @@ fn on_disk() -> Vec<Phrase> {
         ("twice the size of the logs plus {}", vec![bytes(2 * store("LOG_SEGMENT_BYTES"))]),
         ("memtables, per replica | two of {}", vec![bytes(store("MEMTABLE_BYTES_MAX"))]),
         ("caches, per replica | two of {}", vec![bytes(store("STATE_PAGE_CACHE_KIB") << 10)]),
+        ("per node | 1/{} of the memory", vec![store("RECORD_CACHE_MEMORY_DIVISOR").to_string()]),
         ("log entries, per replica | {}", vec![bytes(store("LOG_CACHE_BYTES_MAX"))]),
         ("segment files of {}", vec![bytes(store("LOG_SEGMENT_BYTES"))]),
     ]

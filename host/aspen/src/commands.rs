@@ -36,6 +36,7 @@ pub mod import;
 pub mod keys;
 pub mod leases;
 pub mod logs;
+pub mod memory;
 pub mod metrics;
 pub mod node;
 mod paths;

@@ -86,7 +86,9 @@ pub use files::sim_files;
 pub use files::{directory_of, remove_directory};
 #[doc(hidden)]
 pub use formats::StoreFormats;
-pub use limits::{APPLY_STACK_BYTES, UNDO_BYTES_MAX};
+pub use limits::{
+    APPLY_STACK_BYTES, RECORD_CACHE_BYTES_DEFAULT, RECORD_CACHE_MEMORY_DIVISOR, UNDO_BYTES_MAX,
+};
 pub use log::{EntryError, Log, LogDirectory, ShardLog, decode_entry, encode_entry};
 pub use memtable::RecordCache;
 pub use read::{ChangesRead, Gate, HistoryRefusal, PinnedView, StateReader};

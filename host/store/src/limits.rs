@@ -189,9 +189,13 @@ pub const CHANGE_SPILL_BYTES: usize = 3 << 20;
 /// two small allocations.
 pub const RECORD_OVERHEAD_BYTES: usize = 192;
 
-/// Default size of a node's record cache, which holds about 120,000 records with 100-byte values.
-/// `aspen node --cache-size` overrides it.
+/// Size of an embedded node's record cache, and the smallest default for `aspen node`. It holds
+/// about 120,000 records with 100-byte values.
 pub const RECORD_CACHE_BYTES_DEFAULT: u64 = 32 << 20;
+
+/// Without `--cache-size`, `aspen node` divides its memory limit by this to size the record cache.
+/// The rest is left for memtables, functions and the operating system's page cache.
+pub const RECORD_CACHE_MEMORY_DIVISOR: u64 = 16;
 
 /// Memory overhead of a record in the record cache, in addition to its key and value.
 pub const CACHED_RECORD_OVERHEAD_BYTES: usize = 160;

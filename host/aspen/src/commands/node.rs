@@ -11,6 +11,7 @@ use clap::Args;
 
 use crate::commands::connect::{limits, read_ticket};
 use crate::commands::full_disk::{restart_with_retry, space_reclaimed};
+use crate::commands::memory::default_cache_size;
 use crate::commands::metrics::{check_metrics_file, maintain_file};
 use crate::commands::replace::{ensure_member, replace_node};
 use crate::commands::serving::{compile_in_subprocess, keep_files_private, ready, stop_signal};
@@ -66,7 +67,7 @@ pub struct Node {
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub slow: Option<Duration>,
     /// Memory for caching recently written records, shared by all shards; 0 disables the cache
-    /// [default: 32MiB]
+    /// [default: 1/16 of the memory of the machine or container, and at least 32MiB]
     #[arg(long, value_name = "SIZE", value_parser = bytes)]
     pub cache_size: Option<u64>,
     /// Derive heartbeat and election timeouts from this round-trip time between nodes, such as
@@ -154,12 +155,12 @@ async fn serve_until_stopped(
     {
         let _ = tokio_real::time::timeout(ZONE_WAIT, server.node().announce_zone(zone)).await;
     }
+    let cache_size = options.cache_size.unwrap_or_else(default_cache_size);
+    tracing::info!(bytes = cache_size, "record cache size");
     ready(&format!("ready {} (node {id} at {})", path.display(), server.address().addr));
     loop {
         server.node().set_round_trip(options.round_trip);
-        if let Some(bytes) = options.cache_size {
-            server.node().set_cache_size(bytes);
-        }
+        server.node().set_cache_size(cache_size);
         if let Some(limit) = slow {
             server.node().log_slow_requests(*limit);
         }
