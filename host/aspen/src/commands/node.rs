@@ -11,7 +11,7 @@ use clap::Args;
 
 use crate::commands::connect::{limits, read_ticket};
 use crate::commands::full_disk::{restart_with_retry, space_reclaimed};
-use crate::commands::memory::default_cache_size;
+use crate::commands::memory::cache_size;
 use crate::commands::metrics::{check_metrics_file, maintain_file};
 use crate::commands::replace::{ensure_member, replace_node};
 use crate::commands::serving::{compile_in_subprocess, keep_files_private, ready, stop_signal};
@@ -115,6 +115,7 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
     {
         ensure_member(ticket, node, limits(timeout)).await?;
     }
+    let cache_size = cache_size(options.cache_size);
     let started = match (init, &ticket) {
         (true, _) => {
             let shards = shards.unwrap_or(SHARDS_DEFAULT);
@@ -124,7 +125,7 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
         (false, Some(ticket)) => join::join(data, listen_config, ticket, limits(timeout)).await,
         (false, None) => join::restart(data, listen_config, *shards).await,
     };
-    serve_until_stopped(started?, options, ticket.as_ref()).await
+    serve_until_stopped(started?, options, ticket.as_ref(), cache_size).await
 }
 
 /// Reads `--relay` and `--relay-ca`.
@@ -144,6 +145,7 @@ async fn serve_until_stopped(
     mut server: Server,
     options: &Node,
     ticket: Option<&Ticket>,
+    cache_size: u64,
 ) -> Result<(), Failure> {
     let Node { data, metrics_file, slow, replace, .. } = options;
     let hints = ticket.map(Ticket::nodes).unwrap_or_default();
@@ -155,8 +157,6 @@ async fn serve_until_stopped(
     {
         let _ = tokio_real::time::timeout(ZONE_WAIT, server.node().announce_zone(zone)).await;
     }
-    let cache_size = options.cache_size.unwrap_or_else(default_cache_size);
-    tracing::info!(bytes = cache_size, "record cache size");
     ready(&format!("ready {} (node {id} at {})", path.display(), server.address().addr));
     loop {
         server.node().set_round_trip(options.round_trip);
