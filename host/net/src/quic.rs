@@ -15,7 +15,6 @@
 
 mod close;
 mod traversal;
-mod wake;
 mod congestion;
 mod endpoint;
 mod lock;

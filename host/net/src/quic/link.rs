@@ -15,6 +15,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::future::try_join;
 use iroh::endpoint::{Connection, SendStream};
 use tokio_real::{
     select,
@@ -30,7 +31,6 @@ use super::{
     outbox::Outbox,
     reader::FrameReader,
     traversal::protocol,
-    wake::when_woken,
 };
 use crate::error::{Cause, NetError, NoReplyCause};
 use crate::frame::{Frame, FrameError, FrameKind};
@@ -203,18 +203,11 @@ impl Link {
         });
         // The stream must outlive the connection, or the peer does not receive the close reason.
         let mut bulk = None;
-        let ended = when_woken(async {
-            select! {
-                biased;
-                Err(end) = self.read_bulk(&mut bulk) => end,
-                Some(end) = writer.join_next() => end.unwrap_or(ConnectionEnd::Lost),
-                () = self.silence() => ConnectionEnd::Silent,
-            }
-        });
         let end = select! {
             biased;
-            Err(end) = self.read(&mut frames) => end,
-            end = ended => end,
+            Err(end) = try_join(self.read(&mut frames), self.read_bulk(&mut bulk)) => end,
+            Some(end) = writer.join_next() => end.unwrap_or(ConnectionEnd::Lost),
+            () = self.silence() => ConnectionEnd::Silent,
         };
         self.end.get_or_init(|| end.close(&self.connection));
         writer.shutdown().await;

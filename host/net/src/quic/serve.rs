@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::FutureExt;
+use futures::{FutureExt, future::try_join};
 use iroh::endpoint::{Connection, SendStream};
 use tokio_real::{
     select,
@@ -27,7 +27,6 @@ use super::{
     outbox::{Outbox, is_bulk, share},
     reader::FrameReader,
     silent_dials::SilentDials,
-    wake::when_woken,
 };
 use crate::error::NoReplyCause;
 use crate::frame::{Frame, FrameKind};
@@ -94,20 +93,13 @@ pub(super) async fn run(
     };
     // A reader waiting for a slot does not notice a closed connection, so also wait for the
     // connection to close.
-    let ended = when_woken(async {
-        select! {
-            biased;
-            Err(end) = read_bulk => end,
-            Some(end) = writer.join_next() => end.unwrap_or(ConnectionEnd::Lost),
-            _ = connection.0.closed() => ConnectionEnd::Lost,
-            () = &mut dismissed => reconnect,
-            () = silent_dials.wait_for(from.id), if purpose != Purpose::Client => reconnect,
-        }
-    });
     let end = select! {
         biased;
-        Err(end) = read(&state, &mut frames, &mut answers) => end,
-        end = ended => end,
+        Err(end) = try_join(read(&state, &mut frames, &mut answers), read_bulk) => end,
+        Some(end) = writer.join_next() => end.unwrap_or(ConnectionEnd::Lost),
+        _ = connection.0.closed() => ConnectionEnd::Lost,
+        () = &mut dismissed => reconnect,
+        () = silent_dials.wait_for(from.id), if purpose != Purpose::Client => reconnect,
     };
     let reason = end.close(&connection.0);
     debug!(from = %from.id, ?purpose, %reason, "connection closed");
