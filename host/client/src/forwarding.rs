@@ -74,6 +74,13 @@ enum Found {
     Nothing,
 }
 
+impl State {
+    /// Returns true if the last dial of a node succeeded, and no other node forwards to it.
+    fn is_direct(&self, node: &PeerAddr) -> bool {
+        !self.routes.contains_key(&node.id) && self.reachable.get(&node.id) == Some(node)
+    }
+}
+
 impl Forwarding {
     pub fn new(wire: Arc<dyn Transport>) -> Forwarding {
         Forwarding { wire, state: Arc::default() }
@@ -225,6 +232,9 @@ impl Transport for Forwarding {
         body: Bytes,
         after: Duration,
     ) -> BoxFuture<Result<Bytes, NetError>> {
+        if self.state().is_direct(to) && self.wire.is_connected(to, purpose) {
+            return self.wire.request(to, purpose, body, after);
+        }
         let (this, peer) = (self.clone(), *to);
         Box::pin(async move {
             let (mut route, mut left) = (pin!(this.route(peer)), after);
@@ -297,6 +307,10 @@ mod tests {
             Box::pin(sleep(SEARCH_WAIT).map(|()| Err(error)))
         }
 
+        fn is_connected(&self, peer: &PeerAddr, purpose: Purpose) -> bool {
+            self.connect(peer, purpose).now_or_never().is_some()
+        }
+
         fn request(
             &self,
             _: &PeerAddr,
@@ -326,7 +340,9 @@ mod tests {
             let reply = transport.request(&node(to), Purpose::Client, body.into(), limit).await;
             (reply.map_err(|error| error.is_ambiguous()), begun.elapsed())
         };
-        assert_eq!(send(1, "").await, (Ok("direct".into()), Duration::ZERO));
+        for _ in 0..2 {
+            assert_eq!(send(1, "").await, (Ok("direct".into()), Duration::ZERO));
+        }
         assert_eq!(send(2, "").await, (Ok("forwarded".into()), SEARCH_DELAY));
         assert_eq!(send(2, "lose").await, (Err(true), Duration::ZERO));
         assert_eq!(send(2, "").await, (Ok("forwarded".into()), SEARCH_DELAY));

@@ -15,6 +15,7 @@
 
 mod close;
 mod traversal;
+mod wake;
 mod congestion;
 mod endpoint;
 mod lock;
@@ -236,9 +237,14 @@ impl Transport for IrohTransport {
             ensure!(bytes <= BODY_BYTES_MAX, TooLargeSnafu { bytes, limit: BODY_BYTES_MAX });
             let after = deadline.min(DEADLINE_MAX);
             let deadline = Instant::now() + after;
-            let link = core.links.get((peer, purpose), |entry| core.dial(entry));
-            let link = timeout_at(deadline, link).await;
-            let link = link.map_err(|_| NetError::Deadline { peer, after, sent: false })??;
+            let link = match core.links.usable(peer, purpose) {
+                Some(link) => link,
+                None => {
+                    let link = core.links.get((peer, purpose), |entry| core.dial(entry));
+                    let link = timeout_at(deadline, Box::pin(link)).await;
+                    link.map_err(|_| NetError::Deadline { peer, after, sent: false })??
+                }
+            };
             link.call(body, deadline, after).await
         })
     }
@@ -258,6 +264,10 @@ impl Transport for IrohTransport {
 
     fn left(&self) -> Vec<PeerAddr> {
         self.core.links.take_departed()
+    }
+
+    fn is_connected(&self, peer: &PeerAddr, purpose: Purpose) -> bool {
+        self.core.links.usable(*peer, purpose).is_some()
     }
 
     fn packets_from(&self, peer: &PeerAddr, purpose: Purpose) -> u64 {

@@ -62,6 +62,12 @@ pub trait Transport: Send + Sync + 'static {
         vec![]
     }
 
+    /// Returns true if a request would use an established connection. Always false if the transport
+    /// does not track connections.
+    fn is_connected(&self, _peer: &PeerAddr, _purpose: Purpose) -> bool {
+        false
+    }
+
     /// Returns a counter that increases with every packet received from a peer, including
     /// acknowledgements. While a request is unanswered, a live peer sends at least one packet every
     /// [`KEEP_ALIVE_INTERVAL`](crate::limits::KEEP_ALIVE_INTERVAL). Always 0 if the transport does

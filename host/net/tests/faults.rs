@@ -14,17 +14,20 @@ mod peers;
 use std::{net::UdpSocket, sync::Arc, sync::atomic::Ordering, time::Duration};
 
 use aspen_net::{
-    CloseCode, Frame, FrameKind, IrohTransport, NetError, PeerAddr, PeerId, Purpose, Secret,
-    Transport, encode_frames,
+    CloseCode, Frame, FrameDecoder, FrameKind, IrohTransport, NetError, PeerAddr, PeerId, Purpose,
+    Secret, Transport, encode_frames,
     limits::{CLIENT_IDLE_TIMEOUT, KEEP_ALIVE_INTERVAL, REASON_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX},
 };
 use bytes::Bytes;
+use futures::FutureExt;
 use iroh::{
     Endpoint, EndpointAddr, EndpointId, RelayMode,
     endpoint::{Connection, presets},
 };
 use peers::{HANG, LOCALHOST, PLENTY, Script, ask, bind, client, server};
+use tokio_real::io::AsyncReadExt;
 use tokio_real::runtime::{Builder, Runtime};
+use tokio_real::task::unconstrained;
 
 async fn echoes(client: &IrohTransport, to: PeerAddr) {
     assert_eq!(ask(client, to, Purpose::Client, b"x").await.unwrap(), "x");
@@ -446,4 +449,37 @@ fn request_detects_a_dead_peer_before_the_idle_timeout() {
     let error = runtime.block_on(ask(&client, server.local(), Purpose::Client, b"x")).unwrap_err();
     let NetError::ConnectionLost { source, .. } = &error else { panic!("{error:?}") };
     assert_eq!(source.to_string(), "peer stopped responding");
+}
+
+/// Lone requests bypass the writer. The peer's receive window ends in the middle of one of them.
+#[tokio_real::test(crate = "tokio_real")]
+async fn lone_request_that_exceeds_the_window_is_completed_in_order() {
+    let (server, client) = (raw(Purpose::Raft.alpn()).await, server(&Script::new(None)).await);
+    let id = PeerId::from_bytes(*server.id().as_bytes());
+    let to = PeerAddr { id, addr: server.bound_sockets()[0].into() };
+    let send = |body: Vec<u8>| client.request(&to, Purpose::Raft, body.into(), PLENTY);
+    let first = tokio_real::spawn(send(b"first".to_vec()));
+    let connection = server.accept().await.unwrap().await.unwrap();
+    let (_replies, mut requests) = connection.accept_bi().await.unwrap();
+    let mut decoder = FrameDecoder::new(1 << 20);
+    let mut read_until = async |last: &[u8]| {
+        let mut bodies = vec![];
+        loop {
+            match decoder.next().unwrap() {
+                Some(frame) if frame.body == last => return bodies,
+                Some(frame) => bodies.push(frame.body),
+                None => assert_ne!(requests.read_buf(decoder.space()).await.unwrap(), 0),
+            }
+        }
+    };
+    read_until(b"first").await;
+    first.abort();
+    first.await.unwrap_err();
+    // Each request is canceled after one poll, so it is sent only if it is written at once.
+    let bodies = (0..=u8::MAX).map(|number| vec![number; 16_001]);
+    bodies.clone().for_each(|body| assert!(unconstrained(send(body)).now_or_never().is_none()));
+    let _last = tokio_real::spawn(send(b"last".to_vec()));
+    let received = read_until(b"last").await;
+    assert!((2..200).contains(&received.len()), "{} requests", received.len());
+    assert!(bodies.zip(received).all(|(sent, received)| sent == received));
 }

@@ -6,11 +6,12 @@
 use std::time::Duration;
 
 use aspen_net::limits::IDLE_TIMEOUT;
-use aspen_net::{NetError, PeerAddr, Purpose};
+use aspen_net::{BoxFuture, NetError, PeerAddr, Purpose};
 use aspen_protocol::{ErrorReply, Response};
 use bytes::Bytes;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
+use super::failover::POLL_DELAY;
 use super::routing::Target;
 use super::{Attempt, AttemptLimit, Link, Reason, reported};
 use crate::error::Error;
@@ -44,23 +45,12 @@ impl Link {
         count: usize,
         limit: AttemptLimit,
     ) -> Result<Vec<Response>, Attempt> {
-        let deadline = limit.deadline(body.len());
-        let reply = self.transport.request(node, Purpose::Client, body, deadline);
-        let reply = timeout(limit.total + OVERRUN_MAX, reply);
-        let reply = match target {
-            Target::Leader(shard) => tokio::select! {
-                biased;
-                reply = reply => reply,
-                () = self.leader_changed(shard, node) => {
-                    let text = format!("{} is unresponsive and is no longer the leader", node.addr);
-                    return Err(Attempt::Ambiguous { why: silent(text) });
-                }
-            },
-            _ => reply.await,
-        };
-        let Ok(reply) = reply else {
-            let text = format!("the connection to {} is slow; use a longer timeout", node.addr);
-            return Err(Attempt::Ambiguous { why: silent(text) });
+        let (deadline, sent) = (limit.deadline(body.len()), Instant::now());
+        let mut reply = self.transport.request(node, Purpose::Client, body, deadline);
+        let reply = match timeout_at(sent + POLL_DELAY, &mut reply).await {
+            Ok(reply) => reply,
+            // Box this future because it is large and rarely needed.
+            Err(_) => Box::pin(self.wait_for_slow_reply(target, node, reply, sent, limit)).await?,
         };
         Err(match reply.map(|bytes| self.decode(&bytes)) {
             Ok(Ok(responses)) if responses.len() == count => return Ok(responses),
@@ -70,6 +60,33 @@ impl Link {
             Ok(_) => Attempt::Fail(Error::protocol()),
             Err(NetError::Refused { reason, .. }) => Attempt::Denied(reason),
             Err(error) => self.failed(target, node, &error),
+        })
+    }
+
+    /// Continues to wait for a reply that has not arrived within [`POLL_DELAY`].
+    async fn wait_for_slow_reply<T>(
+        &self,
+        target: Target,
+        node: &PeerAddr,
+        reply: BoxFuture<T>,
+        sent: Instant,
+        limit: AttemptLimit,
+    ) -> Result<T, Attempt> {
+        let reply = timeout_at(sent + limit.total + OVERRUN_MAX, reply);
+        let reply = match target {
+            Target::Leader(shard) => tokio::select! {
+                biased;
+                reply = reply => reply,
+                () = self.leader_changed(shard, node, sent) => {
+                    let text = format!("{} is unresponsive and is no longer the leader", node.addr);
+                    return Err(Attempt::Ambiguous { why: silent(text) });
+                }
+            },
+            _ => reply.await,
+        };
+        reply.map_err(|_| {
+            let text = format!("the connection to {} is slow; use a longer timeout", node.addr);
+            Attempt::Ambiguous { why: silent(text) }
         })
     }
 

@@ -39,22 +39,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// How long a request waits before it starts checking that packets are still arriving from the
 /// leader. Nearly all requests complete sooner.
-const POLL_DELAY: Duration = Duration::from_millis(250);
+pub(super) const POLL_DELAY: Duration = Duration::from_millis(250);
 /// Timeout for a leader lookup, in addition to two round trips.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl Link {
-    /// Returns once a node other than `leader` leads `shard`.
-    pub(super) async fn leader_changed(&self, shard: ShardId, leader: &PeerAddr) {
-        let started = Instant::now();
-        sleep(POLL_DELAY).await;
-        // Box this future because it is large and rarely needed.
-        Box::pin(self.poll_for_successor(shard, leader, started)).await;
-    }
-
-    /// Like [`Self::leader_changed`], without the initial delay. `heard` is when the leader was
-    /// last known to be alive.
-    async fn poll_for_successor(&self, shard: ShardId, leader: &PeerAddr, mut heard: Instant) {
+    /// Returns once a node other than `leader` leads `shard`. `heard` is when the leader was last
+    /// known to be alive.
+    pub(super) async fn leader_changed(
+        &self,
+        shard: ShardId,
+        leader: &PeerAddr,
+        mut heard: Instant,
+    ) {
         let packets = || self.transport.packets_from(leader, Purpose::Client);
         let (mut before, mut backoff) = (packets(), Backoff::new(POLL_INTERVAL, POLL_INTERVAL_MAX));
         loop {

@@ -15,7 +15,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::future::try_join;
 use iroh::endpoint::{Connection, SendStream};
 use tokio_real::{
     select,
@@ -31,6 +30,7 @@ use super::{
     outbox::Outbox,
     reader::FrameReader,
     traversal::protocol,
+    wake::when_woken,
 };
 use crate::error::{Cause, NetError, NoReplyCause};
 use crate::frame::{Frame, FrameError, FrameKind};
@@ -140,7 +140,8 @@ impl Link {
         let mut exchange = pin!(async {
             let _place = self.places.acquire().await.ok()?;
             let is_alone = self.places.available_permits() == REQUESTS_IN_FLIGHT_MAX - 1;
-            self.outbox.push(Frame { id: call.id, kind: FrameKind::Request, body }, is_alone).await;
+            let frame = Frame { id: call.id, kind: FrameKind::Request, body };
+            self.outbox.push(frame, is_alone, |id| self.mark_sent(id)).await;
             reply.await.ok()
         });
         let outcome = loop {
@@ -203,11 +204,18 @@ impl Link {
         });
         // The stream must outlive the connection, or the peer does not receive the close reason.
         let mut bulk = None;
+        let ended = when_woken(async {
+            select! {
+                biased;
+                Err(end) = self.read_bulk(&mut bulk) => end,
+                Some(end) = writer.join_next() => end.unwrap_or(ConnectionEnd::Lost),
+                () = self.silence() => ConnectionEnd::Silent,
+            }
+        });
         let end = select! {
             biased;
-            Err(end) = try_join(self.read(&mut frames), self.read_bulk(&mut bulk)) => end,
-            Some(end) = writer.join_next() => end.unwrap_or(ConnectionEnd::Lost),
-            () = self.silence() => ConnectionEnd::Silent,
+            Err(end) = self.read(&mut frames) => end,
+            end = ended => end,
         };
         self.end.get_or_init(|| end.close(&self.connection));
         writer.shutdown().await;

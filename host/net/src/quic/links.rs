@@ -66,9 +66,14 @@ impl Links {
 
     /// Returns the live link to a peer, if there is one.
     pub fn live(&self, to: PeerAddr, purpose: Purpose) -> Option<Arc<Link>> {
-        let entry = lock(&self.entries).get(&(to, purpose)).cloned()?;
-        let outcome = entry.borrow();
+        let entries = lock(&self.entries);
+        let outcome = entries.get(&(to, purpose))?.borrow();
         outcome.as_ref()?.as_ref().ok().cloned()
+    }
+
+    /// Like [`Self::live`], but ignores a link that has just closed.
+    pub fn usable(&self, to: PeerAddr, purpose: Purpose) -> Option<Arc<Link>> {
+        self.live(to, purpose).filter(|link| !link.has_ended())
     }
 
     /// Returns all live links.

@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{FutureExt, future::try_join};
+use futures::FutureExt;
 use iroh::endpoint::{Connection, SendStream};
 use tokio_real::{
     select,
@@ -27,6 +27,7 @@ use super::{
     outbox::{Outbox, is_bulk, share},
     reader::FrameReader,
     silent_dials::SilentDials,
+    wake::when_woken,
 };
 use crate::error::NoReplyCause;
 use crate::frame::{Frame, FrameKind};
@@ -93,17 +94,25 @@ pub(super) async fn run(
     };
     // A reader waiting for a slot does not notice a closed connection, so also wait for the
     // connection to close.
+    let ended = when_woken(async {
+        select! {
+            biased;
+            Err(end) = read_bulk => end,
+            Some(end) = writer.join_next() => end.unwrap_or(ConnectionEnd::Lost),
+            _ = connection.0.closed() => ConnectionEnd::Lost,
+            () = &mut dismissed => reconnect,
+            () = silent_dials.wait_for(from.id), if purpose != Purpose::Client => reconnect,
+        }
+    });
     let end = select! {
         biased;
-        Err(end) = try_join(read(&state, &mut frames, &mut answers), read_bulk) => end,
-        Some(end) = writer.join_next() => end.unwrap_or(ConnectionEnd::Lost),
-        _ = connection.0.closed() => ConnectionEnd::Lost,
-        () = &mut dismissed => reconnect,
-        () = silent_dials.wait_for(from.id), if purpose != Purpose::Client => reconnect,
+        Err(end) = read(&state, &mut frames, &mut answers) => end,
+        end = ended => end,
     };
     let reason = end.close(&connection.0);
     debug!(from = %from.id, ?purpose, %reason, "connection closed");
     writer.shutdown().await;
+    state.outbox.close();
     bulk_answers.abort_all();
     answers.shutdown().await;
     bulk_answers.shutdown().await;
@@ -154,7 +163,7 @@ impl StreamState {
 
     async fn send(&self, frame: Frame) {
         *lock(&self.active_at) = Instant::now();
-        self.outbox.push(frame, self.unanswered() == 1).await;
+        self.outbox.push(frame, self.unanswered() == 1, |_| true).await;
     }
 
     /// Sends keep-alive frames until the task is aborted.
