@@ -74,6 +74,9 @@ pub struct NodeConfig {
     pub states: PathBuf,
     pub timing: Timing,
     pub clock: Clock,
+    /// Memory limit of the record cache that all shards share, or `None` for 32 MiB. A limit of 0
+    /// disables the cache. It also determines how large a memtable can grow.
+    pub cache_bytes: Option<u64>,
 }
 
 /// The clock that timestamps the entries a node proposes. Nothing else reads it.

@@ -77,7 +77,7 @@ async fn cut_off_node_with(directory: &Path, clock: Clock) -> Arc<ShardedRaftNod
     let identity = Identity::new(1, NodeId::new(2), 1, address("07"));
     let log = aspen_store::Log::open(directory.join("log"), identity.store()).unwrap();
     let (states, timing) = (directory.into(), Timing::default());
-    let config = NodeConfig { identity, states, timing, clock };
+    let config = NodeConfig { identity, states, timing, clock, cache_bytes: None };
     let functions = Arc::new(WasmFunctions::new(Default::default()).unwrap());
     ShardedRaftNode::start(config, log, Arc::new(NoNetwork(address("07"))), functions)
         .await

@@ -29,7 +29,7 @@ pub fn candidate_ports(now: Duration) -> impl Iterator<Item = u16> {
     NODE_PORTS.cycle().skip(first as usize).take(NODE_PORTS.len())
 }
 
-/// The addresses that the user chose for a node.
+/// The addresses and other startup settings that the user chose for a node.
 #[derive(Clone, Debug, Default)]
 pub struct ListenConfig {
     /// The socket address. Port 0 picks a free port and reuses it on later starts.
@@ -39,6 +39,8 @@ pub struct ListenConfig {
     pub relay: RelayChoice,
     /// Applies to this run only.
     pub congestion: CongestionControl,
+    /// See [`aspen_node::NodeConfig::cache_bytes`]. Applies to this run only.
+    pub cache_bytes: Option<u64>,
 }
 
 /// The relay that the user chose for a node.

@@ -89,6 +89,7 @@ pub struct BoundServer {
     listen: Option<SocketAddr>,
     functions: aspen_functions::Options,
     is_restoring: bool,
+    cache_bytes: Option<u64>,
 }
 
 /// A serving node.
@@ -141,7 +142,16 @@ impl BoundServer {
         let check = COMPILE_CHECK.get().cloned();
         let cache = Some(CodeCache::for_node(directory.path()));
         let functions = aspen_functions::Options { cache, check, ..Default::default() };
-        Ok(BoundServer { directory, transport, address, listen, functions, is_restoring: false })
+        let (is_restoring, cache_bytes) = (false, listen_config.cache_bytes);
+        Ok(BoundServer {
+            directory,
+            transport,
+            address,
+            listen,
+            functions,
+            is_restoring,
+            cache_bytes,
+        })
     }
 
     /// Creates the identity of `node` at this server's address.
@@ -192,7 +202,15 @@ impl BoundServer {
     }
 
     async fn start_node(self, timing: Timing) -> Result<Server, ServerError> {
-        let BoundServer { directory, transport, address, listen, functions, is_restoring } = self;
+        let BoundServer {
+            directory,
+            transport,
+            address,
+            listen,
+            functions,
+            is_restoring,
+            cache_bytes,
+        } = self;
         let log =
             if is_restoring { directory.open_log_to_restore()? } else { directory.open_log()? };
         let known = directory.identity()?;
@@ -204,7 +222,8 @@ impl BoundServer {
         let functions = Arc::new(WasmFunctions::new(functions).context(EngineSnafu)?);
         let clock = Clock::system();
         let is_moved = identity != known;
-        let config = NodeConfig { identity: identity.clone(), states: path, timing, clock };
+        let config =
+            NodeConfig { identity: identity.clone(), states: path, timing, clock, cache_bytes };
         let node = ShardedRaftNode::start(config, log, transport.clone(), functions).await?;
         let joined_at = known.peers.iter().find(|peer| peer.id == address.id).copied();
         let before = if is_moved { known.address } else { joined_at.unwrap_or(address) };

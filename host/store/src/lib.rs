@@ -87,7 +87,8 @@ pub use files::{directory_of, remove_directory};
 #[doc(hidden)]
 pub use formats::StoreFormats;
 pub use limits::{
-    APPLY_STACK_BYTES, RECORD_CACHE_BYTES_DEFAULT, RECORD_CACHE_MEMORY_DIVISOR, UNDO_BYTES_MAX,
+    APPLY_STACK_BYTES, MEMTABLE_BUDGET_BYTES_MAX, RECORD_CACHE_BYTES_DEFAULT,
+    RECORD_CACHE_MEMORY_DIVISOR, UNDO_BYTES_MAX,
 };
 pub use log::{EntryError, Log, LogDirectory, ShardLog, decode_entry, encode_entry};
 pub use memtable::RecordCache;

@@ -164,22 +164,27 @@ const _: () = assert!(APPLY_BATCH_ENTRIES_MAX <= APPLY_REQUEST_ENTRIES_MAX);
 /// this size, each page write is amortized over many entries. Including a flush in progress, a
 /// shard uses at most twice this amount plus one batch. Encoded change sets have a separate limit
 /// of the same size. Change sets that a watch has read are also kept in decoded form. See
-/// [`MEMTABLE_SCALE_BYTES`] for large states.
+/// [`MEMTABLE_BUDGET_BYTES_MIN`] for large states.
 pub const MEMTABLE_BYTES_MAX: usize = 32 << 20;
 
-/// Limit on the data written between flushes, as a multiple of [`MEMTABLE_BYTES_MAX`]. It includes
-/// overwritten records and spilled change sets, which use no memory. Reapplying this much after a
-/// crash takes a second or two for puts, and longer for function calls.
+/// Limit on the data written between flushes, as a multiple of [`MEMTABLE_BYTES_MAX`], unless the
+/// memtable is enlarged beyond that. It includes overwritten records and spilled change sets, which
+/// use no memory. Reapplying this much after a crash takes a second or two for puts, and longer for
+/// function calls.
 pub const UNFLUSHED_MEMTABLES_MAX: usize = 4;
 
-/// A shard's unflushed writes and change sets may each use [`MEMTABLE_BYTES_MAX`] for each multiple
-/// of this size in its state, up to [`UNFLUSHED_MEMTABLES_MAX`] times. Otherwise, random writes to
-/// a large state would each rewrite a page.
-pub const MEMTABLE_SCALE_BYTES: u64 = 96 << 20;
+/// Smallest budget for enlarged memtables. A shard's memtable may grow to the size of its state,
+/// because a flush of random writes rewrites most pages however few records it holds. The shards of
+/// a node get equal shares of a budget of half the record cache's size.
+pub const MEMTABLE_BUDGET_BYTES_MIN: u64 = 128 << 20;
 
-/// Limit on the total size of a node's enlarged memtables, as a multiple of [`MEMTABLE_BYTES_MAX`].
-/// A cluster with few shards therefore has the same total limit as one with the default of 8.
-pub const NODE_MEMTABLES_MAX: usize = 8;
+/// Largest budget for enlarged memtables. It bounds the data that a node flushes at shutdown or
+/// reapplies after a crash.
+pub const MEMTABLE_BUDGET_BYTES_MAX: u64 = 512 << 20;
+
+/// Number of keys in one sorted run of a memtable. Sorting a run blocks apply or a scan for tens of
+/// milliseconds, and a scan merges all runs: at most 20 in the largest memtable.
+pub const MEMTABLE_RUN_KEYS: usize = 131_072;
 
 /// Size at which a shard's change sets are spilled from memory to a segment file. Each spill costs
 /// at least one fsync.

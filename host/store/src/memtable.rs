@@ -27,7 +27,7 @@ use aspen_core::view::{Alias, Record};
 use bytes::Bytes;
 use indexmap::map::{Entry, IndexMap};
 
-use crate::limits::RECORD_OVERHEAD_BYTES;
+use crate::limits::{MEMTABLE_RUN_KEYS, RECORD_OVERHEAD_BYTES};
 
 pub use change_batch::ChangeBatch;
 pub use change_tail::{ChangeBatches, ChangeTail};
@@ -38,14 +38,20 @@ pub use record_cache::RecordCache;
 pub struct Memtable {
     /// A value of `None` marks a deleted key.
     records: IndexMap<Key, Option<Record>, foldhash::quality::RandomState>,
-    /// Each key's position in `records`. The first scan or flush builds this index, so writes do
-    /// not pay for sorting unless the shard is scanned.
-    sorted: OnceLock<BTreeMap<Key, usize>>,
+    /// One index for every [`MEMTABLE_RUN_KEYS`] consecutive `records`, so that no scan has to sort
+    /// a large memtable.
+    runs: Vec<SortedRun>,
+    /// The index of the remaining records. The first scan or flush builds it, so writes do not pay
+    /// for maintaining it unless the shard is scanned.
+    last_run: OnceLock<SortedRun>,
     /// A value of `None` marks a removed component.
     pub components: BTreeMap<ComponentHash, Option<Bytes>>,
     /// A value of `None` marks a removed alias.
     pub aliases: BTreeMap<Name, Option<Arc<Alias>>>,
 }
+
+/// Keys, with their positions in a memtable's records.
+type SortedRun = BTreeMap<Key, usize>;
 
 impl Memtable {
     /// Returns what was last written to `key`. An inner `None` means that the key was deleted.
@@ -55,16 +61,23 @@ impl Memtable {
 
     /// Stores a write. Returns the size of the write that it replaces, or 0.
     pub fn insert(&mut self, key: Key, record: Option<Record>) -> usize {
-        let entry = self.records.entry(key);
-        if let Some(sorted) = self.sorted.get_mut().filter(|it| it.len() == entry.index()) {
-            sorted.insert(entry.key().clone(), entry.index());
+        match self.records.entry(key) {
+            Entry::Occupied(mut entry) => {
+                let replaced = entry.insert(record);
+                return write_bytes(entry.key(), &replaced);
+            }
+            Entry::Vacant(entry) => {
+                if let Some(run) = self.last_run.get_mut() {
+                    run.insert(entry.key().clone(), entry.index());
+                }
+                entry.insert(record);
+            }
         }
-        let replaced = match &entry {
-            Entry::Occupied(entry) => write_bytes(entry.key(), entry.get()),
-            Entry::Vacant(_) => 0,
-        };
-        entry.insert_entry(record);
-        replaced
+        if self.records.len().is_multiple_of(MEMTABLE_RUN_KEYS) {
+            let run = self.last_run.take().unwrap_or_else(|| self.sort_last_run());
+            self.runs.push(run);
+        }
+        0
     }
 
     /// Loads the records of `keys` into the CPU cache. In these short loops the cache misses
@@ -98,11 +111,23 @@ impl Memtable {
         newer.records.into_iter().map(|(key, record)| self.insert(key, record)).sum()
     }
 
-    fn range(&self, range: &KeyRange, reverse: bool) -> impl Iterator<Item = Write<'_>> + use<'_> {
-        let sorted = self.sorted.get_or_init(|| self.records.keys().cloned().zip(0..).collect());
-        let mut keys = sorted.range::<[u8], _>(range.bounds());
-        from_fn(move || if reverse { keys.next_back() } else { keys.next() })
-            .map(|(key, at)| (key, &self.records[*at]))
+    fn sort_last_run(&self) -> SortedRun {
+        let start = self.runs.len() * MEMTABLE_RUN_KEYS;
+        self.records[start..].keys().cloned().zip(start..).collect()
+    }
+
+    /// Returns the writes in `range` as sorted runs that have no key in common.
+    fn ranges<'a>(
+        &'a self,
+        range: &KeyRange,
+        reverse: bool,
+    ) -> impl Iterator<Item = impl Iterator<Item = Write<'a>> + use<'a>> {
+        let runs = self.runs.iter().chain([self.last_run.get_or_init(|| self.sort_last_run())]);
+        runs.map(move |run| {
+            let mut keys = run.range::<[u8], _>(range.bounds());
+            from_fn(move || if reverse { keys.next_back() } else { keys.next() })
+                .map(|(key, at)| (key, &self.records[*at]))
+        })
     }
 }
 
@@ -171,7 +196,8 @@ pub fn merge<'a>(
     reverse: bool,
 ) -> impl Iterator<Item = Write<'a>> {
     let memtables = newest_first.filter(|_| !range.is_empty());
-    let mut ranges: Vec<_> = memtables.map(|it| it.range(range, reverse).peekable()).collect();
+    let mut ranges: Vec<_> =
+        memtables.flat_map(|it| it.ranges(range, reverse)).map(Iterator::peekable).collect();
     from_fn(move || {
         let heads = ranges.iter_mut().filter_map(|range| range.peek().copied());
         // If several memtables have the key, `min_by` returns the first, which is the newest.
@@ -201,6 +227,28 @@ mod tests {
             memtable.insert(Key::new(key.to_be_bytes()).unwrap(), Some(record));
         }
         memtable
+    }
+
+    #[test]
+    fn storage_large_memtable_merges_its_sorted_runs() {
+        let count = 2 * MEMTABLE_RUN_KEYS as u64 + 10;
+        let (mut large, all) = (Memtable::default(), KeyRange::stored());
+        // A prime step interleaves the runs. Each key is written twice.
+        for (step, key) in (0..2 * count).map(|step| (step, step * 7_919 % count)) {
+            large.insert(Key::new(key.to_be_bytes()).unwrap(), None);
+            // The first run is maintained by its writes, and the second is sorted when it is full.
+            if step == 5 {
+                assert_eq!(merge([&large].into_iter(), &all, false).count(), 6);
+            }
+        }
+        assert_eq!(large.runs.len(), 2);
+        let newer = memtable(100..200);
+        let scan = |reverse| {
+            let writes = merge([&newer, &large].into_iter(), &all, reverse);
+            writes.map(|(key, record)| (key.as_bytes().to_vec(), record.is_some()))
+        };
+        let expected = (0..count).map(|key| (key.to_be_bytes().into(), (100..200).contains(&key)));
+        assert!(scan(false).eq(expected.clone()) && scan(true).eq(expected.rev()));
     }
 
     #[test]

@@ -68,12 +68,12 @@ impl Boot {
         functions.injected().set_upgraded(self.is_newer.load(Ordering::Relaxed));
         let log = self.disk.open_log(identity.store()).map_err(text)?;
         let (states, clock) = (self.states.clone(), self.clock.clone());
-        let config = NodeConfig { identity, states, timing: self.timing, clock };
+        // Replicas must compute the same digests with a large, small or disabled record cache.
+        let cache_bytes = Some([0, 1 << 20, 32 << 10][usize::from(self.number % 3)]);
+        let config = NodeConfig { identity, states, timing: self.timing, clock, cache_bytes };
         let sockets: Arc<dyn Transport> = transport.clone();
         let node =
             ShardedRaftNode::start(config, log.clone(), sockets, functions).await.map_err(text)?;
-        // Replicas must compute the same digests with a large, small or disabled record cache.
-        node.set_cache_size([0, 1 << 20, 32 << 10][usize::from(self.number % 3)]);
         let placed = node.map().placement.address(id).and_then(|placed| placed.parse().ok());
         let before = placed.or(joined_at).filter(|before| *before != address);
         if let Some(before) = before

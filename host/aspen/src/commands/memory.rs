@@ -3,7 +3,9 @@
 //! Guarantees that the default respects the memory limit of a container or a systemd unit. Out of
 //! scope: embedded nodes, which share their process with an application.
 
-use aspen_store::{RECORD_CACHE_BYTES_DEFAULT, RECORD_CACHE_MEMORY_DIVISOR};
+use aspen_store::{
+    MEMTABLE_BUDGET_BYTES_MAX, RECORD_CACHE_BYTES_DEFAULT, RECORD_CACHE_MEMORY_DIVISOR,
+};
 use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
 
 use crate::print::size;
@@ -12,17 +14,22 @@ use crate::print::size;
 pub fn cache_size(requested: Option<u64>) -> u64 {
     let memory = memory_limit();
     if let Some((requested, memory)) = requested.zip(memory)
-        && requested >= memory
+        && peak_size(requested) >= memory
     {
-        let (requested, memory) = (size(requested), size(memory));
+        let [requested, peak, memory] = [requested, peak_size(requested), memory].map(size);
         eprintln!(
-            "aspen: warning: --cache-size is {requested}, but the memory limit is {memory}; \
-             reduce it, or the node may run out of memory"
+            "aspen: warning: --cache-size is {requested} and can use {peak} with unflushed \
+             writes, but the memory limit is {memory}; reduce it, or the node may run out of memory"
         );
     }
     let bytes = requested.unwrap_or(default_size(memory));
     tracing::info!(bytes, "record cache size");
     bytes
+}
+
+/// Returns the memory that a cache of this size can use, together with the memtables that it allows.
+fn peak_size(cache: u64) -> u64 {
+    cache.saturating_add(cache.min(2 * MEMTABLE_BUDGET_BYTES_MAX))
 }
 
 fn default_size(memory: Option<u64>) -> u64 {
@@ -49,6 +56,11 @@ mod tests {
         let sizes = [None, Some(200 << 20), Some(2 << 30)].map(default_size);
         assert_eq!(sizes, [32 << 20, 32 << 20, 128 << 20]);
         assert_eq!(cache_size(Some(0)), 0);
+    }
+
+    #[test]
+    fn peak_includes_the_memtables() {
+        assert_eq!([0, 512 << 20, 4 << 30].map(peak_size), [0, 1 << 30, 5 << 30]);
     }
 
     #[test]

@@ -66,8 +66,9 @@ pub struct Node {
     /// excluded
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub slow: Option<Duration>,
-    /// Memory for caching recently written records, shared by all shards; 0 disables the cache
-    /// [default: 1/16 of the memory of the machine or container, and at least 32MiB]
+    /// Memory for caching recently written records, shared by all shards; 0 disables the cache.
+    /// Large shards may use as much again, up to 1GiB, for unflushed writes [default: 1/16 of the
+    /// memory of the machine or container, and at least 32MiB]
     #[arg(long, value_name = "SIZE", value_parser = bytes)]
     pub cache_size: Option<u64>,
     /// Derive heartbeat and election timeouts from this round-trip time between nodes, such as
@@ -99,11 +100,13 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
     if let Some(file) = &options.metrics_file {
         check_metrics_file(file)?;
     }
+    let cache_bytes = Some(cache_size(options.cache_size));
     let listen_config = ListenConfig {
         listen: *listen,
         advertise: *advertise,
         relay: relay(options)?,
         congestion: options.congestion_control,
+        cache_bytes,
     };
     let ticket = join.as_deref().map(read_ticket).transpose()?;
     let ticket = ticket.map(|ticket| match listen_config.relay {
@@ -115,7 +118,6 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
     {
         ensure_member(ticket, node, limits(timeout)).await?;
     }
-    let cache_size = cache_size(options.cache_size);
     let started = match (init, &ticket) {
         (true, _) => {
             let shards = shards.unwrap_or(SHARDS_DEFAULT);
@@ -125,7 +127,7 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
         (false, Some(ticket)) => join::join(data, listen_config, ticket, limits(timeout)).await,
         (false, None) => join::restart(data, listen_config, *shards).await,
     };
-    serve_until_stopped(started?, options, ticket.as_ref(), cache_size).await
+    serve_until_stopped(started?, options, ticket.as_ref(), cache_bytes).await
 }
 
 /// Reads `--relay` and `--relay-ca`.
@@ -145,7 +147,7 @@ async fn serve_until_stopped(
     mut server: Server,
     options: &Node,
     ticket: Option<&Ticket>,
-    cache_size: u64,
+    cache_bytes: Option<u64>,
 ) -> Result<(), Failure> {
     let Node { data, metrics_file, slow, replace, .. } = options;
     let hints = ticket.map(Ticket::nodes).unwrap_or_default();
@@ -160,7 +162,6 @@ async fn serve_until_stopped(
     ready(&format!("ready {} (node {id} at {})", path.display(), server.address().addr));
     loop {
         server.node().set_round_trip(options.round_trip);
-        server.node().set_cache_size(cache_size);
         if let Some(limit) = slow {
             server.node().log_slow_requests(*limit);
         }
@@ -182,7 +183,11 @@ async fn serve_until_stopped(
         if let Some(ended) = ended {
             return ended;
         }
-        let same = ListenConfig { congestion: options.congestion_control, ..Default::default() };
+        let same = ListenConfig {
+            congestion: options.congestion_control,
+            cache_bytes,
+            ..Default::default()
+        };
         let restart = async || Ok(join::restart(data, same.clone(), None).await?);
         server = tokio_real::select! {
             started = restart_with_retry(restart) => started?,

@@ -16,7 +16,7 @@ use aspen_core::placement::{Placement, ShardRouter};
 use aspen_functions::WasmFunctions;
 use aspen_net::{BoxFuture, Handler, Origin, PeerAddr, PeerId, Purpose, SharedPool, Transport};
 use aspen_protocol::{ErrorReply, NodeMetrics, PROTOCOL_VERSION, ReplicaStatus, forward};
-use aspen_store::{Log, is_disk_full};
+use aspen_store::{Log, RecordCache, is_disk_full};
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
@@ -73,7 +73,7 @@ impl ShardedRaftNode {
         transport: Arc<dyn Transport>,
         functions: Arc<WasmFunctions>,
     ) -> Result<Arc<ShardedRaftNode>, NodeError> {
-        let NodeConfig { identity, states, timing, clock } = config;
+        let NodeConfig { identity, states, timing, clock, cache_bytes } = config;
         let shards = identity.shards;
         let router = ShardRouter::new(shards).ok();
         let Some(router) = router else { return ShardsSnafu { shards }.fail() };
@@ -88,7 +88,7 @@ impl ShardedRaftNode {
             router,
             states,
             log,
-            cache: Default::default(),
+            cache: cache_bytes.map(RecordCache::new).unwrap_or_default(),
             log_bytes_max: timing.log_bytes,
             timing: Arc::new(NetworkTiming::new(&raft)),
             raft,
@@ -156,12 +156,6 @@ impl ShardedRaftNode {
     #[doc(hidden)]
     pub fn override_protocol(&self, version: u32) {
         self.features.protocol.store(version, Ordering::Relaxed);
-    }
-
-    /// Sets the memory limit, in bytes, of the record cache that all shards share. A limit of 0
-    /// disables the cache.
-    pub fn set_cache_size(&self, bytes: u64) {
-        self.local().opener().cache.resize(bytes);
     }
 
     /// Derives this node's timeouts from `round_trip`, up to [`crate::ROUND_TRIP_MAX`], or from

@@ -26,8 +26,9 @@ use super::overlay::{OverlayView, find};
 use super::prefetch::Prefetcher;
 use crate::error::StoreError;
 use crate::limits::{
-    ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, MEMTABLE_SCALE_BYTES, NODE_MEMTABLES_MAX, PREFETCH_KEYS_MIN,
-    RECORD_OVERHEAD_BYTES, STATE_PAGE_CACHE_KIB, UNFLUSHED_MEMTABLES_MAX,
+    ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, MEMTABLE_BUDGET_BYTES_MAX, MEMTABLE_BUDGET_BYTES_MIN,
+    MEMTABLE_BYTES_MAX, PREFETCH_KEYS_MIN, RECORD_OVERHEAD_BYTES, STATE_PAGE_CACHE_KIB,
+    UNFLUSHED_MEMTABLES_MAX,
 };
 use crate::memtable::{ChangeBatch, ChangeBatches, Memtable, Memtables, RecordCache, write_bytes};
 use crate::state::{self, Flush, Progress, SqliteState, SqliteView};
@@ -81,12 +82,12 @@ impl BufferedState {
     /// Opens the state that `file` holds.
     pub fn new(file: &mut SqliteState, live: Arc<Mutex<LiveState>>) -> Result<Self, StoreError> {
         let cache = lock(&live).cache.clone();
-        Ok(Self {
+        let mut state = Self {
             live,
             db: state::open_for_apply(&file.file.path)?,
             is_reading: Cell::default(),
             prefetcher: Prefetcher::new(&file.file.path),
-            file_bytes: file.bytes().pages,
+            file_bytes: 0,
             batch: Memtable::default(),
             changes: vec![],
             open_changes: ChangeBatch::default(),
@@ -100,7 +101,9 @@ impl BufferedState {
             resident: std::mem::take(&mut file.resident),
             bytes: UnflushedBytes::default(),
             scale: 1,
-        })
+        };
+        state.scale_to(file.bytes().pages, file.progress.header.router.shards());
+        Ok(state)
     }
 
     /// Switches reads to the state's new file at `path`. Must be called between batches.
@@ -124,8 +127,10 @@ impl BufferedState {
     /// Adapts the memtable limit to a state file of `state_bytes`, in a cluster of `shards` shards.
     pub fn scale_to(&mut self, state_bytes: u64, shards: u16) {
         self.file_bytes = state_bytes;
-        let share = NODE_MEMTABLES_MAX / usize::from(shards);
-        self.scale = ((state_bytes / MEMTABLE_SCALE_BYTES) as usize).min(share).max(1);
+        let budget =
+            (self.cache.capacity() / 2).clamp(MEMTABLE_BUDGET_BYTES_MIN, MEMTABLE_BUDGET_BYTES_MAX);
+        let limit = state_bytes.min(budget / u64::from(shards));
+        self.scale = (limit as usize / MEMTABLE_BYTES_MAX).max(1);
     }
 
     /// Returns the size that counts toward the memtable limit. This is the scaled memory used by
@@ -133,7 +138,7 @@ impl BufferedState {
     /// whichever is largest. Change sets are scaled too, because none is spilled during a flush.
     pub fn unwritten_bytes(&self) -> usize {
         let UnflushedBytes { writes, replaced, changes, .. } = self.bytes;
-        let total = writes.max(changes) / UNFLUSHED_MEMTABLES_MAX;
+        let total = writes.max(changes) / UNFLUSHED_MEMTABLES_MAX.max(self.scale);
         ((writes - replaced).max(self.unspilled_bytes()) / self.scale).max(total)
     }
 

@@ -34,8 +34,17 @@ struct SharedCache {
 struct RecordBytes;
 
 impl RecordCache {
-    /// Sets the memory limit shared by all shards, evicting records if necessary.
-    pub fn resize(&self, bytes: u64) {
+    /// Creates a cache with a memory limit of `bytes`, shared by all shards.
+    pub fn new(bytes: u64) -> Self {
+        // The estimate of the number of records only limits how finely the cache is sharded.
+        let records =
+            Cache::with_weighter(RECORD_CACHE_BYTES_DEFAULT as usize >> 10, bytes, RecordBytes);
+        Self { shared: Arc::new(SharedCache { records, next_state: AtomicU64::new(1) }), state: 0 }
+    }
+
+    /// Changes the memory limit, evicting records if necessary.
+    #[cfg(test)]
+    pub(crate) fn resize(&self, bytes: u64) {
         self.shared.records.set_capacity(bytes);
     }
 
@@ -44,6 +53,11 @@ impl RecordCache {
     pub(crate) fn for_new_state(&self) -> Self {
         let state = self.shared.next_state.fetch_add(1, Ordering::Relaxed);
         Self { shared: self.shared.clone(), state }
+    }
+
+    /// Returns the memory limit shared by all shards, in bytes.
+    pub(crate) fn capacity(&self) -> u64 {
+        self.shared.records.capacity()
     }
 
     pub(crate) fn get(&self, key: &Key) -> Option<Record> {
@@ -60,7 +74,7 @@ impl RecordCache {
         if cfg!(madsim) {
             return !bytes.is_multiple_of(3);
         }
-        bytes as u64 / 2 <= self.shared.records.capacity()
+        bytes as u64 / 2 <= self.capacity()
     }
 
     /// Records a flushed write, which is a deletion if `record` is `None`. A key that is not cached
@@ -77,9 +91,7 @@ impl RecordCache {
 
 impl Default for RecordCache {
     fn default() -> Self {
-        let bytes = RECORD_CACHE_BYTES_DEFAULT;
-        let records = Cache::with_weighter(bytes as usize >> 10, bytes, RecordBytes);
-        Self { shared: Arc::new(SharedCache { records, next_state: AtomicU64::new(1) }), state: 0 }
+        Self::new(RECORD_CACHE_BYTES_DEFAULT)
     }
 }
 

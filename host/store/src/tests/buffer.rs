@@ -144,9 +144,19 @@ fn storage_memtable_grows_with_the_state_within_the_node_limit() {
     let Parts { mut state, _dir, .. } = open();
     state.remove(&Key::first());
     let bytes = state.unwritten_bytes();
-    for (mib, shards, scale) in [(0, 1, 1), (300, 1, 3), (9_000, 1, 4), (900, 4, 2), (900, 64, 1)] {
+    // The sizes of the state and the cache in MiB, the number of shards, and the expected scale.
+    for case @ (mib, cache_mib, shards, scale) in [
+        (0, 4_096, 1, 1),
+        (100, 4_096, 1, 3),
+        (9_000, 0, 1, 4),
+        (9_000, 512, 1, 8),
+        (9_000, 4_096, 1, 16),
+        (9_000, 4_096, 8, 2),
+        (9_000, 4_096, 64, 1),
+    ] {
+        state.cache.resize(cache_mib << 20);
         state.scale_to(mib << 20, shards);
-        assert_eq!(state.unwritten_bytes(), bytes / scale, "{mib} MiB, {shards} shards");
+        assert_eq!(state.unwritten_bytes(), bytes / scale, "{case:?}");
     }
 }
 
