@@ -87,11 +87,10 @@ pub use files::{directory_of, remove_directory};
 #[doc(hidden)]
 pub use formats::StoreFormats;
 pub use limits::{
-    APPLY_STACK_BYTES, MEMTABLE_BUDGET_BYTES_MAX, RECORD_CACHE_BYTES_DEFAULT,
-    RECORD_CACHE_MEMORY_DIVISOR, UNDO_BYTES_MAX,
+    APPLY_STACK_BYTES, RECORD_CACHE_BYTES_DEFAULT, RECORD_CACHE_MEMORY_DIVISOR, UNDO_BYTES_MAX,
 };
 pub use log::{EntryError, Log, LogDirectory, ShardLog, decode_entry, encode_entry};
-pub use memtable::RecordCache;
+pub use memtable::{RecordCache, memtable_budget};
 pub use read::{ChangesRead, Gate, HistoryRefusal, PinnedView, StateReader};
 pub use recovery::{Divergence, ReplicaFiles, examine, recorded_divergence};
 pub use replay::Replay;

@@ -169,7 +169,7 @@ pub const MEMTABLE_BYTES_MAX: usize = 32 << 20;
 
 /// Limit on the data written between flushes, as a multiple of [`MEMTABLE_BYTES_MAX`], unless the
 /// memtable is enlarged beyond that. It includes overwritten records and spilled change sets, which
-/// use no memory. Reapplying this much after a crash takes a second or two for puts, and longer for
+/// use no memory. Reapplying 128 MiB after a crash takes a few seconds for puts, and longer for
 /// function calls.
 pub const UNFLUSHED_MEMTABLES_MAX: usize = 4;
 

@@ -3,9 +3,7 @@
 //! Guarantees that the default respects the memory limit of a container or a systemd unit. Out of
 //! scope: embedded nodes, which share their process with an application.
 
-use aspen_store::{
-    MEMTABLE_BUDGET_BYTES_MAX, RECORD_CACHE_BYTES_DEFAULT, RECORD_CACHE_MEMORY_DIVISOR,
-};
+use aspen_store::{RECORD_CACHE_BYTES_DEFAULT, RECORD_CACHE_MEMORY_DIVISOR, memtable_budget};
 use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
 
 use crate::print::size;
@@ -14,12 +12,12 @@ use crate::print::size;
 pub fn cache_size(requested: Option<u64>) -> u64 {
     let memory = memory_limit();
     if let Some((requested, memory)) = requested.zip(memory)
-        && peak_size(requested) >= memory
+        && requested.saturating_add(unflushed_max(requested)) >= memory
     {
-        let [requested, peak, memory] = [requested, peak_size(requested), memory].map(size);
+        let [requested, writes, memory] = [requested, unflushed_max(requested), memory].map(size);
         eprintln!(
-            "aspen: warning: --cache-size is {requested} and can use {peak} with unflushed \
-             writes, but the memory limit is {memory}; reduce it, or the node may run out of memory"
+            "aspen: warning: --cache-size is {requested} and unflushed writes can use another \
+             {writes}, but the memory limit is {memory}; reduce the cache or raise the limit"
         );
     }
     let bytes = requested.unwrap_or(default_size(memory));
@@ -27,9 +25,9 @@ pub fn cache_size(requested: Option<u64>) -> u64 {
     bytes
 }
 
-/// Returns the memory that a cache of this size can use, together with the memtables that it allows.
-fn peak_size(cache: u64) -> u64 {
-    cache.saturating_add(cache.min(2 * MEMTABLE_BUDGET_BYTES_MAX))
+/// Returns the memory that large shards can use for two memtables each and their change sets.
+fn unflushed_max(cache: u64) -> u64 {
+    4 * memtable_budget(cache)
 }
 
 fn default_size(memory: Option<u64>) -> u64 {
@@ -59,8 +57,8 @@ mod tests {
     }
 
     #[test]
-    fn peak_includes_the_memtables() {
-        assert_eq!([0, 512 << 20, 4 << 30].map(peak_size), [0, 1 << 30, 5 << 30]);
+    fn unflushed_writes_have_the_documented_bounds() {
+        assert_eq!([0, 512 << 20, 4 << 30].map(unflushed_max), [512 << 20, 1 << 30, 2 << 30]);
     }
 
     #[test]

@@ -67,8 +67,8 @@ pub struct Node {
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub slow: Option<Duration>,
     /// Memory for caching recently written records, shared by all shards; 0 disables the cache.
-    /// Large shards may use as much again, up to 1GiB, for unflushed writes [default: 1/16 of the
-    /// memory of the machine or container, and at least 32MiB]
+    /// Large shards can also use twice this size for unflushed writes, from 512MiB to 2GiB
+    /// [default: 1/16 of the memory of the machine or container, and at least 32MiB]
     #[arg(long, value_name = "SIZE", value_parser = bytes)]
     pub cache_size: Option<u64>,
     /// Derive heartbeat and election timeouts from this round-trip time between nodes, such as

@@ -26,11 +26,12 @@ use super::overlay::{OverlayView, find};
 use super::prefetch::Prefetcher;
 use crate::error::StoreError;
 use crate::limits::{
-    ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, MEMTABLE_BUDGET_BYTES_MAX, MEMTABLE_BUDGET_BYTES_MIN,
-    MEMTABLE_BYTES_MAX, PREFETCH_KEYS_MIN, RECORD_OVERHEAD_BYTES, STATE_PAGE_CACHE_KIB,
-    UNFLUSHED_MEMTABLES_MAX,
+    ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, MEMTABLE_BYTES_MAX, PREFETCH_KEYS_MIN,
+    RECORD_OVERHEAD_BYTES, STATE_PAGE_CACHE_KIB, UNFLUSHED_MEMTABLES_MAX,
 };
-use crate::memtable::{ChangeBatch, ChangeBatches, Memtable, Memtables, RecordCache, write_bytes};
+use crate::memtable::{
+    ChangeBatch, ChangeBatches, Memtable, Memtables, RecordCache, memtable_budget, write_bytes,
+};
 use crate::state::{self, Flush, Progress, SqliteState, SqliteView};
 use crate::sync::lock;
 use crate::types::{LogId, StoredMembership};
@@ -127,8 +128,7 @@ impl BufferedState {
     /// Adapts the memtable limit to a state file of `state_bytes`, in a cluster of `shards` shards.
     pub fn scale_to(&mut self, state_bytes: u64, shards: u16) {
         self.file_bytes = state_bytes;
-        let budget =
-            (self.cache.capacity() / 2).clamp(MEMTABLE_BUDGET_BYTES_MIN, MEMTABLE_BUDGET_BYTES_MAX);
+        let budget = memtable_budget(self.cache.capacity());
         let limit = state_bytes.min(budget / u64::from(shards));
         self.scale = (limit as usize / MEMTABLE_BYTES_MAX).max(1);
     }
