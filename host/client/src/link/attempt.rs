@@ -9,7 +9,7 @@ use aspen_net::limits::IDLE_TIMEOUT;
 use aspen_net::{BoxFuture, NetError, PeerAddr, Purpose};
 use aspen_protocol::{ErrorReply, Response};
 use bytes::Bytes;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use super::failover::POLL_DELAY;
 use super::routing::Target;
@@ -47,7 +47,7 @@ impl Link {
     ) -> Result<Vec<Response>, Attempt> {
         let (deadline, sent) = (limit.deadline(body.len()), Instant::now());
         let mut reply = self.transport.request(node, Purpose::Client, body, deadline);
-        let reply = match timeout_at(sent + POLL_DELAY, &mut reply).await {
+        let reply = match timeout(POLL_DELAY, &mut reply).await {
             Ok(reply) => reply,
             // Box this future because it is large and rarely needed.
             Err(_) => Box::pin(self.wait_for_slow_reply(target, node, reply, sent, limit)).await?,
@@ -72,7 +72,7 @@ impl Link {
         sent: Instant,
         limit: AttemptLimit,
     ) -> Result<T, Attempt> {
-        let reply = timeout_at(sent + limit.total + OVERRUN_MAX, reply);
+        let reply = timeout((limit.total + OVERRUN_MAX).saturating_sub(sent.elapsed()), reply);
         let reply = match target {
             Target::Leader(shard) => tokio::select! {
                 biased;
