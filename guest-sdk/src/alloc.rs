@@ -24,8 +24,8 @@ unsafe extern "C" {
 }
 
 struct Bump {
-    /// First free address; 0 before the first allocation.
-    next: Cell<usize>,
+    /// First free address. It is a pointer so that the linker can initialize it.
+    next: Cell<*mut u8>,
 }
 
 // SAFETY: threads are not part of the WebAssembly that Aspen accepts, so nothing is ever shared.
@@ -58,12 +58,9 @@ fn grow_to(end: usize) -> bool {
 impl Bump {
     /// Returns the first free address with this alignment.
     fn aligned(&self, align: usize) -> usize {
-        if self.next.get() == 0 {
-            self.next.set(&raw const __heap_base as usize);
-        }
         // The host limits memory to far less than 2 GiB, and an alignment never exceeds 2 GiB.
         let mask = align.wrapping_sub(1);
-        self.next.get().wrapping_add(mask) & !mask
+        (self.next.get() as usize).wrapping_add(mask) & !mask
     }
 
     /// Places the last block of the heap at `start` with a length of `size` bytes. Returns null if
@@ -71,7 +68,7 @@ impl Bump {
     fn place(&self, start: usize, size: usize) -> *mut u8 {
         match start.checked_add(size) {
             Some(end) if grow_to(end) => {
-                self.next.set(end);
+                self.next.set(end as *mut u8);
                 start as *mut u8
             }
             _ => core::ptr::null_mut(),
@@ -99,8 +96,8 @@ impl Bump {
     #[inline(never)]
     unsafe fn free_reusable(&self, at: *mut u8, size: usize) {
         let (class, size) = class(size);
-        if at as usize + size == self.next.get() {
-            self.next.set(at as usize);
+        if at.wrapping_add(size) == self.next.get() {
+            self.next.set(at);
         } else {
             // SAFETY: the smallest size class is 8 bytes.
             unsafe { at.cast::<usize>().write_unaligned(FREE.0[class].replace(at as usize)) };
@@ -126,8 +123,8 @@ unsafe impl GlobalAlloc for Bump {
         if at as usize >= REUSE_FROM {
             // SAFETY: the caller gives up a block of this layout.
             unsafe { self.free_reusable(at, layout.size()) };
-        } else if (at as usize).wrapping_add(layout.size()) == self.next.get() {
-            self.next.set(at as usize);
+        } else if at.wrapping_add(layout.size()) == self.next.get() {
+            self.next.set(at);
         }
     }
 
@@ -138,7 +135,7 @@ unsafe impl GlobalAlloc for Bump {
         } else {
             (layout.size(), size)
         };
-        if (at as usize).wrapping_add(old) == self.next.get() {
+        if at.wrapping_add(old) == self.next.get() {
             return self.place(at as usize, new);
         }
         if new == old || (new < old && !is_reusable) {
@@ -162,4 +159,4 @@ unsafe impl GlobalAlloc for Bump {
 static FREE: FreeLists = FreeLists([const { Cell::new(0) }; CLASSES]);
 
 #[global_allocator]
-static BUMP: Bump = Bump { next: Cell::new(0) };
+static BUMP: Bump = Bump { next: Cell::new((&raw const __heap_base).cast_mut()) };
