@@ -1,5 +1,5 @@
 """A typed client for `shop`, generated from the component
-`sha256:c3169411c1a5b5c3458eb7c27951146c9f71162d6a2d0bfe78caaed2b2a209ab`.
+`sha256:b13425b1255f9f0788aaf9ccf84355336df49c4b080ecfe231e250ee8ce6fdb2`.
 
 Do not edit. Regenerate with `aspen function client-gen --lang python`.
 """

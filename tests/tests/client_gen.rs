@@ -26,6 +26,11 @@ fn code(module: &str) -> Vec<&str> {
     lines.filter(|line| !line.contains("COMPONENT") && !line.starts_with("\"sha256:")).collect()
 }
 
+/// Returns a module's lines, except for the component's hash, which depends on the Rust toolchain.
+fn without_hash(module: &str) -> Vec<&str> {
+    module.lines().filter(|line| !line.contains("`sha256:")).collect()
+}
+
 #[test]
 fn client_gen_output_matches_the_checked_in_files() {
     let check = |example: &str, checked_in: &str| {
@@ -51,15 +56,18 @@ fn client_gen_generates_clients_for_other_languages() {
         let written = from_path(source, &options).unwrap();
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file);
         let checked_in = std::fs::read_to_string(path).unwrap_or_default();
-        assert!(written == checked_in, "{file} should be:\n{written}");
+        let is_current = without_hash(&written) == without_hash(&checked_in);
+        assert!(is_current, "{file} should be:\n{written}");
+        written
     };
     check(Language::Typescript, &wit("echo"), "host/bindings/nodejs/tests/echo.ts");
     check(Language::Python, &wit("echo"), "host/bindings/python/tests/echo.py");
     let dir = tempfile::tempdir().unwrap();
     let shop = dir.path().join("shop.wasm");
-    std::fs::write(&shop, aspen_tests::guests::component("shop")).unwrap();
-    check(Language::Typescript, &shop, "examples/shop/shop.ts");
-    check(Language::Python, &shop, "examples/shop/shop.py");
+    std::fs::write(&shop, component("shop")).unwrap();
+    let hash = format!("`sha256:{}`", ComponentHash::of(&component("shop")));
+    assert!(check(Language::Typescript, &shop, "examples/shop/shop.ts").contains(&hash));
+    assert!(check(Language::Python, &shop, "examples/shop/shop.py").contains(&hash));
 }
 
 #[test]
