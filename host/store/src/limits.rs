@@ -70,6 +70,10 @@ pub const THROTTLE_TICK: Duration = Duration::from_millis(2);
 /// intervals, so no budget is lost when a task wakes up late.
 pub const THROTTLE_BURST_BYTES: u64 = 128 << 10;
 
+/// Time that a flush or a copy of the state runs before it yields its core to other threads. At
+/// four times this interval, about half of the gain in request throughput is lost.
+pub const YIELD_INTERVAL: Duration = Duration::from_micros(50);
+
 /// Number of bytes charged to the throttle for every [`PROGRESS_INSTRUCTIONS`] instructions that a
 /// flush executes. Flushes are charged by instruction count because writing small rows costs more
 /// CPU than I/O.
@@ -78,6 +82,10 @@ pub const PROGRESS_COST_BYTES: u64 = 512;
 /// Number of bytes that a flush accumulates before it charges them to the throttle. Each charge
 /// takes a lock and reads the clock, which is too expensive to do for every small row.
 pub const FLUSH_CHARGE_BYTES: u64 = 16 << 10;
+
+/// Number of records that a flush loads into the CPU cache at once. The flush does not yield its
+/// core in the meantime.
+pub const FLUSH_GROUP_KEYS: usize = 32;
 
 /// Number of bytes charged to the throttle for each write-back chunk. The resulting pause leaves
 /// the disk idle for a millisecond. The charge is less than the chunk size because each page is

@@ -78,6 +78,10 @@ impl Memtable {
         if self.records.len().is_multiple_of(MEMTABLE_RUN_KEYS) {
             let run = self.last_run.take().unwrap_or_else(|| self.sort_last_run());
             self.runs.push(run);
+        } else if self.runs.len() == 1 && self.records.len() == self.records.capacity() {
+            // Only an enlarged memtable gets here. Growing it by doubling would copy hundreds of
+            // megabytes while readers wait, and unused capacity is mostly not resident.
+            self.records.reserve(7 * self.records.len());
         }
         0
     }
@@ -87,10 +91,7 @@ impl Memtable {
     /// "Improving Hash Join Performance through Prefetching", 2004).
     pub fn prefetch(&self, keys: &[&[u8]]) {
         let records: Vec<_> = keys.iter().map(|key| self.records.get(*key)).collect();
-        for record in records.into_iter().flatten().flatten() {
-            let value = record.value.as_bytes();
-            black_box((value.first().copied(), value.last().copied()));
-        }
+        records.into_iter().flatten().for_each(prefetch_value);
     }
 
     pub fn reserve(&mut self, records: usize) {
@@ -142,6 +143,12 @@ pub fn memtable_budget(cache_bytes: u64) -> u64 {
 pub fn write_bytes(key: &Key, record: &Option<Record>) -> usize {
     let value = record.as_ref().map_or(0, |record| record.value.as_bytes().len());
     key.as_bytes().len() + value + RECORD_OVERHEAD_BYTES
+}
+
+/// Loads the start and the end of a record's value into the CPU cache.
+pub fn prefetch_value(record: &Option<Record>) {
+    let value = record.as_ref().map(|record| record.value.as_bytes());
+    black_box(value.map(|value| (value.first().copied(), value.last().copied())));
 }
 
 /// A key and its record, which is `None` if the key was deleted.

@@ -8,6 +8,7 @@
 //! Guarantees that requests are granted in order, and that a boost (a temporary suspension of
 //! throttling) releases all waiting requests within one [`THROTTLE_TICK`]. A boost applies to the
 //! whole node, because a paused task may hold a thread or a lock that the urgent task needs.
+//! A [`Yielder`] additionally lets request threads use a background task's core.
 //! Out of scope: single calls that cannot be paused, such as a SQLite commit or the deletion of a
 //! file.
 
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use crate::limits::{
     THROTTLE_BURST_BYTES, THROTTLE_BYTES_PER_SECOND, THROTTLE_TICK, THROTTLE_WRITE_CREDIT,
+    YIELD_INTERVAL,
 };
 use crate::sync::lock;
 
@@ -30,6 +32,18 @@ pub struct Boost(IoThrottle);
 /// A position in the throttle's queue. The default value is always granted.
 #[derive(Clone, Copy, Default)]
 pub struct Reservation(u64);
+
+/// Makes a CPU-bound background task yield its core to other runnable threads.
+///
+/// A request passes through several threads, and each could otherwise wait a whole time slice for
+/// the task. A lower priority has the same effect, but an unprivileged thread cannot undo it, and
+/// would starve on a busy machine. A task spends about half of its time in yields at most.
+pub struct Yielder {
+    started: Instant,
+    resumed: Instant,
+    /// The total time spent in yields.
+    yielded: Duration,
+}
 
 #[derive(Debug)]
 struct Bucket {
@@ -108,6 +122,29 @@ impl Drop for Boost {
     }
 }
 
+impl Yielder {
+    pub fn new() -> Self {
+        let now = Instant::now();
+        Self { started: now, resumed: now, yielded: Duration::ZERO }
+    }
+
+    /// Yields at most once per [`YIELD_INTERVAL`]. Returns at once if no other thread is runnable.
+    pub fn yield_if_due(&mut self) {
+        self.pause_if_due(Instant::now(), || {
+            std::thread::yield_now();
+            Instant::now()
+        });
+    }
+
+    /// `pause` returns the time at which the task resumes.
+    fn pause_if_due(&mut self, now: Instant, pause: impl FnOnce() -> Instant) {
+        if now - self.resumed >= YIELD_INTERVAL && now - self.started >= 2 * self.yielded {
+            self.resumed = pause();
+            self.yielded += self.resumed - now;
+        }
+    }
+}
+
 impl Bucket {
     fn new(now: Instant) -> Self {
         let granted = THROTTLE_BURST_BYTES;
@@ -163,6 +200,25 @@ mod tests {
         let queue = [THROTTLE_BYTES_PER_SECOND; 2].map(|bytes| bucket.reserve(bytes, start));
         let granted = [0, 1, 2].map(|n| queue.map(|it| bucket.is_granted(it, start + n * SECOND)));
         assert_eq!(granted, [[false, false], [true, false], [true, true]]);
+    }
+
+    #[test]
+    fn storage_yielding_task_keeps_half_of_a_busy_core() {
+        // Returns the time that one second of work takes if each yield lasts `pause`.
+        let duration = |pause: Duration| {
+            let mut yielder = Yielder::new();
+            let mut now = yielder.started;
+            for _ in 0..100_000 {
+                now += SECOND / 100_000;
+                yielder.pause_if_due(now, || {
+                    now += pause;
+                    now
+                });
+            }
+            (now - yielder.started).as_millis()
+        };
+        assert_eq!(duration(YIELD_INTERVAL / 10), 1100, "short yields are never skipped");
+        assert!((2000..=2004).contains(&duration(Duration::from_millis(4))));
     }
 
     #[test]

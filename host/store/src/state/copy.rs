@@ -14,7 +14,7 @@ use snafu::ResultExt;
 use crate::error::{FileSnafu, StoreError, state_error};
 use crate::files::{self, GrowingFile};
 use crate::limits::PROGRESS_INSTRUCTIONS;
-use crate::throttle::IoThrottle;
+use crate::throttle::{IoThrottle, Yielder};
 
 /// Durably copies `db` to the new file `path`, in key order and without free pages. This reads, and
 /// therefore validates, every page in use. Fails early if `is_interrupted` returns true.
@@ -31,7 +31,9 @@ pub fn copy(
     // Linux reports a write-back error once per open file description. The progress handler can
     // therefore ignore errors on its own handle, because syncing `file` will still report them.
     let (mut growing, throttle) = (GrowingFile::open(path).context(context)?, throttle.clone());
+    let mut yielder = Yielder::new();
     let handler = move || {
+        yielder.yield_if_due();
         if let Ok(bytes @ 1..) = growing.write_back(&throttle) {
             throttle.acquire(bytes);
         }

@@ -13,7 +13,7 @@ use rusqlite::{Connection, ToSql};
 use super::error::StateFileError;
 use super::row::{execute, record_sum, sum};
 use crate::limits::{FLUSH_CHARGE_BYTES, INLINE_BYTES_MAX};
-use crate::throttle::IoThrottle;
+use crate::throttle::{IoThrottle, Yielder};
 
 const SET: &str = "INSERT OR REPLACE INTO kv VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
 
@@ -31,8 +31,9 @@ pub fn write<'a>(
     let mut remove = db.prepare_cached("DELETE FROM kv WHERE key = ?1")?;
     let mut remove_large = db.prepare_cached("DELETE FROM large WHERE key = ?1")?;
     let had_large = db.prepare_cached("SELECT 1 FROM large")?.exists([])?;
-    let mut uncharged = 0;
+    let (mut uncharged, mut yielder) = (0, Yielder::new());
     for (key, record) in records {
+        yielder.yield_if_due();
         let key = key.as_bytes();
         let value = record.as_ref().map_or(&[][..], |record| record.value.as_bytes());
         uncharged += value.len() as u64;

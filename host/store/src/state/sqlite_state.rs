@@ -37,9 +37,9 @@ use crate::files::{
 };
 use crate::limits::{
     CHECKPOINT_BYTES, CHECKPOINT_WAIT, EXPIRED_CHANGE_SEGMENTS_MAX, FLUSH_CHARGE_BYTES,
-    PROGRESS_COST_BYTES, PROGRESS_INSTRUCTIONS, UNSYNCED_BYTES_MAX,
+    FLUSH_GROUP_KEYS, PROGRESS_COST_BYTES, PROGRESS_INSTRUCTIONS, UNSYNCED_BYTES_MAX,
 };
-use crate::memtable::{ChangeBatches, Memtables, RecordCache, merge};
+use crate::memtable::{ChangeBatches, Memtables, RecordCache, merge, prefetch_value};
 use crate::throttle::IoThrottle;
 use crate::types::StoredMembership;
 
@@ -229,9 +229,15 @@ impl SqliteState {
             flush;
         execute(&self.db, "BEGIN IMMEDIATE", [])?;
         let all = KeyRange::stored();
-        let writes = merge(memtables.newest_first(), &all, false);
-        let writes = writes.inspect(|(key, it)| cache.update(key, it, *fills_cache));
-        records::write(&self.db, writes, throttle)?;
+        let mut writes = merge(memtables.newest_first(), &all, false);
+        // Key order is random in memory. Short loops let the CPU cache misses overlap.
+        let groups = std::iter::from_fn(|| {
+            let group: Vec<_> = writes.by_ref().take(FLUSH_GROUP_KEYS).collect();
+            group.iter().for_each(|(_, record)| prefetch_value(record));
+            group.iter().for_each(|(key, record)| cache.update(key, record, *fills_cache));
+            (!group.is_empty()).then_some(group)
+        });
+        records::write(&self.db, groups.flatten(), throttle)?;
         for memtable in memtables.oldest_first() {
             for (hash, bytes) in &memtable.components {
                 records::write_component(&self.db, hash, bytes.as_ref())?;
