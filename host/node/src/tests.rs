@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use aspen_core::codec::decode;
-use aspen_core::entry::{Command, Outcome};
+use aspen_core::entry::{Command, Outcome, RestoredPart};
 use aspen_core::ids::{LayoutId, NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange};
 use aspen_core::refusal::Refusal;
@@ -14,7 +14,7 @@ use aspen_core::transaction::{Read, WriteOp};
 use aspen_net::PeerAddr;
 use aspen_protocol::{ErrorReply, PROTOCOL_VERSION, Request};
 
-use crate::limits::{BUDGETS_MAX, OUTGOING_KEEP};
+use crate::limits::{BUDGETS_MAX, OUTGOING_KEEP, WRITE_WAIT};
 use crate::node::NoNetwork;
 use crate::peer::{
     LeaderReply, LeaderRequest, PlacementMap, SnapshotPart, SnapshotPartRequest, SnapshotStep,
@@ -60,6 +60,26 @@ async fn snapshot_is_retained_until_its_last_part_is_fetched() {
     replica.outgoing.0.lock().await.as_mut().unwrap().0 -= OUTGOING_KEEP;
     replica.outgoing.expire();
     assert!(replica.outgoing.0.lock().await.is_none(), "the idle snapshot expired");
+    drop(replica);
+    store.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_outlasts_a_stalled_apply() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = crate::open(directory.path()).await.unwrap();
+    let replica = store.node().local().replica(SHARD).unwrap();
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let stall = replica.reader.inspect(move |_, _, _| Ok(released.recv()));
+    let restore = async {
+        let mut restore = Box::pin(store.node().restore(SHARD, RestoredPart::default()));
+        let early = tokio::time::timeout(WRITE_WAIT * 3 / 2, &mut restore).await;
+        drop(release);
+        assert!(early.is_err(), "{early:?}");
+        restore.await
+    };
+    let (_, restored) = futures::future::join(stall, restore).await;
+    restored.unwrap();
     drop(replica);
     store.close().await;
 }

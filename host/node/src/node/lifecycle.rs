@@ -259,11 +259,13 @@ impl ShardedRaftNode {
         self.features.metrics()
     }
 
-    /// Restores part of a backup into a shard, before the node starts serving.
+    /// Restores part of a backup into a shard, before the node starts serving. There is no timeout,
+    /// because apply can wait for a flush for minutes on a slow machine.
     pub async fn restore(&self, shard: ShardId, part: RestoredPart) -> Result<(), ErrorReply> {
         let replica = local_leader(&self.features.node, shard)?;
         let command = Command::Restore(Box::new(part));
-        let outcome = replica.propose(replica.encoded_entry(Caller::LOCAL, None, command)).await?;
+        let entry = replica.encoded_entry(Caller::LOCAL, None, command);
+        let outcome = replica.propose_offline(entry).await?;
         match decode(&outcome) {
             Ok(Outcome::Restored) => Ok(()),
             Ok(Outcome::Refused(refusal)) => {

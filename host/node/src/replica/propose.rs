@@ -8,6 +8,7 @@ use std::time::Duration;
 use aspen_core::codec::encode;
 use aspen_core::entry::{Command, Entry, EntryBatch};
 use aspen_core::ids::{Caller, LayoutId, LogIndex, RequestId, ShardId, Timestamp};
+use aspen_store::Proposal;
 use bytes::Bytes;
 
 use crate::replica::batches::raft_write;
@@ -64,6 +65,13 @@ impl Replica {
         self.resume().await?;
         let (index, mut outcomes) = Box::pin(raft_write(&self.raft, entry)).await?;
         Ok((index, outcomes.pop().ok_or(ReplicaError::Unknown)?))
+    }
+
+    /// Like [`Self::propose`], but waits indefinitely. The replica must be its shard's only member
+    /// and must not be serving clients yet.
+    pub async fn propose_offline(&self, entry: Bytes) -> Result<Bytes, ReplicaError> {
+        let written = self.raft.client_write(Proposal(entry)).await;
+        written.ok().and_then(|mut written| written.data.0.pop()).ok_or(ReplicaError::Unknown)
     }
 
     /// Like [`Self::propose`], for entries that may share a log index with concurrent proposals.
