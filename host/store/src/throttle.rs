@@ -37,7 +37,7 @@ pub struct Reservation(u64);
 ///
 /// A request passes through several threads, and each could otherwise wait a whole time slice for
 /// the task. A lower priority has the same effect, but an unprivileged thread cannot undo it, and
-/// would starve on a busy machine. A task spends about half of its time in yields at most.
+/// would starve on a busy machine. A task spends at most a quarter of its time in yields.
 pub struct Yielder {
     started: Instant,
     resumed: Instant,
@@ -138,7 +138,7 @@ impl Yielder {
 
     /// `pause` returns the time at which the task resumes.
     fn pause_if_due(&mut self, now: Instant, pause: impl FnOnce() -> Instant) {
-        if now - self.resumed >= YIELD_INTERVAL && now - self.started >= 2 * self.yielded {
+        if now - self.resumed >= YIELD_INTERVAL && now - self.started >= 4 * self.yielded {
             self.resumed = pause();
             self.yielded += self.resumed - now;
         }
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_yielding_task_keeps_half_of_a_busy_core() {
+    fn storage_yielding_task_keeps_most_of_a_busy_core() {
         // Returns the time that one second of work takes if each yield lasts `pause`.
         let duration = |pause: Duration| {
             let mut yielder = Yielder::new();
@@ -218,7 +218,7 @@ mod tests {
             (now - yielder.started).as_millis()
         };
         assert_eq!(duration(YIELD_INTERVAL / 10), 1100, "short yields are never skipped");
-        assert!((2000..=2004).contains(&duration(Duration::from_millis(4))));
+        assert!((1333..=1338).contains(&duration(Duration::from_millis(4))));
     }
 
     #[test]

@@ -51,6 +51,10 @@ pub fn recover(
         None => Ok(()),
     })?;
     let unclean = dir.join(OPEN_MARKER).exists();
+    if unclean {
+        let shard = owner.shard;
+        tracing::info!("{shard} was not shut down cleanly; checking its state before log replay");
+    }
     if unclean && needs_changes {
         // Check the snapshot even if the state is intact, because a corrupt snapshot may be what
         // stopped the replica.
