@@ -17,6 +17,9 @@ const PAGE_IS_PRESENT: u64 = 1 << 3;
 const PAGE_IS_SWAPPED: u64 = 1 << 4;
 const PAGE_IS_PFNZERO: u64 = 1 << 5;
 
+/// The size of a transparent huge page with 4 KiB base pages.
+const HUGE_PAGE_BYTES: usize = 2 << 20;
+
 /// The number of regions that one system call can return.
 const REGIONS: usize = 32;
 
@@ -57,8 +60,11 @@ impl Pagemap {
     /// Returns `None` if the kernel cannot scan `memory`, or if `memory` is not page-aligned.
     pub(super) fn open(memory: &mut [u8]) -> Option<Self> {
         let (file, start) = (File::open("/proc/self/pagemap").ok()?, memory.as_ptr().addr() as u64);
-        // One write would make a whole huge page dirty.
-        advise(memory, libc::MADV_NOHUGEPAGE);
+        // One write would make a whole huge page dirty. The advice outlives the instance and splits
+        // the mapping whenever a later memory grows, so a memory that is too small does without.
+        if memory.len() >= HUGE_PAGE_BYTES {
+            advise(memory, libc::MADV_NOHUGEPAGE);
+        }
         let pagemap = Self { file, addresses: start..start + memory.len() as u64 };
         pagemap.scan(&mut |_, _| true).then_some(pagemap)
     }
