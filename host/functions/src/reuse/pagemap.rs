@@ -61,7 +61,7 @@ impl Pagemap {
     pub(super) fn open(memory: &mut [u8]) -> Option<Self> {
         let (file, start) = (File::open("/proc/self/pagemap").ok()?, memory.as_ptr().addr() as u64);
         // One write would make a whole huge page dirty. The advice outlives the instance and splits
-        // the mapping whenever a later memory grows, so a memory that is too small does without.
+        // the mapping whenever a later memory grows, so it is skipped for small memories.
         if memory.len() >= HUGE_PAGE_BYTES {
             advise(memory, libc::MADV_NOHUGEPAGE);
         }
