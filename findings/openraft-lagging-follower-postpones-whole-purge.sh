@@ -1,5 +1,5 @@
 #!/bin/sh
-# openraft 0.10.0-alpha.37: one entry in flight postpones the whole purge, not only its own.
+# openraft 0.10.2: one entry in flight postpones the whole purge, not only its own.
 #
 # Observed with Rust 1.95.0, one voter and one learner. The learner has acknowledged index 39, and
 # the append of index 40 is in flight. A purge up to 40 then deletes nothing until that append ends.
@@ -20,12 +20,12 @@ version = "0.1.0"
 edition = "2024"
 
 [dependencies]
-openraft = { version = "=0.10.0-alpha.37", features = ["serde", "type-alias"] }
-openraft-memstore = "=0.10.0-alpha.37"
+openraft = { version = "=0.10.2", features = ["serde", "type-alias"] }
+openraft-memstore = "=0.10.2"
 # openraft accepts later versions of its own crates, but does not compile with them.
-openraft-macros = "=0.10.0-alpha.37"
-openraft-rt = "=0.10.0-alpha.37"
-openraft-rt-tokio = "=0.10.0-alpha.37"
+openraft-macros = "=0.10.2"
+openraft-rt = "=0.10.2"
+openraft-rt-tokio = "=0.10.2"
 tokio = { version = "1", features = ["full"] }
 
 [profile.dev]

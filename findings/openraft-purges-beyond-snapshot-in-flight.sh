@@ -1,5 +1,5 @@
 #!/bin/sh
-# openraft 0.10.0-alpha.37: the leader purges its log beyond a snapshot that it is still sending.
+# openraft 0.10.2: the leader purges its log beyond a snapshot that it is still sending.
 #
 # Observed with Rust 1.95.0, one voter, one learner and `max_in_snapshot_log_to_keep = 5`. While the
 # snapshot at index 20 is in flight, the leader builds one at index 40 and purges up to index 35.
@@ -22,12 +22,12 @@ version = "0.1.0"
 edition = "2024"
 
 [dependencies]
-openraft = { version = "=0.10.0-alpha.37", features = ["serde", "type-alias"] }
-openraft-memstore = "=0.10.0-alpha.37"
+openraft = { version = "=0.10.2", features = ["serde", "type-alias"] }
+openraft-memstore = "=0.10.2"
 # openraft accepts later versions of its own crates, but does not compile with them.
-openraft-macros = "=0.10.0-alpha.37"
-openraft-rt = "=0.10.0-alpha.37"
-openraft-rt-tokio = "=0.10.0-alpha.37"
+openraft-macros = "=0.10.2"
+openraft-rt = "=0.10.2"
+openraft-rt-tokio = "=0.10.2"
 tokio = { version = "1", features = ["full"] }
 
 [profile.dev]

@@ -1,5 +1,5 @@
 #!/bin/sh
-# openraft 0.10.0-alpha.37: a leadership transfer to an unavailable node never times out.
+# openraft 0.10.2: a leadership transfer to an unavailable node never times out.
 #
 # Observed with Rust 1.95.0 and three nodes, one of them down. After
 # `trigger().transfer_leader(down)`, the leader rejects every write until another node starts an
@@ -22,11 +22,11 @@ version = "0.1.0"
 edition = "2024"
 
 [dependencies]
-openraft = { version = "=0.10.0-alpha.37", features = ["serde", "type-alias"] }
-openraft-macros = "=0.10.0-alpha.37"
-openraft-rt = "=0.10.0-alpha.37"
-openraft-rt-tokio = "=0.10.0-alpha.37"
-openraft-memstore = "=0.10.0-alpha.37"
+openraft = { version = "=0.10.2", features = ["serde", "type-alias"] }
+openraft-macros = "=0.10.2"
+openraft-rt = "=0.10.2"
+openraft-rt-tokio = "=0.10.2"
+openraft-memstore = "=0.10.2"
 tokio = { version = "1", features = ["full"] }
 EOF
 cat > src/main.rs <<'EOF'

@@ -69,7 +69,8 @@ pub struct Cli {
     #[arg(long, global = true, display_order = GLOBAL, value_name = "TIME", value_parser = timeout)]
     pub timeout: Option<Duration>,
 
-    /// Log filter, such as `warn` or `aspen_node=debug`; overrides RUST_LOG [default: error]
+    /// Log filter, such as `warn` or `aspen_node=debug`; overrides RUST_LOG [default: Aspen's
+    /// warnings; for `node`, also elections and membership changes]
     #[arg(long, global = true, display_order = GLOBAL, env = "ASPEN_LOG", value_name = "FILTER")]
     pub log: Option<String>,
 

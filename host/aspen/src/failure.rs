@@ -30,7 +30,8 @@ Exit codes:
   1  other failure         5  conflict         9  permission denied
   2  invalid argument      6  function error  10  resource exhausted
   3  cluster unavailable   7  function fault  11  history compacted
-                                              12  idempotency key mismatch";
+                                              12  idempotency key mismatch
+                                             101  internal error (panic)";
 
 /// Returns the exit code for a kind of error.
 pub fn exit_code(kind: ErrorKind) -> u8 {

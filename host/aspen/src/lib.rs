@@ -5,6 +5,7 @@
 //!
 //! Modules in dependency order; each may import only earlier ones:
 //! - `failure`: command failures and exit codes
+//! - `panic_hook`: the exit after a panic
 //! - `print`: lines, sizes, times and records on standard output
 //! - `txn_words`, `txn_print`, `txn_text`: transactions as text
 //! - `commands`: the arguments and the handler of each subcommand
@@ -16,6 +17,7 @@
 extern crate tokio_real as tokio;
 
 pub mod failure;
+pub mod panic_hook;
 pub mod print;
 pub mod txn_words;
 pub mod txn_print;

@@ -56,10 +56,10 @@ fn run(
     check: CompileCheck,
     level: Level,
     component: &[u8],
-    is_given_up: &dyn Fn() -> bool,
+    is_canceled: &dyn Fn() -> bool,
 ) -> Result<(), CompileError> {
-    let turn = check.turn(component.len(), is_given_up)?;
-    check.run(&turn, level, component, None, is_given_up)
+    let permit = check.permit(component.len(), is_canceled)?;
+    check.run(&permit, level, component, None, is_canceled)
 }
 
 fn apart() -> CompileCheck {
@@ -140,12 +140,12 @@ fn abandoned_upload_leaves_no_process() {
     // Assembling the component takes seconds, which must not count as cancellation time.
     let bomb = hard(24);
     let (start, most) = (Instant::now(), Cell::new(0));
-    let is_given_up = || {
+    let is_canceled = || {
         most.set(most.get().max(ours()));
         // Do not cancel until the compiler process has started.
         most.get() > 0 && start.elapsed() > Duration::from_millis(300)
     };
-    let error = run(apart, Level::None, &bomb, &is_given_up).unwrap_err();
+    let error = run(apart, Level::None, &bomb, &is_canceled).unwrap_err();
     assert!(matches!(error, CompileError::Canceled), "{error}");
     assert_eq!((most.get(), ours()), (1, 0));
     assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());

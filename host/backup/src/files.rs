@@ -9,10 +9,11 @@ use std::collections::BTreeSet;
 use std::fs::{File, TryLockError};
 use std::io::{BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use age::stream::StreamWriter;
 use age::{Decryptor, Encryptor, x25519};
+use aspen_core::sync::Mutex;
 use aspen_node::replace_file;
 use snafu::{ResultExt, ensure};
 
@@ -62,7 +63,7 @@ impl Files {
     /// Moves a completed file into the tar stream, if the backup is being streamed.
     pub fn move_to_stream(&self, name: &str) -> Result<(), BackupError> {
         let Some(stream) = &self.stream else { return Ok(()) };
-        let mut stream = stream.lock().expect("no panic while the lock is held");
+        let mut stream = stream.lock();
         let sent = stream.append_path_with_name(self.directory.join(name), name);
         sent.and_then(|()| stream.get_mut().flush())
             .context(IoSnafu { what: "print", path: name })?;

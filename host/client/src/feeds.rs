@@ -4,10 +4,11 @@
 //! connection's in-flight requests. Out of scope: polling (`functions/live.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use aspen_core::entry::QueryReply;
 use aspen_core::ids::ShardId;
+use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_net::limits::REQUESTS_IN_FLIGHT_MAX;
 use bytes::Bytes;
 use tokio::sync::{Notify, Semaphore};
@@ -127,7 +128,7 @@ impl Feeds {
     }
 
     fn registry(&self) -> MutexGuard<'_, Registry> {
-        self.0.lock().expect("lock is not poisoned")
+        self.0.lock()
     }
 }
 
@@ -163,7 +164,7 @@ impl Feed {
     }
 
     fn state(&self) -> MutexGuard<'_, FeedState> {
-        self.state.lock().expect("lock is not poisoned")
+        self.state.lock()
     }
 }
 

@@ -13,10 +13,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::ids::Caller;
+use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_net::limits::{DEADLINE_MAX, IDLE_TIMEOUT};
 use aspen_net::{BoxFuture, Cause, NetError, PeerAddr, PeerId, Purpose, Transport};
 use aspen_protocol::forward::{Forwarded, Hop, decode_reply, encode_request};
@@ -216,7 +217,7 @@ impl Forwarding {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -300,7 +301,7 @@ mod tests {
         }
 
         fn connect(&self, &peer: &PeerAddr, _: Purpose) -> BoxFuture<Result<(), NetError>> {
-            if peer == node(1) || *self.is_firewall_open.lock().unwrap() {
+            if peer == node(1) || *self.is_firewall_open.lock() {
                 return Box::pin(async { Ok(()) });
             }
             let error = NetError::Unreachable { peer, source: Arc::new(NetError::Closed) };
@@ -347,7 +348,7 @@ mod tests {
         assert_eq!(send(2, "lose").await, (Err(true), Duration::ZERO));
         assert_eq!(send(2, "").await, (Ok("forwarded".into()), SEARCH_DELAY));
         assert_eq!(send(3, "").await, (Err(false), SEARCH_WAIT));
-        *wire.is_firewall_open.lock().unwrap() = true;
+        *wire.is_firewall_open.lock() = true;
         tokio::time::advance(REDIAL_INTERVAL).await;
         assert_eq!(send(2, "").await, (Ok("direct".into()), Duration::ZERO));
     }

@@ -19,14 +19,15 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::{CodecError, encode};
 use aspen_core::entry::{Outcome, OutcomeKind};
 use aspen_core::ids::{LayoutId, ShardId, Timestamp};
+use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_net::limits::BULK_BYTES_MIN;
 use aspen_net::{Backoff, PeerAddr, Purpose, Transport};
 use aspen_protocol::batch::decode_responses;
@@ -453,7 +454,7 @@ impl Link {
     }
 
     fn table(&self) -> MutexGuard<'_, RoutingTable> {
-        self.table.lock().expect("lock is not poisoned")
+        self.table.lock()
     }
 }
 

@@ -5,10 +5,11 @@
 //! no outcome is lost while it is needed. A canceled request releases its number.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use aspen_core::ids::{RequestId, SessionId};
 use aspen_core::limits::SESSION_WINDOW;
+use aspen_core::sync::Mutex;
 use tokio::sync::Notify;
 
 /// One session on one shard.
@@ -52,30 +53,26 @@ impl Session {
 
     /// Allocates the next sequence number, unless too many requests are in flight.
     pub fn try_slot(self: &Arc<Self>) -> Option<RequestSlot> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let taken = state.in_flight.len();
         (taken < SESSION_WINDOW).then(|| {
             state.in_flight.push_back(true);
             RequestSlot { session: self.clone(), sequence: state.first + taken as u64 }
         })
     }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("lock is not poisoned")
-    }
 }
 
 impl RequestSlot {
     /// Returns the request id to send, which also indicates the outcomes that can be discarded.
     pub fn request(&self) -> RequestId {
-        let acknowledged = self.session.lock().first;
+        let acknowledged = self.session.state.lock().first;
         RequestId { session: self.session.id, sequence: self.sequence, acknowledged }
     }
 }
 
 impl Drop for RequestSlot {
     fn drop(&mut self) {
-        let mut state = self.session.lock();
+        let mut state = self.session.state.lock();
         let at = (self.sequence - state.first) as usize;
         state.in_flight[at] = false;
         while state.in_flight.pop_front_if(|is_used| !*is_used).is_some() {

@@ -10,6 +10,7 @@
 //! Modules in dependency order; each may import only earlier ones:
 //! - `limits`: the bounds of the state machine
 //! - `error_text`: formatting errors with their causes
+//! - `panic`, `sync`: panic containment and locks, for the other host crates
 //! - `key`: keys, values, key ranges and patterns
 //! - `ids`: distinct types for numbers, names and hashes
 //! - `val`: typed function arguments and results
@@ -86,6 +87,8 @@
 
 pub mod limits;
 pub mod error_text;
+pub mod panic;
+pub mod sync;
 pub mod key;
 pub mod ids;
 pub mod val;

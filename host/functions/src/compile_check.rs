@@ -19,18 +19,20 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
-use std::sync::{Arc, Mutex, MutexGuard, TryLockError};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use aspen_core::sync::{Mutex, MutexGuard};
+use libc::{SIGABRT, SIGBUS, SIGILL, SIGSEGV, SIGXCPU};
 use snafu::ResultExt;
 
 pub use self::child::compile_check;
 use self::child::{EXIT_TOO_LARGE, EXIT_UNFIT};
 pub use self::error::CompileError;
 use self::error::{
-    BusySnafu, CanceledSnafu, CrashedSnafu, StartSnafu, TooLargeSnafu, TooSlowSnafu,
-    UncompilableSnafu,
+    BusySnafu, CanceledSnafu, CrashedSnafu, InterruptedSnafu, StartSnafu, StarvedSnafu,
+    TooLargeSnafu, TooSlowSnafu, UncompilableSnafu,
 };
 use self::process::Process;
 use crate::compile::engine::Level;
@@ -50,12 +52,12 @@ pub const COMPILE_CPU_SECONDS: u64 = 10;
 /// uses less than a tenth of this limit.
 pub const COMPILE_MEMORY_MIB: u64 = 1024;
 
-/// The wall-clock timeout as a multiple of the CPU limit, to allow for other load. The client's
-/// timeout is longer.
-const WAIT_FACTOR: u64 = 2;
+/// The wall-clock timeout as a multiple of the CPU limit, to allow for other load. Exceeding it
+/// says nothing about the component. The client's timeout is longer.
+const WAIT_FACTOR: u64 = 6;
 
 /// The minimum timeout, which allows for process startup.
-const WAIT_MIN: Duration = Duration::from_secs(WAIT_FACTOR * COMPILE_CPU_SECONDS);
+const WAIT_MIN: Duration = Duration::from_secs(20);
 
 /// A large component gets 9 times the CPU time and 3 times the memory: 90 s and 3 GiB. JavaScript
 /// and Python components take about 20 s to compile in an optimized build. The timeout is six
@@ -71,9 +73,8 @@ const THREADS: u32 = 4;
 /// at least 50 ms.
 const POLL: Duration = Duration::from_millis(5);
 
-const SIGABRT: i32 = 6;
-const SIGKILL: i32 = 9;
-const SIGXCPU: i32 = 24;
+/// The exit code of a Rust program that panics.
+const EXIT_PANIC: i32 = 101;
 
 /// The binary and resource limits used to compile uploads in a subprocess.
 #[derive(Clone, Debug)]
@@ -84,7 +85,7 @@ pub struct CompileCheck {
     mib: u64,
     /// Allows one subprocess per class at a time, so that concurrent uploads do not multiply memory
     /// usage.
-    turns: Arc<[Mutex<()>; 2]>,
+    permits: Arc<[Mutex<()>; 2]>,
 }
 
 /// A permit to start a subprocess, released on drop.
@@ -97,7 +98,7 @@ impl CompileCheck {
     pub fn new(program: impl Into<PathBuf>, command: &str) -> Self {
         let (program, command) = (program.into(), command.to_string());
         let (seconds, mib) = (COMPILE_CPU_SECONDS, COMPILE_MEMORY_MIB);
-        Self { program, command, seconds, mib, turns: Arc::default() }
+        Self { program, command, seconds, mib, permits: Arc::default() }
     }
 
     /// Sets the CPU time and memory limits.
@@ -106,37 +107,33 @@ impl CompileCheck {
     }
 
     /// Waits for a permit to compile a component of size `bytes`, for up to one compilation
-    /// timeout. Polls `is_given_up` for cancellation.
-    pub fn turn(
+    /// timeout. Polls `is_canceled` for cancellation.
+    pub fn permit(
         &self,
         bytes: usize,
-        is_given_up: &dyn Fn() -> bool,
+        is_canceled: &dyn Fn() -> bool,
     ) -> Result<CompilePermit<'_>, CompileError> {
         let class = Class::of(bytes);
         let until = Instant::now() + self.of(class).wait_max(class);
         loop {
-            match self.turns[class as usize].try_lock() {
-                Ok(turn) => return Ok(CompilePermit(turn)),
-                Err(TryLockError::Poisoned(turn)) => return Ok(CompilePermit(turn.into_inner())),
-                Err(TryLockError::WouldBlock) if is_given_up() => return CanceledSnafu.fail(),
-                Err(TryLockError::WouldBlock) if Instant::now() >= until => {
-                    return BusySnafu.fail();
-                }
-                Err(TryLockError::WouldBlock) => thread::sleep(POLL),
+            match self.permits[class as usize].try_lock() {
+                Some(guard) => return Ok(CompilePermit(guard)),
+                None if is_canceled() => return CanceledSnafu.fail(),
+                None if Instant::now() >= until => return BusySnafu.fail(),
+                None => thread::sleep(POLL),
             }
         }
     }
 
     /// Compiles `component` and saves the code in the directory `keep`. Blocks, polling
-    /// `is_given_up` for cancellation. To allow for other load, the timeout is twice the CPU limit
-    /// (four times for a large component); the client's timeout is longer.
+    /// `is_canceled` for cancellation.
     pub fn run(
         &self,
-        _turn: &CompilePermit<'_>,
+        _permit: &CompilePermit<'_>,
         level: Level,
         component: &[u8],
         keep: Option<&Path>,
-        is_given_up: &dyn Fn() -> bool,
+        is_canceled: &dyn Fn() -> bool,
     ) -> Result<(), CompileError> {
         let class = Class::of(component.len());
         let this = self.of(class);
@@ -147,11 +144,11 @@ impl CompileCheck {
             if let Some(status) = process.child.try_wait().context(StartSnafu)? {
                 break status;
             }
-            if is_given_up() {
+            if is_canceled() {
                 return CanceledSnafu.fail();
             }
             if Instant::now() >= until {
-                return TooSlowSnafu { seconds: this.seconds }.fail();
+                return StarvedSnafu { seconds: this.wait_max(class).as_secs() }.fail();
             }
             thread::sleep(POLL);
         };
@@ -207,10 +204,14 @@ impl CompileCheck {
             (Some(code), _) if code == i32::from(EXIT_TOO_LARGE) => {
                 TooLargeSnafu { mib: self.mib }.fail()
             }
-            (_, Some(SIGXCPU | SIGKILL)) => TooSlowSnafu { seconds: self.seconds }.fail(),
+            (_, Some(SIGXCPU)) => TooSlowSnafu { seconds: self.seconds }.fail(),
             // Rust aborts when an allocation fails.
             (_, Some(SIGABRT)) => TooLargeSnafu { mib: self.mib }.fail(),
-            _ => CrashedSnafu { status }.fail(),
+            (Some(EXIT_PANIC), _) | (_, Some(SIGSEGV | SIGBUS | SIGILL)) => {
+                CrashedSnafu { status }.fail()
+            }
+            // For example, the machine ran out of memory or threads.
+            _ => InterruptedSnafu { status }.fail(),
         }
     }
 }

@@ -112,31 +112,31 @@ impl WasmFunctions {
 
     /// Compiles a component that passed the upload check before an entry needs it, unless it is in
     /// the code cache. A subprocess compiles; this process then loads the code, or recompiles it if
-    /// there is no cache. Blocks, polling `is_given_up` for cancellation.
+    /// there is no cache. Blocks, polling `is_canceled` for cancellation.
     pub fn compile(
         &self,
         hash: &ComponentHash,
         bytes: &Bytes,
-        is_given_up: &dyn Fn() -> bool,
+        is_canceled: &dyn Fn() -> bool,
     ) -> Result<(), CompileError> {
-        let mut turn = None;
+        let mut permit = None;
         if let Some(check) = &self.check
             && self.is_compiled(hash).is_none()
         {
-            let turn = turn.insert(check.turn(bytes.len(), is_given_up)?);
+            let permit = permit.insert(check.permit(bytes.len(), is_canceled)?);
             // A request from another shard or node may already have compiled the component.
             if self.is_compiled(hash).is_none() {
                 let compiler = self.cache.compilers().of(Class::of(bytes.len()));
                 let instrumented = instrument::component(bytes)
                     .map_err(|error| CompileError::Uncompilable { reason: error.to_string() })?;
-                if let Lookup::Miss(_locked) = compiler.lookup(&instrumented, is_given_up) {
+                if let Lookup::Miss(_locked) = compiler.lookup(&instrumented, is_canceled) {
                     let keep = compiler.cache.as_ref().map(CodeCache::dir);
-                    check.run(turn, self.level, bytes, keep, is_given_up)?;
+                    check.run(permit, self.level, bytes, keep, is_canceled)?;
                 }
             }
         }
         let ready = self.cache.get(hash, || Ok(Some(bytes.clone())))?;
-        drop(turn);
+        drop(permit);
         match ready {
             Some(_) => Ok(()),
             None => {

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::str::FromStr;
-use std::sync::{Mutex, PoisonError};
 
 use aspen_core::error_text::debug_is_text;
 use aspen_core::placement::is_host_name;
+use aspen_core::sync::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use snafu::{OptionExt, Snafu};
 
@@ -65,7 +65,7 @@ impl HostName {
         if !is_host_name(text) {
             return None;
         }
-        let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = NAMES.lock();
         if let Some(known) = names.get(text) {
             return Some(HostName(known));
         }

@@ -77,6 +77,9 @@ pub enum NetError {
     /// This transport is closed.
     #[snafu(display("transport is closed"))]
     Closed,
+    /// An embedded store has closed itself. The request was not delivered.
+    #[snafu(display("the store closed after an internal error (a panic); open it again"))]
+    Panicked,
 }
 
 /// The reason a peer did not reply to a request that it accepted.
@@ -102,7 +105,7 @@ impl NetError {
     pub fn is_ambiguous(&self) -> bool {
         match self {
             Self::Bind { .. } | Self::Unreachable { .. } | Self::Refused { .. } => false,
-            Self::TooLarge { .. } | Self::Closed => false,
+            Self::TooLarge { .. } | Self::Closed | Self::Panicked => false,
             Self::Unanswered { .. } => true,
             Self::Deadline { sent, .. }
             | Self::ConnectionLost { sent, .. }

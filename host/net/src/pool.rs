@@ -3,10 +3,11 @@
 //! Guarantees that checking for and acquiring a slot is atomic, and that dropping a slot releases
 //! it. Shares are defined by [`aspen_core::access::is_within_share`].
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use aspen_core::access::{Ledger, share_of};
 use aspen_core::ids::Owner;
+use aspen_core::sync::Mutex;
 
 /// A pool of slots. Clones share the same pool.
 #[derive(Clone, Debug)]
@@ -48,7 +49,7 @@ impl SharedPool {
 
     /// Returns the number of slots that each owner holds.
     pub fn held(&self) -> Ledger {
-        self.lock().clone()
+        self.held.lock().clone()
     }
 
     fn take_if(
@@ -57,15 +58,11 @@ impl SharedPool {
         units: usize,
         admits: impl FnOnce(&Ledger) -> bool,
     ) -> Option<PoolSlot> {
-        let mut held = self.lock();
+        let mut held = self.held.lock();
         admits(&held).then(|| {
             held.add(owner, units);
             PoolSlot { pool: self.clone(), owner, units }
         })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Ledger> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -77,6 +74,6 @@ impl PoolSlot {
 
 impl Drop for PoolSlot {
     fn drop(&mut self) {
-        self.pool.lock().remove(self.owner, self.units);
+        self.pool.held.lock().remove(self.owner, self.units);
     }
 }

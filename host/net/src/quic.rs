@@ -18,7 +18,6 @@ mod traversal;
 mod wake;
 mod congestion;
 mod endpoint;
-mod lock;
 
 mod outbox;
 mod reader;
@@ -164,7 +163,7 @@ impl IrohTransport {
 
     /// Waits up to `limit` for the connection to the relay. Returns immediately without a relay.
     pub async fn wait_for_relay(&self, limit: Duration) {
-        let endpoint = lock(&self.core.running).as_ref().map(|it| it.endpoints.primary.clone());
+        let endpoint = self.core.running.lock().as_ref().map(|it| it.endpoints.primary.clone());
         if let Some(endpoint) = endpoint.filter(|_| self.core.traversal.relay.is_some()) {
             // `relay_error` reports a failure.
             let _ = timeout(limit, endpoint.online()).await;
@@ -176,9 +175,9 @@ impl IrohTransport {
     ///
     /// Panics if called more than once.
     pub fn serve(&self, handler: Arc<dyn Handler>) {
-        let running = lock(&self.core.running);
+        let running = self.core.running.lock();
         if running.is_some() {
-            let before = lock(&self.server.handler).replace(handler);
+            let before = self.server.handler.lock().replace(handler);
             assert!(before.is_none(), "a handler is already installed");
         }
     }
@@ -201,8 +200,8 @@ impl IrohTransport {
     }
 
     async fn close_endpoint(&self) {
-        let running = lock(&self.core.running).take();
-        *lock(&self.server.handler) = None;
+        let running = self.core.running.lock().take();
+        *self.server.handler.lock() = None;
         let Some(LiveSocket { endpoints, mut tasks, .. }) = running else {
             return;
         };
@@ -259,7 +258,7 @@ impl Transport for IrohTransport {
     }
 
     fn relay_error(&self) -> Option<String> {
-        self.core.traversal.error(&lock(&self.core.running).as_ref()?.endpoints.primary)
+        self.core.traversal.error(&self.core.running.lock().as_ref()?.endpoints.primary)
     }
 
     fn left(&self) -> Vec<PeerAddr> {
@@ -288,7 +287,7 @@ impl fmt::Debug for IrohTransport {
 impl Core {
     /// Starts the task that dials and then runs a link, unless the transport is closed.
     fn dial(&self, entry: LinkEntry) {
-        if let Some(LiveSocket { endpoints, tasks, runtime }) = &mut *lock(&self.running) {
+        if let Some(LiveSocket { endpoints, tasks, runtime }) = &mut *self.running.lock() {
             while tasks.try_join_next().is_some() {}
             tasks.spawn_on(
                 entry.run(endpoints.clone(), self.traversal.clone(), self.dial_config.clone()),
@@ -317,7 +316,7 @@ mod tests {
         let bind = "127.0.0.1:0".parse().unwrap();
         let config = IrohConfig { secret: Secret::generate(), bind };
         let client = IrohTransport::bind_client(config).await.unwrap();
-        let running = lock(&client.core.running);
+        let running = client.core.running.lock();
         assert_eq!(running.as_ref().unwrap().endpoints.primary.bound_sockets().len(), 1);
     }
 }

@@ -130,8 +130,7 @@ pub trait Handler: Send + Sync + 'static {
     ///
     /// Each request runs in its own task. When the connection or the transport closes, the task is
     /// canceled at its next await point, so work that must run to completion should be spawned
-    /// separately. A panic is reported to the peer as
-    /// [`NoReplyCause::HandlerFailed`](crate::NoReplyCause).
+    /// separately. The transport does not recover from a panic.
     fn handle(&self, from: Origin, purpose: Purpose, body: Bytes) -> BoxFuture<Bytes>;
 }
 

@@ -17,7 +17,7 @@ use aspen_net::{
     limits::{BODY_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX},
 };
 use bytes::Bytes;
-use peers::{HANG, HUGE, PANIC, PLENTY, Script, ask, bind, client, server};
+use peers::{HANG, HUGE, PLENTY, Script, ask, bind, client, server};
 use tokio_real::task::JoinSet;
 
 /// A deadline that is expected to expire.
@@ -99,16 +99,15 @@ async fn a_request_over_the_limit_is_never_sent() {
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
-async fn handler_failure_affects_only_its_request() {
+async fn oversized_reply_affects_only_its_request() {
     let (server, client) = (server(&Script::new(None)).await, client().await);
-    for (body, expect) in
-        [(PANIC, NoReplyCause::HandlerFailed), (HUGE, NoReplyCause::ReplyTooLarge)]
-    {
-        let error = ask(&client, server.local(), Purpose::Client, body).await.unwrap_err();
-        assert!(matches!(error, NetError::Unanswered { cause, .. } if cause == expect), "{error}");
-        assert!(error.is_ambiguous());
-        assert_eq!(ask(&client, server.local(), Purpose::Client, b"x").await.unwrap(), "x");
-    }
+    let error = ask(&client, server.local(), Purpose::Client, HUGE).await.unwrap_err();
+    assert!(
+        matches!(error, NetError::Unanswered { cause: NoReplyCause::ReplyTooLarge, .. }),
+        "{error}"
+    );
+    assert!(error.is_ambiguous());
+    assert_eq!(ask(&client, server.local(), Purpose::Client, b"x").await.unwrap(), "x");
 }
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]

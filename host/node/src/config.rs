@@ -140,7 +140,11 @@ pub fn raft_config(timing: &Timing, shards: u16, cluster: u128) -> Result<Config
         max_payload_entries: APPEND_ENTRIES_MAX,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(timing.snapshot_interval),
         max_in_snapshot_log_to_keep: timing.log_keep,
-        // A restarted leader must not resume leadership in its old term without an election.
+        // See `replication/heartbeats.rs`.
+        enable_tick: false,
+        // Enabled per replica, once its log is known to have every acknowledged entry.
+        enable_elect: false,
+        // A restarted leader would campaign without a pre-vote, and disrupt its successor.
         enable_leader_restore: Some(false),
         // A partitioned node must not disrupt a working leader when it reconnects.
         enable_pre_vote: Some(true),

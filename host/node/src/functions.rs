@@ -13,7 +13,6 @@ mod query;
 mod read_ahead;
 mod replay_call;
 mod runner;
-mod expiry;
 mod timers;
 
 pub use admission::{AdmissionControl, Executor, Pass};
@@ -23,7 +22,6 @@ pub use components::{
 };
 pub use cross_shard_call::call_cross_shard;
 pub use dependencies::Dependencies;
-pub use expiry::tick;
 pub use query::{answer, query, query_historical, query_tracked};
 pub use replay_call::replay_call;
 pub use runner::FunctionRunner;

@@ -22,6 +22,7 @@
 //! - `monitoring`: status, metrics and request logs
 //! - `writes`: validating and proposing client commands
 //! - `idempotency`: the ownership and expiry of idempotency keys
+//! - `lease_expiry`: the entries that expire leases
 //! - `node`: startup, shutdown, request dispatch and the embedded store
 //! - `offline`: checks, replay and quorum-loss recovery for stopped nodes
 //!
@@ -55,6 +56,7 @@ mod live;
 mod monitoring;
 mod writes;
 mod idempotency;
+mod lease_expiry;
 mod node;
 mod offline;
 

@@ -27,8 +27,8 @@ pub use membership::{MemberTransport, Members, Membership, Operators, removal_no
 #[cfg(madsim)]
 pub use message::contested_shard;
 pub use message::{
-    CompileReply, ComponentSource, ConfirmedShard, DigestReply, Envelope, PeerError, PeerMessage,
-    PlacementMap,
+    AppendReply, CompileReply, ComponentSource, ConfirmedShard, DigestReply, Envelope, PeerError,
+    PeerMessage, PlacementMap,
 };
 pub use raft_network::RaftNetwork;
 pub use snapshot_message::{

@@ -6,6 +6,7 @@
 
 mod clock_sync;
 mod compaction;
+mod events;
 mod freshness;
 mod heartbeats;
 mod local_node;

@@ -68,7 +68,6 @@ pub async fn write(
         return Err(ErrorReply::Invalid { reason });
     }
     let (until, mut outcomes) = (since + LOCKED_WAIT, vec![]);
-    tracing::trace!(target: "aspen::timeline", "proposing");
     while entries.count() > 0 {
         let pass = match &lone_call {
             Some(call) => {
@@ -82,7 +81,6 @@ pub async fn write(
             Some(pass) => propose_heavy(&replica, entries.clone(), pass).await,
         };
         add_elapsed(&mut waits.log, &mut since);
-        tracing::trace!(target: "aspen::timeline", "outcome received");
         outcomes = proposed?;
         let lone = outcomes.first().filter(|_| may_wait);
         let Some(by) = lone.and_then(|outcome| locked_by(outcome)) else { break };
@@ -180,7 +178,7 @@ async fn propose_heavy(
     pass: Pass,
 ) -> Result<Vec<Bytes>, ReplicaError> {
     let replica = replica.clone();
-    let proposed = tokio::spawn(async move {
+    let proposed = aspen_store::spawn(async move {
         let outcome = replica.propose_batched(&entries).await;
         drop(pass);
         outcome

@@ -50,7 +50,7 @@ pub async fn follow(server: &Server, hints: &[PeerAddr]) -> ServerError {
                 return removed(node.id());
             }
             let id = node.id();
-            eprintln!("node {id} is no longer a member of its cluster; it can be stopped");
+            tracing::warn!("node {id} is no longer a member of its cluster; it can be stopped");
             std::future::pending::<()>().await;
         }
         update_ticket(server);

@@ -97,7 +97,7 @@ pub use replay::Replay;
 pub use replica::CallObserver;
 #[cfg(madsim)]
 pub use runtime::sim_cost;
-pub use runtime::{Pool, Runtime, TimeScale, Worker};
+pub use runtime::{Pool, Runtime, Supervisor, TimeScale, Worker, spawn};
 pub use snapshot::{Snapshot, SnapshotFile, SnapshotReceiver, Snapshots};
 pub use throttle::IoThrottle;
 pub use types::{

@@ -8,12 +8,13 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use aspen_core::apply::{AppliedEntry, apply};
 use aspen_core::entry::Entry;
 use aspen_core::function::Functions;
 use aspen_core::state::{Header, Resident, State};
+use aspen_core::sync::Mutex;
 use aspen_core::view::View;
 
 use crate::apply::{StateConfig, apply_entry};
@@ -23,7 +24,6 @@ use crate::limits::MEMTABLE_BYTES_MAX;
 use crate::recovery;
 use crate::snapshot::{self, Snapshots};
 use crate::state::{Owner, SqliteState, StateFile};
-use crate::sync::lock;
 use crate::throttle::IoThrottle;
 use crate::types::{LogId, RaftEntry};
 
@@ -100,7 +100,7 @@ impl Replay {
     pub fn flush(&mut self) -> io::Result<()> {
         let flush = self.state.flush();
         self.file.write(&flush, &IoThrottle::unlimited())?;
-        lock(&self.live).end_flush(flush.progress.applied);
+        self.live.lock().end_flush(flush.progress.applied);
         Ok(())
     }
 

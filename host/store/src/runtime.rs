@@ -6,6 +6,7 @@
 //!
 //! Out of scope: the work itself. Start reading at `worker.rs`.
 
+mod supervisor;
 mod scaled;
 #[cfg(madsim)]
 pub mod sim_cost;
@@ -20,4 +21,5 @@ mod worker;
 pub use scaled::{Runtime, TimeScale};
 #[cfg(madsim)]
 pub use sim_runtime::Delay;
+pub use supervisor::{Supervisor, spawn};
 pub use worker::{Pool, Worker, spawn_worker, worker_timeout};

@@ -12,14 +12,15 @@
 //! Out of scope: single calls that cannot be paused, such as a SQLite commit or the deletion of a
 //! file.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use aspen_core::sync::Mutex;
 
 use crate::limits::{
     THROTTLE_BURST_BYTES, THROTTLE_BYTES_PER_SECOND, THROTTLE_TICK, THROTTLE_WRITE_CREDIT,
     YIELD_INTERVAL,
 };
-use crate::sync::lock;
 
 /// Limits the rate of one node's background I/O. Clones share the same budget.
 #[derive(Clone, Debug)]
@@ -87,38 +88,38 @@ impl IoThrottle {
 
     /// Requests `bytes` without blocking, for a caller that has other work to do.
     pub(crate) fn reserve(&self, bytes: u64) -> Reservation {
-        lock(&self.0).reserve(bytes, Instant::now())
+        self.0.lock().reserve(bytes, Instant::now())
     }
 
     pub(crate) fn is_granted(&self, reservation: Reservation) -> bool {
-        lock(&self.0).is_granted(reservation, Instant::now())
+        self.0.lock().is_granted(reservation, Instant::now())
     }
 
     /// Raises the budget in proportion to `bytes` appended to the Raft log.
     pub(crate) fn credit(&self, bytes: u64) {
-        lock(&self.0).credit(bytes);
+        self.0.lock().credit(bytes);
     }
 
     /// Suspends throttling while the caller waits for background work.
     pub(crate) fn boost(&self) -> Boost {
-        lock(&self.0).boosts += 1;
+        self.0.lock().boosts += 1;
         Boost(self.clone())
     }
 
     /// Suspends throttling for `duration`, on behalf of a caller that polls for the result.
     pub(crate) fn boost_for(&self, duration: Duration) {
-        let mut bucket = lock(&self.0);
+        let mut bucket = self.0.lock();
         bucket.boosted_until = bucket.boosted_until.max(Instant::now() + duration);
     }
 
     pub(crate) fn is_boosted(&self) -> bool {
-        lock(&self.0).is_boosted(Instant::now())
+        self.0.lock().is_boosted(Instant::now())
     }
 }
 
 impl Drop for Boost {
     fn drop(&mut self) {
-        lock(&self.0.0).boosts -= 1;
+        self.0.0.lock().boosts -= 1;
     }
 }
 
@@ -264,7 +265,7 @@ mod tests {
         let (throttle, start) = (IoThrottle::new(), Instant::now());
         throttle.boost_for(10 * SECOND);
         throttle.boost_for(SECOND);
-        assert!(lock(&throttle.0).is_boosted(start + 9 * SECOND));
-        assert!(!lock(&throttle.0).is_boosted(Instant::now() + 10 * SECOND));
+        assert!(throttle.0.lock().is_boosted(start + 9 * SECOND));
+        assert!(!throttle.0.lock().is_boosted(Instant::now() + 10 * SECOND));
     }
 }

@@ -9,7 +9,6 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
-use std::sync::{Mutex, PoisonError};
 
 use aspen_client::wave;
 use aspen_core::function::{
@@ -23,6 +22,7 @@ use aspen_core::limits::{READ_BYTES_MAX, TXN_OPS_MAX};
 use aspen_core::placement::{ShardRouter, descriptor_key, is_descriptor_key, range_tag, tag};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Model, State, TimerId};
+use aspen_core::sync::Mutex;
 use aspen_core::transaction::WriteOp;
 use aspen_core::val::{decode_vals, encode_vals};
 use aspen_core::view::{Components, HostError, Record, View};
@@ -129,7 +129,7 @@ impl TestEngine {
 
     /// Returns the calls so far, in the order in which they finished.
     pub fn calls(&self) -> Vec<TestCall> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.calls.lock().clone()
     }
 
     fn answer(&self, line: &str) -> Result<Json, Error> {
@@ -214,7 +214,7 @@ impl TestEngine {
         if fault.is_some() {
             writes.clear();
         }
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner).push(TestCall {
+        self.calls.lock().push(TestCall {
             function: name.clone(),
             args: wave::print_encoded(&args).chars().take(ARGUMENTS_SHOWN_MAX).collect(),
             fuel: fault.is_none().then_some(fuel.get()),

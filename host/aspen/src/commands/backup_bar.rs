@@ -1,9 +1,9 @@
 //! The progress display and final summary for a backup, check or restore.
 
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use aspen_client::Timestamp;
+use aspen_core::sync::Mutex;
 use indicatif::{HumanCount, ProgressBar};
 use serde_json::json;
 
@@ -27,7 +27,7 @@ impl Bar {
     }
 
     pub fn add(&self, Totals { keys, bytes }: Totals) {
-        let mut done = self.done.lock().expect("the lock is never poisoned");
+        let mut done = self.done.lock();
         done.keys += keys;
         done.bytes += bytes;
         let seconds = self.started.elapsed().as_secs_f64().max(0.001);
@@ -38,7 +38,7 @@ impl Bar {
 
     /// Returns the amount of data processed so far.
     pub fn done(&self) -> Totals {
-        *self.done.lock().expect("the lock is never poisoned")
+        *self.done.lock()
     }
 
     /// Prints the summary of a new backup.

@@ -68,7 +68,7 @@ pub async fn run(options: &Dev) -> Result<(), Failure> {
             started = restart_with_retry(|| start(options, None)) => started?,
             () = &mut stopped => return Ok(()),
         };
-        eprintln!("the cluster has resumed serving requests");
+        tracing::warn!("the cluster has resumed serving requests");
     }
 }
 

@@ -31,13 +31,12 @@ pub async fn space_reclaimed(servers: &[Server]) {
         }
     };
     let id = server.node().id();
-    eprintln!(
+    tracing::error!(
         "node {id} has stopped serving after a disk failure; it will restart when disk space is \
          available"
     );
     loop {
         let probe = server.directory().path().join("space-probe");
-        // Treat a panic as a lack of space.
         if spawn_blocking(move || has_capacity(&probe)).await.unwrap_or(false) {
             return;
         }

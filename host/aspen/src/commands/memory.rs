@@ -15,8 +15,8 @@ pub fn cache_size(requested: Option<u64>) -> u64 {
         && requested.saturating_add(unflushed_max(requested)) >= memory
     {
         let [requested, writes, memory] = [requested, unflushed_max(requested), memory].map(size);
-        eprintln!(
-            "aspen: warning: --cache-size is {requested} and unflushed writes can use another \
+        tracing::warn!(
+            "--cache-size is {requested} and unflushed writes can use another \
              {writes}, but the memory limit is {memory}; reduce the cache or raise the limit"
         );
     }

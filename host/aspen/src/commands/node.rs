@@ -193,6 +193,6 @@ async fn serve_until_stopped(
             started = restart_with_retry(restart) => started?,
             () = &mut stopped => return Ok(()),
         };
-        eprintln!("node {id} has resumed serving requests");
+        tracing::warn!("node {id} has resumed serving requests");
     }
 }

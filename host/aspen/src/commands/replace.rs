@@ -48,9 +48,11 @@ pub async fn replace_node(server: &Server, replaced: Option<NodeId>, ticket: Opt
             return std::future::pending().await;
         }
         match remove(node, ticket).await {
-            Ok(()) => eprintln!("node {node} is no longer a member; node {own} has replaced it"),
-            Err(error) => eprintln!(
-                "aspen: node {node} is still a member: {error}; retry with `aspen cluster \
+            Ok(()) => {
+                tracing::info!("node {node} is no longer a member; node {own} has replaced it")
+            }
+            Err(error) => tracing::error!(
+                "node {node} is still a member: {error}; retry with `aspen cluster \
                  remove-node {}`",
                 node.get()
             ),

@@ -3,10 +3,9 @@
 //! Guarantees that the plan is printed before anything changes, except in JSON output, and that an
 //! interrupted command says how to resume.
 
-use std::sync::Mutex;
-
 use aspen_client::tables::{SchemaChange, SchemaEvent, SchemaObserver};
 use aspen_client::{Client, Error, Manifest};
+use aspen_core::sync::Mutex;
 use aspen_tables::schema::Schema;
 use indicatif::ProgressBar;
 use serde_json::{Value as Json, json};
@@ -50,7 +49,7 @@ impl SchemaProgress {
 
     /// Prints the command's result. The JSON includes the plan, if there was one.
     pub fn emit(self, text: &str, mut json: Json) -> Result<(), Failure> {
-        let plan = self.plan.into_inner().expect("the lock is never poisoned");
+        let plan = self.plan.into_inner();
         if !plan.is_empty() {
             json["plan"] = plan.into();
         }
@@ -60,7 +59,7 @@ impl SchemaProgress {
     fn observe(&self, event: SchemaEvent<'_>) {
         match event {
             SchemaEvent::Planned { table, change } if self.as_json => {
-                self.plan.lock().expect("the lock is never poisoned").push(step_json(table, change))
+                self.plan.lock().push(step_json(table, change))
             }
             SchemaEvent::Planned { table, change } => {
                 // Printing the result reports a failure of the output.

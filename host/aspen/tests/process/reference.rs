@@ -192,8 +192,6 @@ fn limits_page_matches_the_constants() {
         ("Tables", "guest-sdk/tables/src/limits.rs"),
         ("Network", "host/net/src/limits.rs"),
         ("Node", "host/node/src/limits.rs"),
-        ("Replication", "host/node/src/limits/pipelines.rs"),
-        ("Timing", "host/node/src/limits/timing.rs"),
         ("Storage", "host/store/src/limits.rs"),
     ] {
         let rows = documented(file).into_iter().filter_map(|(doc, code)| {

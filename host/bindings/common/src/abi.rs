@@ -44,6 +44,8 @@ pub enum Status {
     FailedPrecondition,
     /// The operation was canceled or panicked.
     Abandoned,
+    /// The store has closed after an earlier panic.
+    Panicked,
 }
 
 /// Borrowed bytes.

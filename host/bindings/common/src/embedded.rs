@@ -124,6 +124,7 @@ impl Transport for LibraryTransport {
             };
             match timeout(deadline, response).await {
                 Ok(Ok((Status::Ok, response))) => Ok(response),
+                Ok(Ok((Status::Panicked, _))) => Err(NetError::Panicked),
                 Ok(_) => Err(NetError::Unanswered { peer, cause: NoReplyCause::HandlerFailed }),
                 Err(_) => Err(NetError::Deadline { peer, after: deadline, sent: true }),
             }

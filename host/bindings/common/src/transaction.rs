@@ -1,8 +1,7 @@
 //! Transaction state that a garbage-collected object can share between threads.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use aspen_client::{Client, ClientTransaction, Error, ErrorKind, Transaction};
+use aspen_core::sync::Mutex;
 
 /// A transaction builder that can be committed once.
 pub struct Builder(Mutex<Option<ClientTransaction>>);
@@ -12,22 +11,18 @@ impl Builder {
         Builder(Mutex::new(Some(client.transaction())))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<ClientTransaction>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds an expectation or a write.
     pub fn add(
         &self,
         step: impl FnOnce(ClientTransaction) -> ClientTransaction,
     ) -> Result<(), Error> {
-        let mut transaction = self.lock();
+        let mut transaction = self.0.lock();
         *transaction = Some(step(transaction.take().ok_or_else(submitted)?));
         Ok(())
     }
 
     pub(crate) fn take(&self) -> Result<ClientTransaction, Error> {
-        self.lock().take().ok_or_else(submitted)
+        self.0.lock().take().ok_or_else(submitted)
     }
 
     /// Commits the transaction and returns its revision.

@@ -10,8 +10,8 @@ use std::sync::{Arc, LazyLock, OnceLock, Weak};
 
 use aspen_bindings::abi::{Handle, OpenFn, Reply, RequestFn, Slice, Status, VERSION, VersionFn};
 use aspen_core::error_text::text_of;
-use aspen_net::{Handler, PeerAddr, PeerId, Purpose};
-use aspen_node::{NodeError, NodeHandler, ShardedRaftNode};
+use aspen_net::{NetError, PeerAddr};
+use aspen_node::{NodeError, ShardedRaftNode};
 use bytes::Bytes;
 use tokio_real::runtime::{Builder, Runtime};
 use tokio_real::sync::oneshot;
@@ -57,18 +57,21 @@ extern "C" fn aspen_embedded_open(
 unsafe extern "C" fn aspen_embedded_request(store: &Handle, body: Slice, reply: Reply) -> Handle {
     // SAFETY: the caller passes the result of `aspen_embedded_open`.
     let store: &Store = unsafe { store.get() };
-    let node = store.node.get().and_then(|(node, id)| Some((node.upgrade()?, *id)));
-    let (Ok(runtime), Some((node, id))) = (&*RUNTIME, node) else { return Handle::new(()) };
+    let node = store.node.get().and_then(Weak::upgrade);
+    let (Ok(runtime), Some(node)) = (&*RUNTIME, node) else { return Handle::new(()) };
     let body = Bytes::copy_from_slice(body.get());
     let task = runtime.spawn(async move {
-        let response = NodeHandler(node).handle(id.into(), Purpose::Client, body).await;
-        reply.send(Status::Ok, &response);
+        match node.serve_locally(body).await {
+            Ok(response) => reply.send(Status::Ok, &response),
+            Err(NetError::Panicked) => reply.send(Status::Panicked, &[]),
+            Err(_) => reply.send(Status::Abandoned, &[]),
+        }
     });
     Handle::new(AbortOnDrop(task.abort_handle()))
 }
 
-/// The node and its public key, once the store is open. The client acts with the node's own key.
-type NodeSlot = Arc<OnceLock<(Weak<ShardedRaftNode>, PeerId)>>;
+/// The node, once the store is open.
+type NodeSlot = Arc<OnceLock<Weak<ShardedRaftNode>>>;
 
 struct Store {
     node: NodeSlot,
@@ -104,7 +107,7 @@ async fn serve(
     let node = store.node();
     let address = node.map().placement.address(node.id()).map(str::parse::<PeerAddr>);
     if let Some(Ok(address)) = address {
-        slot.get_or_init(|| (Arc::downgrade(node), address.id));
+        slot.get_or_init(|| Arc::downgrade(node));
         opened.send(Status::Ok, address.to_string().as_bytes());
         // Nothing is ever sent, so this returns when the sender is dropped.
         let _ = dropped.await;

@@ -8,11 +8,12 @@
 use std::future::Future;
 use std::mem;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use aspen_client::{Error, ErrorKind};
+use aspen_core::sync::Mutex;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use tokio_real::runtime::{Builder, Handle, Runtime};
@@ -115,13 +116,9 @@ enum Threads {
     Stopped,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Returns a handle to this process's runtime, starting it on first use.
 fn threads() -> PyResult<Handle> {
-    let mut threads = lock(&THREADS);
+    let mut threads = THREADS.lock();
     if let Threads::Running(process, runtime) = &*threads
         && *process == std::process::id()
     {
@@ -141,7 +138,7 @@ fn threads() -> PyResult<Handle> {
 /// Stops all operations before the interpreter exits. Called by `atexit`.
 #[pyfunction]
 pub fn shutdown(py: Python<'_>) {
-    let before = mem::replace(&mut *lock(&THREADS), Threads::Stopped);
+    let before = mem::replace(&mut *THREADS.lock(), Threads::Stopped);
     match before {
         Threads::Running(process, runtime) if process == std::process::id() => {
             py.detach(|| runtime.shutdown_timeout(SHUTDOWN_TIMEOUT));
@@ -223,14 +220,14 @@ impl EventLoop {
     /// Returns a queue for the loop that is running on this thread.
     fn running<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, Completions>> {
         let event_loop = self.get_running_loop.call0(py)?;
-        if let Some(last) = &*lock(&self.last)
+        if let Some(last) = &*self.last.lock()
             && last.get().event_loop.is(&event_loop)
         {
             return Ok(last.bind(py).clone());
         }
         let queue = Bound::new(py, Completions { event_loop, done: Mutex::default() })?;
         // Dropping a loop runs Python code, which must not happen while the lock is held.
-        let _previous = lock(&self.last).replace(queue.clone().unbind());
+        let _previous = self.last.lock().replace(queue.clone().unbind());
         Ok(queue)
     }
 }
@@ -249,7 +246,7 @@ type Completion = (Py<PyAny>, Result<Deferred, Error>);
 impl Completions {
     /// Completes the asyncio futures whose results have arrived. Runs on the event loop's thread.
     fn drain(&self, py: Python<'_>) -> PyResult<()> {
-        let done = mem::take(&mut *lock(&self.done));
+        let done = mem::take(&mut *self.done.lock());
         for (future, result) in done {
             // Skip futures that were canceled.
             if future.call_method0(py, "done")?.extract::<bool>(py)? {
@@ -272,7 +269,7 @@ impl Completions {
         let task = threads.spawn(async move {
             let result = work.await;
             let is_first = {
-                let mut done = lock(&this.get().done);
+                let mut done = this.get().done.lock();
                 done.push((task_future, result));
                 done.len() == 1
             };
@@ -307,6 +304,6 @@ fn wake(py: Python<'_>, this: &Py<Completions>) {
     if call().is_err() {
         // The event loop is closed, so nothing is waiting for these results. Dropping them runs
         // Python code, so release the lock first.
-        let _results = mem::take(&mut *lock(&this.get().done));
+        let _results = mem::take(&mut *this.get().done.lock());
     }
 }

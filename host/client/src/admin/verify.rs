@@ -5,12 +5,12 @@
 //! its state once. Out of scope: repair, and corruption of the log, which has its own checksums.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use aspen_core::ids::{LogIndex, NodeId, ShardId};
 use aspen_core::placement::Placement;
 use aspen_core::state::{StateHash, Verification};
+use aspen_core::sync::Mutex;
 use aspen_net::{Backoff, PeerAddr};
 use aspen_protocol::{ClusterInfo, request};
 use futures::future::join_all;
@@ -175,7 +175,7 @@ impl Admin<'_> {
         let nodes = nodes.filter_map(|node| Some((*node, placement.address(*node)?)));
         let progress = Mutex::new(BTreeMap::new());
         let reported = |node: NodeId, keys: u64, of: u64| {
-            let mut progress = progress.lock().expect("lock is not poisoned");
+            let mut progress = progress.lock();
             progress.insert(node, (keys, of));
             let sum = progress.values().fold((0, 0), |sum, (keys, of)| (sum.0 + keys, sum.1 + of));
             report(VerifyProgress { shard, keys: sum.0, of: sum.1 });

@@ -19,9 +19,9 @@ use crate::error::Error;
 use crate::link::{Delivery, reply_to};
 use crate::session::Session;
 
-/// How long a node may take to respond to an upload. The leader compiles for up to 20 s, then waits
+/// How long a node may take to respond to an upload. The leader compiles for up to 60 s, then waits
 /// that long plus 3 s for the other replicas. Retrying any sooner would restart the compilation.
-const UPLOAD_TIMEOUT: Duration = Duration::from_secs(45);
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(125);
 
 /// Timeout for an upload larger than 2 MiB. It allows six minutes for the leader to compile and
 /// another six for the other replicas.

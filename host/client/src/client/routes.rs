@@ -4,10 +4,10 @@
 //! and replacing stale entries (`functions/routing.rs`).
 
 use std::collections::BTreeMap;
-use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
 
 use aspen_core::function::Manifest;
 use aspen_core::placement::Routing;
+use aspen_core::sync::{RwLock, RwLockWriteGuard};
 use tokio::sync::Mutex;
 
 /// Declarations by component and function.
@@ -22,7 +22,7 @@ pub(crate) struct Routes {
 
 impl Routes {
     pub(crate) fn get(&self, component: &str, function: &str) -> Option<Routing> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read();
         known.get(component)?.get(function).cloned()
     }
 
@@ -40,6 +40,6 @@ impl Routes {
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Declarations> {
-        self.known.write().unwrap_or_else(PoisonError::into_inner)
+        self.known.write()
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 use super::failover::POLL_DELAY;
 use super::routing::Target;
 use super::{Attempt, AttemptLimit, Link, Reason, reported};
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 
 /// How long a transfer that is making progress may outlast the timeout of its operation. In all
 /// other cases the transport fails first, and reports whether the request was sent.
@@ -138,6 +138,7 @@ impl Link {
         };
         match error {
             NetError::TooLarge { .. } => Attempt::Fail(Error::invalid(text)),
+            NetError::Panicked => Attempt::Fail(Error::new(ErrorKind::Unavailable, text)),
             error if error.is_ambiguous() => Attempt::Ambiguous { why: silent(text) },
             _ => Attempt::Retry { pause: true, why: silent(text) },
         }

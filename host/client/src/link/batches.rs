@@ -12,11 +12,12 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use aspen_core::codec::{append, encoded_len};
 use aspen_core::ids::ShardId;
 use aspen_core::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
+use aspen_core::sync::Mutex;
 use aspen_protocol::batch::{Queue, begin, queue_of};
 use aspen_protocol::{Request, Response};
 use tokio::sync::oneshot;
@@ -70,10 +71,10 @@ impl Link {
         let (queue, weight) = queue_of(request).filter(|_| !self.is_closed())?;
         let space = BATCH_BYTES_MAX.checked_sub(encoded_len(request))?;
         self.batches.added.fetch_add(1, Ordering::Relaxed);
-        let mut open = self.batches.latest.lock().expect("lock is not poisoned");
+        let mut open = self.batches.latest.lock();
         let latest = open.entry(queue).or_default();
         if let Some(shared) = latest.upgrade()
-            && let Some(batch) = &mut *shared.lock().expect("lock is not poisoned")
+            && let Some(batch) = &mut *shared.lock()
             && batch.encoded.len() <= space
             && batch.weight + weight <= BATCH_OPERATIONS_MAX
         {
@@ -100,7 +101,7 @@ impl Link {
                 break;
             }
         }
-        let batch = shared.lock().expect("lock is not poisoned").take();
+        let batch = shared.lock().take();
         let Batch { encoded, mut callers, .. } = batch.unwrap_or_default();
         callers.retain(|(caller, _)| !caller.is_closed());
         let mut body = begin(self.latest_time(), self.layout());

@@ -106,7 +106,9 @@ fn leads(info: &ClusterInfo) -> Vec<ShardId> {
 mod tests {
     use std::collections::BTreeMap;
     use std::net::SocketAddr;
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
+
+    use aspen_core::sync::Mutex;
 
     use aspen_core::codec::encode;
     use aspen_core::ids::{NodeId, Timestamp};
@@ -158,7 +160,7 @@ mod tests {
         ) -> BoxFuture<Result<Bytes, NetError>> {
             let peer = *to;
             if peer == self.nodes[1] {
-                *self.second_polls.lock().unwrap() += 1;
+                *self.second_polls.lock() += 1;
                 let leader = if self.started.elapsed() < ELECTED_AFTER { 1 } else { 2 };
                 return Box::pin(async move { Ok(info(2, leader)) });
             }
@@ -186,7 +188,7 @@ mod tests {
         let (link, transport) = link(is_first_dead, round_trip, Duration::from_secs(5));
         let delivery =
             Arc::new(link).send_to_leader(SHARD, Duration::ZERO, &Request::Cluster).await.unwrap();
-        let requests = *transport.second_polls.lock().unwrap();
+        let requests = *transport.second_polls.lock();
         (transport.started.elapsed(), requests, delivery.repeated)
     }
 

@@ -43,10 +43,10 @@ impl Transport for Network {
         _: Bytes,
         after: Duration,
     ) -> BoxFuture<Result<Bytes, NetError>> {
-        self.sent.lock().unwrap().push(port(to));
+        self.sent.lock().push(port(to));
         let (peer, time) = (*to, self.round_trip(to, purpose));
         let is_late = time > after && !self.is_progressing.load(Ordering::Relaxed);
-        let message = if self.failing.lock().unwrap().contains(&port(to)) {
+        let message = if self.failing.lock().contains(&port(to)) {
             Response::Error(ErrorReply::Unavailable { reason: "too stale".into() })
         } else {
             request::CloseView::response(())
@@ -60,7 +60,7 @@ impl Transport for Network {
     }
 
     fn round_trip(&self, peer: &PeerAddr, _: Purpose) -> Duration {
-        let is_connected = self.sent.lock().unwrap().contains(&port(peer));
+        let is_connected = self.sent.lock().contains(&port(peer));
         Duration::from_millis(if is_connected { port(peer).into() } else { 0 })
     }
 }
@@ -72,9 +72,9 @@ fn link(round_trips: &[u16]) -> (Arc<Link>, Arc<Network>) {
 
 /// Sends one request, and returns the nodes that were contacted.
 async fn contacted((link, network): &(Arc<Link>, Arc<Network>), target: Target) -> Vec<u16> {
-    let before = network.sent.lock().unwrap().len();
+    let before = network.sent.lock().len();
     link.request(target, TIMEOUT, request::CloseView { view: ViewId::new(1) }).await.unwrap();
-    network.sent.lock().unwrap()[before..].to_vec()
+    network.sent.lock()[before..].to_vec()
 }
 
 #[tokio::test(start_paused = true)]
@@ -83,10 +83,10 @@ async fn stale_read_uses_the_nearest_replica_that_can_serve_it() {
     let read = || contacted(&client, Target::Replica(SHARD));
     read().await;
     assert_eq!(read().await, [2]);
-    client.1.failing.lock().unwrap().push(2);
+    client.1.failing.lock().push(2);
     assert_eq!(read().await, [2, 80]);
     assert_eq!(read().await, [80]);
-    client.1.failing.lock().unwrap().clear();
+    client.1.failing.lock().clear();
     tokio::time::advance(TIMEOUT).await;
     assert_eq!(read().await, [2]);
 }
@@ -129,13 +129,13 @@ fn client_leaves_a_node_that_keeps_naming_a_former_leader() {
 async fn new_client_dials_up_to_five_distant_nodes_at_once() {
     let (link, network) = link(&[80; 7]);
     assert!(tokio::time::timeout(Duration::from_millis(1), link.discover()).await.is_err());
-    assert_eq!(network.sent.lock().unwrap().len(), 5);
+    assert_eq!(network.sent.lock().len(), 5);
 }
 
 #[tokio::test(start_paused = true)]
 async fn early_read_waits_for_neither_errors_nor_silent_nodes() {
     let ((link, network), begun) = (link(&[80, 160, 60_000]), Instant::now());
-    network.failing.lock().unwrap().push(80);
+    network.failing.lock().push(80);
     assert!(link.first_success(link.send_early(&Request::Cluster)).await.is_some());
     assert_eq!(begun.elapsed().as_millis(), 160);
 }

@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use aspen_core::entry::Outcome;
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::limits::TXN_SHARDS_MAX;
 use aspen_core::refusal::Refusal;
+use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_core::transaction::{BuildError, Expiry, Transact, WriteOp};
 use aspen_core::view::Page;
 use aspen_protocol::{Consistency, ScanRequest};
@@ -37,7 +38,7 @@ impl Transaction {
     }
 
     fn locked(&self) -> MutexGuard<'_, ReadWriteSet> {
-        self.state.lock().expect("lock is not poisoned")
+        self.state.lock()
     }
 
     /// Returns the value of a key as the transaction sees it.

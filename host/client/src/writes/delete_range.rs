@@ -6,13 +6,13 @@
 //! repeat the call to resume.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use aspen_core::entry::Command;
 use aspen_core::ids::ShardId;
 use aspen_core::key::KeyRange;
 use aspen_core::placement::TABLE_PREFIX;
+use aspen_core::sync::Mutex;
 use aspen_core::transaction::{Transact, WriteOp};
 use aspen_core::view::Item;
 use aspen_protocol::{Consistency, ScanRequest};
@@ -141,7 +141,7 @@ fn steps(mut items: &[Item]) -> impl Iterator<Item = &[Item]> {
 
 /// Reserves and returns the next time slot for a step.
 fn reserve_slot(next_step: &Mutex<Instant>) -> Instant {
-    let mut next = next_step.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut next = next_step.lock();
     *next = Instant::now().max(*next + STEP_INTERVAL);
     *next
 }

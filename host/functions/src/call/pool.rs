@@ -4,8 +4,9 @@
 //! wasmtime's allocator. A call evicts the least recently used instance if necessary, and waits
 //! only if every slot is running a call.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use aspen_core::sync::{Condvar, Mutex};
 use wasmtime::Store;
 use wasmtime::component::Instance;
 
@@ -59,15 +60,16 @@ pub(crate) struct Slot<'a> {
 impl InstancePool {
     pub(crate) fn new(class: Class) -> Self {
         let capacity = class.limits().concurrent_calls;
-        Self { capacity, state: Mutex::default(), freed: Condvar::new() }
+        Self { capacity, state: Mutex::default(), freed: Condvar::default() }
     }
 
     /// Waits for a slot. The slot holds an idle instance of `component` if there is one.
     pub(crate) fn take<'a>(&'a self, component: &'a Arc<ReadyComponent>) -> Slot<'a> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.waiting += 1;
-        let state = self.freed.wait_while(state, |state| state.running == self.capacity);
-        let mut state = state.unwrap_or_else(PoisonError::into_inner);
+        while state.running == self.capacity {
+            state = self.freed.wait(state);
+        }
         state.waiting -= 1;
         state.running += 1;
         let found = state.idle.iter().rposition(|(of, _)| Arc::ptr_eq(of, component));
@@ -82,17 +84,13 @@ impl InstancePool {
 
     /// Returns the number of calls that found an idle instance.
     pub(crate) fn reused(&self) -> u64 {
-        self.lock().reused
-    }
-
-    fn lock(&self) -> MutexGuard<'_, PoolState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().reused
     }
 }
 
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        let mut state = self.pool.lock();
+        let mut state = self.pool.state.lock();
         state.running -= 1;
         state.idle.extend(self.idle.take().map(|idle| (self.component.clone(), idle)));
         // A notification is a system call even if no thread is waiting.

@@ -5,11 +5,12 @@
 //! compiles inline.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
 use aspen_core::ids::ComponentHash;
+use aspen_core::sync::{Condvar, Mutex};
 use aspen_core::view::HostError;
 use bytes::Bytes;
 
@@ -64,7 +65,7 @@ impl Cache {
     /// Creates an empty cache and starts the background compilation thread.
     pub(crate) fn new(compilers: Compilers) -> Result<Self, std::io::Error> {
         let slots = Mutex::new(Slots::default());
-        let shared = Arc::new(CacheState { compilers, slots, changed: Condvar::new() });
+        let shared = Arc::new(CacheState { compilers, slots, changed: Condvar::default() });
         let worker = if cfg!(madsim) { None } else { Some(Worker::start(&shared)?) };
         Ok(Self { shared, worker })
     }
@@ -92,7 +93,7 @@ impl Cache {
 
     /// Returns the result of compiling the component, if this process has compiled it.
     pub(crate) fn peek(&self, hash: &ComponentHash) -> Option<CompileResult> {
-        match self.shared.lock().slots.get(hash) {
+        match self.shared.slots.lock().slots.get(hash) {
             Some(Slot::Done { compiled, .. }) => Some(compiled.clone()),
             Some(Slot::Compiling) | None => None,
         }
@@ -149,7 +150,7 @@ impl CacheState {
     /// Waits for a compilation in progress and returns its result. If there is none, reserves the
     /// slot for the caller and returns `None`.
     fn wait(&self, hash: &ComponentHash) -> Option<CompileResult> {
-        let mut guard = self.lock();
+        let mut guard = self.slots.lock();
         loop {
             let slots = &mut *guard;
             slots.uses += 1;
@@ -159,7 +160,7 @@ impl CacheState {
                     return Some(compiled.clone());
                 }
                 Some(Slot::Compiling) => {
-                    guard = self.changed.wait(guard).unwrap_or_else(PoisonError::into_inner);
+                    guard = self.changed.wait(guard);
                 }
                 None => {
                     slots.slots.insert(*hash, Slot::Compiling);
@@ -167,11 +168,6 @@ impl CacheState {
                 }
             }
         }
-    }
-
-    /// Locks the slots. They are always consistent, so lock poisoning can be ignored.
-    fn lock(&self) -> MutexGuard<'_, Slots> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -198,7 +194,7 @@ impl Claim<'_> {
 
 impl Drop for Claim<'_> {
     fn drop(&mut self) {
-        let mut slots = self.shared.lock();
+        let mut slots = self.shared.slots.lock();
         slots.slots.remove(self.hash);
         if let Some(compiled) = self.compiled.take() {
             let used = slots.uses;

@@ -35,6 +35,11 @@ pub(super) const EXIT_TOO_LARGE: u8 = 4;
 pub fn compile_check(level: &str, seconds: u64, mib: u64, keep: Option<&Path>) -> ExitCode {
     let checked = limit(seconds, mib).and_then(|()| read());
     let Ok(component) = checked else { return ExitCode::FAILURE };
+    // A large component occupies several cores for a long time. A small one needs one core briefly,
+    // and would starve on a busy machine at a lower priority.
+    if Class::of(component.len()) == Class::Large && nice(10).is_err() {
+        return ExitCode::FAILURE;
+    }
     if exit_on_stdin_close().is_err() {
         return ExitCode::FAILURE;
     }
@@ -43,6 +48,8 @@ pub fn compile_check(level: &str, seconds: u64, mib: u64, keep: Option<&Path>) -
         Ok(Ok(())) => ExitCode::SUCCESS,
         Ok(Err(NoCode::NoMemory)) => ExitCode::from(EXIT_TOO_LARGE),
         Err(panic) if is_without_memory(&*panic) => ExitCode::from(EXIT_TOO_LARGE),
+        // The machine has no threads to spare.
+        Err(panic) if message(&*panic).contains("ThreadPoolBuildError") => ExitCode::FAILURE,
         Err(panic) => resume_unwind(panic),
         Ok(Err(NoCode::Uncompilable(mut reason))) => {
             reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX as usize));
@@ -56,12 +63,15 @@ pub fn compile_check(level: &str, seconds: u64, mib: u64, keep: Option<&Path>) -
 /// Returns true if a panic came from an allocator, such as bumpalo's or wasmtime's. Which
 /// allocation fails first is unpredictable.
 fn is_without_memory(panic: &(dyn Any + Send)) -> bool {
-    let text = panic.downcast_ref::<&str>().copied();
-    let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-    text.is_some_and(|text| text.contains("out of memory") || text.contains("out-of-memory"))
+    ["out of memory", "out-of-memory"].iter().any(|text| message(panic).contains(text))
 }
 
-/// Sets hard resource limits and lowers the process priority.
+fn message(panic: &(dyn Any + Send)) -> &str {
+    let text = panic.downcast_ref::<&str>().copied();
+    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or_default()
+}
+
+/// Sets hard resource limits.
 fn limit(seconds: u64, mib: u64) -> io::Result<()> {
     let at_most = |soft: u64, hard: u64| Rlimit { current: Some(soft), maximum: Some(hard) };
     // The soft limit sends a signal. If the process survives it, the hard limit kills the process a
@@ -73,7 +83,6 @@ fn limit(seconds: u64, mib: u64) -> io::Result<()> {
         setrlimit(Resource::As, at_most(mib << 20, mib << 20))?;
     }
     setrlimit(Resource::Core, at_most(0, 0))?;
-    nice(10)?;
     Ok(())
 }
 

@@ -37,6 +37,18 @@ pub enum CompileError {
     /// Other uploads are being compiled; a retry may succeed.
     #[snafu(display("node is busy compiling other components; try again later"))]
     Busy,
+    /// The compiler did not get enough CPU time; a retry may succeed.
+    #[snafu(display("node is too busy to compile the component in {seconds} s; try again later"))]
+    Starved {
+        /// The wall-clock time allowed.
+        seconds: u64,
+    },
+    /// The process was killed, or lacked a resource of the machine; a retry may succeed.
+    #[snafu(display("the compiler process was interrupted ({status}); try again later"))]
+    Interrupted {
+        /// The status of the process.
+        status: ExitStatus,
+    },
     /// The request was canceled.
     #[snafu(display("upload was canceled"))]
     Canceled,
@@ -49,4 +61,16 @@ pub enum CompileError {
     /// A failure local to this machine.
     #[snafu(display("{source}"), context(false))]
     Machine { source: HostError },
+}
+
+impl CompileError {
+    /// Returns true if the component caused the failure, and false if the machine did.
+    pub fn is_rejection(&self) -> bool {
+        use CompileError::*;
+        match self {
+            TooSlow { .. } | TooLarge { .. } | Uncompilable { .. } | Crashed { .. } => true,
+            Busy | Starved { .. } | Interrupted { .. } => false,
+            Canceled | Start { .. } | Machine { .. } => false,
+        }
+    }
 }

@@ -2,10 +2,11 @@
 //!
 //! Guarantees that the cache cannot affect a call, because it is keyed by the stored bytes.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::key::Value;
+use aspen_core::sync::Mutex;
 use aspen_tables::TableError;
 use aspen_tables::descriptor::Descriptor;
 use aspen_tables::schema::Schema;
@@ -24,7 +25,7 @@ impl DeclaredTable {
 
     /// Decodes a stored descriptor and checks the declaration against it.
     pub(super) fn admit(&self, stored: Value) -> Result<Arc<Descriptor>, TableError> {
-        let cache = || self.admitted.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = || self.admitted.lock();
         if let Some((_, descriptor)) = cache().as_ref().filter(|(bytes, _)| *bytes == stored) {
             return Ok(descriptor.clone());
         }

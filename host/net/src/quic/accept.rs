@@ -7,9 +7,10 @@
 //! half of the handshake slots.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use aspen_core::ids::Owner;
+use aspen_core::sync::Mutex;
 use iroh::{
     Endpoint,
     endpoint::{Connection, Incoming, IncomingAddr, SendStream, VarInt},
@@ -68,7 +69,7 @@ pub(super) async fn run(endpoint: Endpoint, server: Arc<Server>) {
             continue;
         }
         let place = server.handshakes.clone().try_acquire_owned();
-        let handler = lock(&server.handler).clone();
+        let handler = server.handler.lock().clone();
         match (handler, place) {
             (Some(handler), Ok(place)) => {
                 connections.spawn(connection(incoming, handler, server.clone(), place));
@@ -218,7 +219,7 @@ impl Server {
         if owner.is_admin() {
             return None;
         }
-        let mut tenants = lock(&self.tenants);
+        let mut tenants = self.tenants.lock();
         tenants.retain(|_, bounds| bounds.strong_count() > 0);
         let known = tenants.get(&owner).and_then(Weak::upgrade);
         let new = || Arc::new(InFlight::new(TENANT_REQUESTS_MAX, TENANT_BYTES_MAX));

@@ -165,7 +165,7 @@ impl Link {
     }
 
     fn register(&self, reply: oneshot::Sender<Frame>) -> Call<'_> {
-        let mut calls = lock(&self.calls);
+        let mut calls = self.calls.lock();
         calls.last_id += 1;
         let id = calls.last_id;
         calls.waiting.insert(id, WaitingCall { reply: Some(reply), ..WaitingCall::default() });
@@ -174,7 +174,7 @@ impl Link {
 
     /// Marks a call as sent. Returns false if it has been canceled.
     fn mark_sent(&self, id: u64) -> bool {
-        let mut calls = lock(&self.calls);
+        let mut calls = self.calls.lock();
         let Some(call) = calls.waiting.get_mut(&id) else { return false };
         call.sent = true;
         calls.unanswered += 1;
@@ -230,7 +230,7 @@ impl Link {
         let limit = || (self.round_trip() * SILENT_ROUND_TRIPS).clamp(min, SILENCE_MAX);
         let mut silent = Duration::ZERO;
         while silent < min || silent < limit() {
-            while lock(&self.calls).unanswered == 0 {
+            while self.calls.lock().unanswered == 0 {
                 silent = Duration::ZERO;
                 self.sent.notified().await;
             }
@@ -252,7 +252,7 @@ impl Link {
                 // A later request may be queued behind this one, or its handler may wait for it.
                 Receiving => self.record_progress(|id, _| id >= frame.id),
                 Replying => {
-                    if let Some(call) = lock(&self.calls).waiting.get_mut(&frame.id) {
+                    if let Some(call) = self.calls.lock().waiting.get_mut(&frame.id) {
                         call.has_bulk_reply = true;
                     }
                 }
@@ -272,7 +272,7 @@ impl Link {
 
     fn record_progress(&self, is_affected: impl Fn(u64, &WaitingCall) -> bool) {
         let now = Instant::now();
-        for (id, call) in &mut lock(&self.calls).waiting {
+        for (id, call) in &mut self.calls.lock().waiting {
             if is_affected(*id, call) {
                 call.progress_at = Some(now);
             }
@@ -280,7 +280,7 @@ impl Link {
     }
 
     fn deliver(&self, frame: Frame) {
-        let mut calls = lock(&self.calls);
+        let mut calls = self.calls.lock();
         calls.unanswered = calls.unanswered.saturating_sub(1);
         let call = calls.waiting.remove(&frame.id);
         drop(calls);
@@ -293,12 +293,12 @@ impl Link {
 
 impl Call<'_> {
     fn progress_at(&self) -> Option<Instant> {
-        lock(&self.link.calls).waiting.get(&self.id)?.progress_at
+        self.link.calls.lock().waiting.get(&self.id)?.progress_at
     }
 
     /// Removes the call, unless its reply has already done so. Returns true if it was sent.
     fn cancel(&self) -> bool {
-        lock(&self.link.calls).waiting.remove(&self.id).is_none_or(|call| call.sent)
+        self.link.calls.lock().waiting.remove(&self.id).is_none_or(|call| call.sent)
     }
 }
 
@@ -315,6 +315,6 @@ impl Drop for EndOnDrop<'_> {
         // Close the slots first, so that a call that registers after the wake-up fails too.
         places.close();
         outbox.close();
-        lock(calls).waiting.values_mut().for_each(|call| call.reply = None);
+        calls.lock().waiting.values_mut().for_each(|call| call.reply = None);
     }
 }

@@ -50,7 +50,7 @@ impl Links {
     /// Returns `Closed` if the entry is dropped before it connects.
     pub async fn get(self: &Arc<Self>, key: Key, dial: impl FnOnce(LinkEntry)) -> Dialed {
         let mut entry = {
-            let mut entries = lock(&self.entries);
+            let mut entries = self.entries.lock();
             let usable = entries.get(&key).filter(|entry| is_usable(&entry.borrow())).cloned();
             usable.unwrap_or_else(|| {
                 let (outcome, entry) = watch::channel(None);
@@ -66,7 +66,7 @@ impl Links {
 
     /// Returns the live link to a peer, if there is one.
     pub fn live(&self, to: PeerAddr, purpose: Purpose) -> Option<Arc<Link>> {
-        let entries = lock(&self.entries);
+        let entries = self.entries.lock();
         let outcome = entries.get(&(to, purpose))?.borrow();
         outcome.as_ref()?.as_ref().ok().cloned()
     }
@@ -78,19 +78,19 @@ impl Links {
 
     /// Returns all live links.
     pub fn established(&self) -> Vec<Arc<Link>> {
-        lock(&self.entries).values().filter_map(|entry| entry.borrow().clone()?.ok()).collect()
+        self.entries.lock().values().filter_map(|entry| entry.borrow().clone()?.ok()).collect()
     }
 
     /// Returns the path of the live links to a peer. It is `Relayed` if any of them is relayed.
     pub fn path(&self, peer: PeerId) -> Option<NetworkPath> {
         let keys: Vec<Key> =
-            lock(&self.entries).keys().filter(|(to, _)| to.id == peer).copied().collect();
+            self.entries.lock().keys().filter(|(to, _)| to.id == peer).copied().collect();
         keys.into_iter().filter_map(|(to, purpose)| self.live(to, purpose)?.path()).max()
     }
 
     /// Returns the peers that have closed a link gracefully since the last call.
     pub fn take_departed(&self) -> Vec<PeerAddr> {
-        mem::take(&mut *lock(&self.left)).into_iter().collect()
+        mem::take(&mut *self.left.lock()).into_iter().collect()
     }
 }
 
@@ -122,7 +122,7 @@ impl LinkEntry {
                 self.outcome.send_replace(Some(Ok(link.clone())));
                 link.run(send, frames).await;
                 if link.was_closed_by_peer() {
-                    lock(&self.links.left).insert(to);
+                    self.links.left.lock().insert(to);
                 }
             }
             Err(error) => {
@@ -137,7 +137,7 @@ impl LinkEntry {
 
 impl Drop for LinkEntry {
     fn drop(&mut self) {
-        let mut links = lock(&self.links.entries);
+        let mut links = self.links.entries.lock();
         // A newer link may already have replaced this entry.
         let is_ours = |entry: &watch::Receiver<_>| entry.same_channel(&self.outcome.subscribe());
         if links.get(&self.key).is_some_and(is_ours) {

@@ -81,7 +81,7 @@ impl Outbox {
     pub fn close(&self) {
         for lane in [&self.main, &self.bulk] {
             lane.space.close();
-            *lock(&lane.queue) = Queue::default();
+            *lane.queue.lock() = Queue::default();
         }
     }
 
@@ -115,7 +115,7 @@ impl Lane {
     }
 
     fn push(&self, frame: Frame, space: Option<OwnedSemaphorePermit>) {
-        let mut queue = lock(&self.queue);
+        let mut queue = self.queue.lock();
         queue.frames.push((frame, space));
         if queue.frames.len() == 1 {
             drop(queue);
@@ -125,7 +125,7 @@ impl Lane {
 
     /// Writes a frame without blocking. Returns false if it must be queued behind other frames.
     fn write_if_idle(&self, frame: &Frame, keep: impl Fn(u64) -> bool) -> bool {
-        let mut queue = lock(&self.queue);
+        let mut queue = self.queue.lock();
         let is_empty = queue.is_empty();
         let Some(stream) = queue.idle.as_mut().filter(|_| is_empty) else { return false };
         let mut chunks = encode_frames(keep(frame.id).then(|| frame.clone()));
@@ -141,14 +141,14 @@ impl Lane {
 
     /// Lends out the stream until there is something to write, and then takes the whole queue.
     async fn take(&self, stream: SendStream) -> Queue {
-        lock(&self.queue).idle = Some(stream);
-        while lock(&self.queue).is_empty() {
+        self.queue.lock().idle = Some(stream);
+        while self.queue.lock().is_empty() {
             self.filled.notified().await;
             // The scheduler runs the most recently woken task first. Without yielding, the writer
             // would send a single frame while a hundred tasks are about to queue more frames.
             yield_now().await;
         }
-        mem::take(&mut *lock(&self.queue))
+        mem::take(&mut *self.queue.lock())
     }
 
     async fn write_to(&self, mut stream: SendStream, keep: impl Fn(u64) -> bool) -> ConnectionEnd {

@@ -11,7 +11,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::FutureExt;
 use iroh::endpoint::{Connection, SendStream};
 use tokio_real::{
     select,
@@ -136,14 +135,11 @@ async fn read(
 /// Handles one request, queues its reply, and then releases the slot.
 async fn answer(state: Arc<StreamState>, frame: Frame, place: (Permits, Option<Permits>)) {
     let Frame { id, body, .. } = frame;
-    let handling = async { state.handler.handle(state.from, state.purpose, body).await };
-    // This is unwind safe: the only data that the handler shares with this task is the stream
-    // state, which it does not modify.
-    let reply = AssertUnwindSafe(handling).catch_unwind().await;
-    let (kind, body) = match reply {
-        Ok(body) if body.len() <= REPLY_BYTES_MAX => (FrameKind::Response, body),
-        Ok(_) => failure(NoReplyCause::ReplyTooLarge),
-        Err(_) => failure(NoReplyCause::HandlerFailed),
+    let body = state.handler.handle(state.from, state.purpose, body).await;
+    let (kind, body) = if body.len() <= REPLY_BYTES_MAX {
+        (FrameKind::Response, body)
+    } else {
+        failure(NoReplyCause::ReplyTooLarge)
     };
     if is_bulk(&body) {
         state.outbox.signal(id, FrameKind::Replying);
@@ -162,14 +158,14 @@ impl StreamState {
     }
 
     async fn send(&self, frame: Frame) {
-        *lock(&self.active_at) = Instant::now();
+        *self.active_at.lock() = Instant::now();
         self.outbox.push(frame, self.unanswered() == 1, |_| true).await;
     }
 
     /// Sends keep-alive frames until the task is aborted.
     async fn keep_alive(self: Arc<Self>) -> ConnectionEnd {
         loop {
-            let due = *lock(&self.active_at) + KEEP_ALIVE_INTERVAL;
+            let due = *self.active_at.lock() + KEEP_ALIVE_INTERVAL;
             if Instant::now() < due {
                 sleep_until(due).await;
             } else if self.unanswered() == 0 {
@@ -184,7 +180,7 @@ impl StreamState {
     async fn place(&self, bytes: usize) -> Option<(Permits, Option<Permits>)> {
         let own = self.in_flight.acquire(bytes).await?;
         if self.unanswered() == 1 {
-            *lock(&self.active_at) = Instant::now();
+            *self.active_at.lock() = Instant::now();
             self.activated.notify_one();
         }
         match &self.tenant {

@@ -33,8 +33,6 @@ pub struct Script {
 
 /// The handler never responds to this body.
 pub const HANG: &[u8] = b"hang";
-/// The handler panics on this body.
-pub const PANIC: &[u8] = b"panic";
 /// The reply to this body exceeds the size limit by one byte.
 pub const HUGE: &[u8] = b"huge";
 
@@ -67,7 +65,6 @@ impl Handler for Script {
                     hanging.add_permits(1);
                     std::future::pending().await
                 }
-                PANIC => panic!("deliberate handler panic"),
                 HUGE => Bytes::from(vec![0; REPLY_BYTES_MAX + 1]),
                 _ => body,
             }

@@ -4,9 +4,9 @@
 //! (`audit.rs`).
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
 use aspen_core::access::{AuditEvent, AuditKind};
+use aspen_core::sync::Mutex;
 use tokio::sync::Notify;
 
 use crate::limits::AUDIT_WAITING_MAX;
@@ -24,7 +24,7 @@ pub struct AuditQueue {
 impl AuditQueue {
     /// Adds a rejection, or increments the count of an identical one.
     pub fn add(&self, kind: AuditKind, mut event: AuditEvent) {
-        let mut all = self.events.lock().expect("lock poisoned");
+        let mut all = self.events.lock();
         let events = all.entry(kind).or_default();
         if events.len() >= AUDIT_WAITING_MAX && !events.iter().any(|it| it.is_like(&event)) {
             (event.by, event.from) = ("*".into(), None);
@@ -40,7 +40,7 @@ impl AuditQueue {
     /// Waits for a rejection, then drains the queue.
     pub async fn take(&self) -> BTreeMap<AuditKind, Vec<AuditEvent>> {
         self.added.notified().await;
-        std::mem::take(&mut self.events.lock().expect("lock poisoned"))
+        std::mem::take(&mut self.events.lock())
     }
 }
 

@@ -12,10 +12,11 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::num::NonZeroU32;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use aspen_core::access::{AccessList, Principal};
 use aspen_core::ids::{Caller, CallerPrincipal, Name, Owner};
+use aspen_core::sync::Mutex;
 use aspen_net::PeerId;
 use aspen_protocol::ClientUsage;
 use tokio::sync::watch;
@@ -106,7 +107,7 @@ impl Grants {
 
     /// Installs a newer list.
     pub fn set(&self, epoch: u64, list: &AccessList) {
-        let mut replaced = self.replaced.lock().expect("lock poisoned");
+        let mut replaced = self.replaced.lock();
         self.held.send_if_modified(|held| {
             if epoch <= held.epoch {
                 return false;
@@ -161,7 +162,7 @@ impl Grants {
     /// Returns true if this copy is at `epoch` or later and no request still uses older
     /// permissions.
     pub fn are_settled(&self, epoch: u64) -> bool {
-        let mut replaced = self.replaced.lock().expect("lock poisoned");
+        let mut replaced = self.replaced.lock();
         replaced.retain(|grant| grant.strong_count() > 0);
         self.epoch() >= epoch && replaced.is_empty()
     }
@@ -169,13 +170,13 @@ impl Grants {
     /// Returns true if this copy can be trusted, meaning that it was confirmed current within
     /// [`ACCESS_AGE_MAX`]. A confirmation that the cluster has no list does not expire.
     pub fn are_known(&self) -> bool {
-        let as_of = *self.as_of.lock().expect("lock poisoned");
+        let as_of = *self.as_of.lock();
         as_of.is_some_and(|as_of| self.epoch() == 0 || as_of.elapsed() < ACCESS_AGE_MAX)
     }
 
     /// Records that the copy was current at `as_of`.
     pub fn mark_current(&self, as_of: Instant) {
-        *self.as_of.lock().expect("lock poisoned") = Some(as_of);
+        *self.as_of.lock() = Some(as_of);
     }
 }
 

@@ -12,12 +12,13 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use aspen_core::access::Grant;
 use aspen_core::ids::{Caller, CallerPrincipal, Owner};
 use aspen_core::key::Pattern;
+use aspen_core::sync::{Mutex, MutexGuard, RwLock};
 use aspen_protocol::{BudgetUsage, ClientUsage, ErrorReply};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
@@ -218,7 +219,7 @@ impl Meter {
     }
 
     fn usage(&self) -> MutexGuard<'_, Usage> {
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.usage.lock()
     }
 }
 
@@ -255,7 +256,7 @@ pub struct Budgets(RwLock<(u64, BTreeMap<Pattern, Arc<Meter>>)>);
 impl Budgets {
     /// Replaces the budgets if `epoch` is newer than the local copy.
     pub fn set(&self, epoch: u64, budgets: BTreeMap<Pattern, NonZeroU32>) {
-        let mut copy = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut copy = self.0.write();
         if epoch <= copy.0 {
             return;
         }
@@ -269,7 +270,7 @@ impl Budgets {
 
     /// Returns the meters of the prefixes for which `is_wanted` returns true.
     pub fn meters(&self, is_wanted: impl Fn(&Pattern) -> bool) -> Vec<Arc<Meter>> {
-        let copy = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let copy = self.0.read();
         copy.1
             .iter()
             .filter(|(prefix, _)| is_wanted(prefix))
@@ -279,7 +280,7 @@ impl Budgets {
 
     /// Returns the usage of each budget.
     pub fn usage(&self) -> Vec<BudgetUsage> {
-        let copy = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let copy = self.0.read();
         copy.1.iter().map(|(prefix, meter)| meter.counts(prefix.clone())).collect()
     }
 }

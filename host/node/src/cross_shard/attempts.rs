@@ -7,10 +7,11 @@
 //! node that believes it is the leader can still start an attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::ids::{ShardId, TxnId, ViewId};
+use aspen_core::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -111,7 +112,7 @@ impl Attempts {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("lock poisoned")
+        self.inner.lock()
     }
 }
 

@@ -94,7 +94,7 @@ pub async fn commit(
             Coordinator::new(txn, split.clone(), answer.clone()).owned_by(requester.owner);
         let guard = attempts.begin(txn).await;
         let attempt = Attempt { node: node.clone(), guard, requester: requester.clone() };
-        tokio::spawn(attempt.drive(coordinator, reply));
+        aspen_store::spawn(attempt.drive(coordinator, reply));
         let (at, by) = match replied.await {
             Ok(CoordinatorReply::Outcome(outcome)) if !is_over(&outcome) => return Ok(outcome),
             Ok(CoordinatorReply::Outcome(_)) => (shard, None),

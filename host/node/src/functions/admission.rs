@@ -12,11 +12,12 @@ mod rules;
 pub use rules::Executor;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::function::Call;
 use aspen_core::ids::{Caller, Fuel, Owner, ShardId};
+use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_protocol::ErrorReply;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -171,7 +172,7 @@ impl AdmissionControl {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("lock poisoned")
+        self.inner.lock()
     }
 }
 

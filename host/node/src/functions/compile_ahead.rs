@@ -17,9 +17,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::ids::{Caller, ComponentHash, NodeId};
+use aspen_core::panic::contain;
 use aspen_core::state::Resident;
 use aspen_core::view::{HostError, View};
-use aspen_functions::CompileError;
 use aspen_protocol::{Consistency, ErrorReply};
 use bytes::Bytes;
 use futures::future::join_all;
@@ -173,17 +173,16 @@ pub async fn check(node: &LocalNode, bytes: Bytes) -> Result<(), ErrorReply> {
         let manifest = functions.describe(&bytes).map_err(|error| bad(error.to_string()))?;
         let is_canceled = || is_awaited.strong_count() == 0;
         let compiled = functions.compile(&manifest.component, &bytes, &is_canceled);
-        compiled.map_err(|error| match error {
-            CompileError::Busy | CompileError::Start { .. } => {
-                ErrorReply::Unavailable { reason: error.to_string() }
-            }
-            _ => bad(error.to_string()),
+        compiled.map_err(|error| {
+            let reason = error.to_string();
+            if error.is_rejection() { bad(reason) } else { ErrorReply::Unavailable { reason } }
         })
     };
-    let checked = run_blocking(check).await;
+    // The parsers have not seen this input before.
+    let checked = run_blocking(|| contain(check)).await;
     drop(waiting);
-    let failed = |_| ErrorReply::BadComponent { reason: "the compiler crashed".into() };
-    checked.map_err(failed)?
+    let checked = checked.map_err(|error| ErrorReply::Unavailable { reason: error.to_string() })?;
+    checked.unwrap_or(Err(ErrorReply::BadComponent { reason: "the compiler crashed".into() }))
 }
 
 /// Runs `work` off the async threads, or inline in the single-threaded simulator.

@@ -5,12 +5,13 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use aspen_core::function::{CallInput, CallResult, Functions, Observed};
 use aspen_core::ids::{ComponentHash, ProfileId, Revision, ShardId};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::placement::ShardRouter;
+use aspen_core::sync::Mutex;
 use aspen_core::transaction::Read;
 use aspen_core::view::{Components, HostError, Record, View};
 use bytes::Bytes;
@@ -61,7 +62,7 @@ impl Tracker {
     }
 
     pub fn take(&self) -> Dependencies {
-        std::mem::take(&mut self.latest.lock().expect("lock poisoned"))
+        std::mem::take(&mut self.latest.lock())
     }
 }
 
@@ -71,8 +72,7 @@ impl Functions for Tracker {
         let result = self.functions.call(&tracked, input)?;
         let (shard, next) = input.shard.zip(input.revision).expect("the call is single-shard");
         let reads = [(shard, (Revision::new(next.get() - 1), tracked.ranges.into_inner()))].into();
-        *self.latest.lock().expect("lock poisoned") =
-            Dependencies { reads, observed: result.observed };
+        *self.latest.lock() = Dependencies { reads, observed: result.observed };
         Ok(result)
     }
 

@@ -6,11 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::KeyRange;
+use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_protocol::Consistency;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -132,7 +133,7 @@ impl Follower {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("lock poisoned")
+        self.state.lock()
     }
 }
 

@@ -6,7 +6,7 @@
 //! Out of scope: retries and failover (`aspen_client::Subscription`).
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, Once, Weak};
+use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
@@ -16,6 +16,7 @@ use aspen_core::function::Call;
 use aspen_core::ids::{ComponentHash, Owner, ShardId};
 use aspen_core::key::KeyRange;
 use aspen_core::limits::CHANGES_WAIT_MS_MAX;
+use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_net::{PeerId, SharedPool};
 use aspen_protocol::request::Subscribe;
 use aspen_protocol::{Consistency, ErrorReply, LiveCursor, LiveUpdate, Query, cost};
@@ -156,7 +157,7 @@ impl LiveQueries {
         }
         let register = |(shard, (after, ranges))| {
             let reader = Reader { after, ranges, staleness: series.staleness.clone(), number };
-            let mut followers = self.followers.lock().expect("lock poisoned");
+            let mut followers = self.followers.lock();
             let follower = followers.entry(shard).or_insert_with(|| Follower::start(node, shard));
             follower.clone().register(node, reader)
         };
@@ -202,7 +203,7 @@ impl LiveQueries {
     }
 
     fn series(&self) -> MutexGuard<'_, BTreeMap<[u8; 32], Arc<Series>>> {
-        self.series.lock().expect("lock poisoned")
+        self.series.lock()
     }
 }
 

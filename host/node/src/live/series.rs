@@ -4,11 +4,12 @@
 //! previous one did, and that an invalidation wakes only one poll. The others wake if the result
 //! changes. Out of scope: running the function (`queries.rs`).
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::entry::QueryReply;
 use aspen_core::ids::{ComponentRef, ProfileId, ShardId};
+use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_core::view::Alias;
 use aspen_net::PoolSlot;
 use aspen_protocol::{ErrorReply, LiveCursor};
@@ -74,7 +75,7 @@ impl Series {
     }
 
     pub fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("lock poisoned")
+        self.state.lock()
     }
 
     /// Returns the number of the latest evaluation, or 0 if there is none.

@@ -1,12 +1,12 @@
 //! Request metrics for monitoring this node.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use aspen_core::entry::OutcomeKind;
 use aspen_core::function::Histogram;
 use aspen_core::key::Key;
+use aspen_core::sync::Mutex;
 use aspen_protocol::{RequestKind, RequestMetrics};
 use tokio::time::Instant;
 
@@ -61,7 +61,7 @@ impl RequestRecorder {
 
     /// Records a request. `end` is its outcome, or `None` if it was not executed.
     pub fn record(&self, kind: RequestKind, end: Option<OutcomeKind>, took: Duration) {
-        let mut recorder = lock(&self.kinds[kind as usize]);
+        let mut recorder = self.kinds[kind as usize].lock();
         match end {
             Some(OutcomeKind::Done) => recorder.done += 1,
             Some(OutcomeKind::Conflict) => recorder.conflicts += 1,
@@ -73,18 +73,18 @@ impl RequestRecorder {
 
     /// Records a conflict on a key.
     pub fn record_conflict(&self, key: Key) {
-        lock(&self.hot_keys).record(key);
+        self.hot_keys.lock().record(key);
     }
 
     /// Returns the keys with the most conflicts.
     pub fn hot_keys(&self) -> Vec<(Key, u64)> {
-        lock(&self.hot_keys).all()
+        self.hot_keys.lock().all()
     }
 
     /// Returns the metrics for each request kind.
     pub fn all(&self) -> Vec<RequestMetrics> {
         let of = |(kind, recorder): (RequestKind, &Mutex<KindMetrics>)| {
-            let KindMetrics { done, conflicts, refused, failed, ref micros } = *lock(recorder);
+            let KindMetrics { done, conflicts, refused, failed, ref micros } = *recorder.lock();
             RequestMetrics { kind, done, conflicts, refused, failed, micros: micros.clone() }
         };
         RequestKind::ALL.into_iter().zip(&self.kinds).map(of).collect()
@@ -93,8 +93,4 @@ impl RequestRecorder {
 
 fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
-}
-
-fn lock<T>(recorder: &Mutex<T>) -> MutexGuard<'_, T> {
-    recorder.lock().expect("lock poisoned")
 }

@@ -4,6 +4,9 @@
 //! Guarantees the durability of a single-node cluster: a write is acknowledged once it is on the
 //! local disk. Out of scope: compiler isolation. Uploads are compiled in-process, so the
 //! application must trust that none is crafted to stall the compiler.
+//!
+//! A panic in any of the store's tasks closes the store, and does not unwind into the application.
+//! Requests then fail with `Unavailable`, or with `OutcomeUnknown` if a write was in flight.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -13,7 +16,9 @@ use aspen_client::Client;
 use aspen_core::ids::NodeId;
 use aspen_functions::WasmFunctions;
 use aspen_net::PeerAddr;
+use aspen_store::Supervisor;
 use snafu::{ResultExt, ensure};
+use tokio::sync::Mutex;
 
 use crate::config::directory::{Directory, Identity};
 use crate::config::{Clock, NodeConfig, Timing};
@@ -23,9 +28,14 @@ use crate::node::local::NoNetwork;
 
 /// An in-process node. Close it before exiting; acknowledged writes are durable even if you do not.
 pub struct Embedded {
-    node: Arc<ShardedRaftNode>,
+    store: Arc<Store>,
     client: Client,
-    _directory: Directory,
+}
+
+struct Store {
+    node: Arc<ShardedRaftNode>,
+    /// Holds the directory's lock until the store is closed.
+    directory: Mutex<Option<Directory>>,
 }
 
 /// Opens the store in `path`, with one shard; creates the store if there is none.
@@ -47,7 +57,19 @@ pub async fn open_sharded(path: impl AsRef<Path>, shards: u16) -> Result<Embedde
         identity.clients.push(id);
         directory.create(&identity)?;
     }
-    start(directory).await
+    let supervisor = Supervisor::default();
+    let panicked = supervisor.panicked();
+    let embedded = supervisor.scope(start(directory)).await?;
+    let store = Arc::downgrade(&embedded.store);
+    tokio::spawn(async move {
+        if panicked.await
+            && let Some(store) = store.upgrade()
+        {
+            tracing::error!("closing the embedded store after a panic");
+            store.close().await;
+        }
+    });
+    Ok(embedded)
 }
 
 /// Starts the node stored in a directory, without a network.
@@ -70,7 +92,10 @@ async fn start(directory: Directory) -> Result<Embedded, NodeError> {
         node.client().await.context(NotReadySnafu)
     };
     match begun.await {
-        Ok(client) => Ok(Embedded { node, client, _directory: directory }),
+        Ok(client) => {
+            let store = Arc::new(Store { node, directory: Mutex::new(Some(directory)) });
+            Ok(Embedded { store, client })
+        }
         Err(error) => {
             node.stop().await;
             Err(error)
@@ -86,12 +111,74 @@ impl Embedded {
 
     /// Returns the node behind the store.
     pub fn node(&self) -> &Arc<ShardedRaftNode> {
-        &self.node
+        &self.store.node
     }
 
     /// Closes the client, finishes in-flight work, and closes the files.
     pub async fn close(self) {
         self.client.close().await;
-        self.node.stop().await;
+        self.store.close().await;
+    }
+}
+
+impl Store {
+    async fn close(&self) {
+        let mut directory = self.directory.lock().await;
+        if directory.is_some() {
+            self.node.stop().await;
+            *directory = None;
+        }
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(madsim))]
+mod tests {
+    use aspen_client::ErrorKind;
+    use aspen_core::ids::ShardId;
+
+    use super::*;
+    use crate::limits::POLL_INTERVAL;
+    use crate::replica::Replica;
+
+    /// Checks that `provoke` closes its own store and no other, without losing a write.
+    async fn check_panic(provoke: impl AsyncFn(&Replica)) {
+        let [path, other_path] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let embedded = open(&path).await.unwrap();
+        let other = open(&other_path).await.unwrap();
+        embedded.client().put("key", "acknowledged").await.unwrap();
+        provoke(&embedded.node().local().replica(ShardId::new(0)).unwrap()).await;
+        while embedded.store.directory.lock().await.is_some() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let error = embedded.client().put("key", "refused").await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Unavailable);
+        assert!(error.to_string().contains("open it again"), "{error}");
+        other.client().put("key", "value").await.unwrap();
+
+        let reopened = open(&path).await.unwrap();
+        let record = reopened.client().get("key").await.unwrap().unwrap();
+        assert_eq!(record.value.as_bytes(), &b"acknowledged"[..]);
+        for store in [embedded, other, reopened] {
+            store.close().await;
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn panic_in_raft_closes_the_store() {
+        check_panic(async |replica| {
+            let state: Result<(), _> = replica.raft.with_raft_state(|_| panic!("on purpose")).await;
+            assert!(state.is_err());
+        })
+        .await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn panic_in_the_apply_worker_closes_the_store() {
+        check_panic(async |replica| {
+            let state: Result<(), _> = replica.reader.inspect(|_, _, _| panic!("on purpose")).await;
+            assert!(state.is_err());
+        })
+        .await;
     }
 }

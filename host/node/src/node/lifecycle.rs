@@ -16,7 +16,7 @@ use aspen_core::placement::{Placement, ShardRouter};
 use aspen_functions::WasmFunctions;
 use aspen_net::{BoxFuture, Handler, Origin, PeerAddr, PeerId, Purpose, SharedPool, Transport};
 use aspen_protocol::{ErrorReply, NodeMetrics, PROTOCOL_VERSION, ReplicaStatus, forward};
-use aspen_store::{Log, RecordCache, is_disk_full};
+use aspen_store::{Log, RecordCache, Supervisor, is_disk_full};
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
@@ -52,6 +52,8 @@ use crate::{access, cross_shard, functions, monitoring, placement, replication};
 pub struct ShardedRaftNode {
     pub(super) features: Arc<Features>,
     pub(super) own_client: OnceCell<Client>,
+    /// Set for an embedded store.
+    pub(super) supervisor: Option<Supervisor>,
 }
 
 impl ShardedRaftNode {
@@ -120,12 +122,17 @@ impl ShardedRaftNode {
             forwarded_polls: SharedPool::new(FORWARDED_REQUESTS_MAX),
             protocol: AtomicU32::new(PROTOCOL_VERSION),
         });
-        let node = Arc::new(ShardedRaftNode { features, own_client: OnceCell::new() });
+        let node = Arc::new(ShardedRaftNode {
+            features,
+            own_client: OnceCell::new(),
+            supervisor: Supervisor::current(),
+        });
         if let Err(error) = open_replicas(&node.features).await {
             node.stop().await;
             return Err(error);
         }
         spawn_tasks(&node.features, &timing, heartbeat);
+        tracing::info!(version = env!("CARGO_PKG_VERSION"), "node {} has started", node.id());
         Ok(node)
     }
 
@@ -139,7 +146,7 @@ impl ShardedRaftNode {
         let placement = Placement::initial(members(), shards, factor);
         let placement = placement.context(PlacementSnafu)?;
         if let Some(system) = node.replica(ShardId::SYSTEM) {
-            placement::create_group(node, &system, members().collect()).await?;
+            placement::create_group(&system, members().collect()).await?;
         }
         node.tasks().spawn(placement::bootstrap_map(Arc::downgrade(node), placement));
         Ok(())
@@ -281,6 +288,7 @@ impl ShardedRaftNode {
 }
 
 async fn stop(node: Arc<LocalNode>) {
+    tracing::info!("node {} is shutting down", node.id());
     node.begin_leave();
     transfer_all_leadership(&node).await;
     node.begin_stop();
@@ -351,7 +359,7 @@ fn spawn_tasks(features: &Features, timing: &Timing, heartbeat: Duration) {
     tasks.spawn(replication::measure_round_trips(weak(), heartbeat));
     tasks.spawn(replication::replicate_round_trip(weak(), heartbeat));
     tasks.spawn(replication::compare_clocks(weak()));
-    tasks.spawn(functions::tick(Arc::downgrade(runner)));
+    tasks.spawn(crate::lease_expiry::expire(weak()));
     tasks.spawn(crate::idempotency::expire(weak()));
     tasks.spawn(functions::fire_timers(Arc::downgrade(runner)));
     tasks.spawn(runner.admission.clone().run());

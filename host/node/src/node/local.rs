@@ -4,6 +4,7 @@
 //! use the node's transport, since members are also accepted as clients. A standalone node uses
 //! [`NoNetwork`].
 
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -13,8 +14,10 @@ use aspen_client::{
     Transact, Val, WriteReply,
 };
 use aspen_core::view::Item;
-use aspen_net::{BoxFuture, NetError, PeerAddr, Purpose, Transport};
+use aspen_net::{BoxFuture, NetError, NoReplyCause, PeerAddr, Purpose, Transport};
+use aspen_store::Supervisor;
 use bytes::Bytes;
+use futures::{FutureExt, TryFutureExt};
 
 use crate::node::dispatch::Features;
 use crate::node::lifecycle::{ShardedRaftNode, handle};
@@ -27,12 +30,40 @@ impl ShardedRaftNode {
             let opener = self.local().opener();
             let (own, transport) = (opener.identity.address, opener.transport.clone());
             let (node, looks) = (Arc::downgrade(&self.features), AtomicU64::new(0));
-            let local = LocalTransport { own, node, transport, looks };
+            let local =
+                LocalTransport { own, node, supervisor: self.supervisor.clone(), transport, looks };
             // The client discovers peers from this node, and prefers it for requests that any node
             // can serve.
             Client::with_transport(Arc::new(local), vec![own], Options::default()).await
         };
         self.own_client.get_or_try_init(|| make).await.cloned()
+    }
+
+    /// Serves an encoded client request with the node's own key.
+    ///
+    /// # Errors
+    /// In an embedded store, `Unanswered` if this request panics, and `Panicked` after any panic.
+    pub async fn serve_locally(&self, body: Bytes) -> Result<Bytes, NetError> {
+        serve_locally(self.features.clone(), self.supervisor.clone(), Purpose::Client, body).await
+    }
+}
+
+async fn serve_locally(
+    features: Arc<Features>,
+    supervisor: Option<Supervisor>,
+    purpose: Purpose,
+    body: Bytes,
+) -> Result<Bytes, NetError> {
+    let peer = features.node.opener().identity.address;
+    let handled = async { handle(features, peer.id.into(), purpose, body).await };
+    match supervisor {
+        None => Ok(handled.await),
+        Some(supervisor) if supervisor.has_panicked() => Err(NetError::Panicked),
+        // The handler runs in the application's task, which must not unwind.
+        Some(supervisor) => {
+            let failed = |_| NetError::Unanswered { peer, cause: NoReplyCause::HandlerFailed };
+            AssertUnwindSafe(supervisor.scope(handled)).catch_unwind().map_err(failed).await
+        }
     }
 }
 
@@ -40,6 +71,7 @@ impl ShardedRaftNode {
 struct LocalTransport {
     own: PeerAddr,
     node: Weak<Features>,
+    supervisor: Option<Supervisor>,
     transport: Arc<dyn Transport>,
     /// Number of liveness checks on the local node.
     looks: AtomicU64,
@@ -64,10 +96,10 @@ impl Transport for LocalTransport {
         let Some(node) = self.node.upgrade() else {
             return Box::pin(async { Err(NetError::Closed) });
         };
-        let handled = handle(node, self.own.id.into(), purpose, body);
+        let handled = serve_locally(node, self.supervisor.clone(), purpose, body);
         Box::pin(async move {
             let reply = tokio::time::timeout(deadline, handled).await;
-            reply.map_err(|_| NetError::Deadline { peer, after: deadline, sent: true })
+            reply.map_err(|_| NetError::Deadline { peer, after: deadline, sent: true })?
         })
     }
 

@@ -8,7 +8,6 @@
 use std::ops::Range;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::{io, thread};
 
 use aspen_core::apply::{AppliedEntry, ReadTrace};
@@ -17,6 +16,7 @@ use aspen_core::entry::{DryRun, Entry, Outcome};
 use aspen_core::function::{Call, CallInput, CallResult, Functions};
 use aspen_core::ids::{Caller, ComponentHash, Fuel, ProfileId, ShardId};
 use aspen_core::placement::ShardRouter;
+use aspen_core::sync::Mutex;
 use aspen_core::view::{HostError, View};
 use aspen_functions::{EngineError, Options, WasmFunctions};
 use aspen_store::{APPLY_STACK_BYTES, Log, LogId, Replay, ShardLog, StateConfig, StoreError};
@@ -176,7 +176,7 @@ struct Recorder {
 
 impl Recorder {
     fn take(&self) -> Option<(ComponentHash, DryRun, Fuel)> {
-        self.call.lock().expect("lock poisoned").take()
+        self.call.lock().take()
     }
 }
 
@@ -188,7 +188,7 @@ impl Functions for Recorder {
         let (writes, log) = (result.writes.clone(), result.clone().take_lines());
         let did = DryRun { reads, more_reads, writes, log };
         let call = (input.component, did, result.fuel);
-        *self.call.lock().expect("lock poisoned") = Some(call);
+        *self.call.lock() = Some(call);
         Ok(result)
     }
 

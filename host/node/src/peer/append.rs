@@ -15,7 +15,7 @@ use aspen_net::{NetError, Purpose};
 use aspen_store::{LogId, ShardLog, TypeConfig, Vote};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{NetworkError, RPCError, Unreachable};
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::StreamAppendError;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{LogIdOptionExt, RaftMetrics};
 use tokio::sync::watch;
@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::limits::{APPEND_WAIT, ROUND_TRIP_MAX};
 use crate::peer::client::{PeerReplica, SendError};
-use crate::peer::message::PeerMessage;
+use crate::peer::message::{AppendReply, PeerMessage};
 use crate::peer::pipeline::{Append, Appended, Follower};
 
 /// Round trips added to [`APPEND_WAIT`]: enough to connect and to retransmit a packet twice.
@@ -82,7 +82,7 @@ impl Follower for RemoteFollower {
                 response = sent => response?,
             }
         };
-        if matches!(response, AppendEntriesResponse::Conflict) {
+        if matches!(response, Err(StreamAppendError::Conflict(_))) {
             if is_pipelined {
                 // This says nothing about the follower's log. The retry is not pipelined.
                 return Err(NetworkError::new(&io::Error::other("append out of order")).into());
@@ -95,10 +95,7 @@ impl Follower for RemoteFollower {
                 self.replica.send::<()>(Purpose::Raft, message, wait).await?;
             }
         }
-        if has_entries {
-            tracing::trace!(target: "aspen::timeline", "follower responded");
-        }
-        Ok(response)
+        Ok(response.map_err(Into::into))
     }
 
     fn round_trip(&self) -> Option<Duration> {
@@ -124,26 +121,30 @@ impl Follower for RemoteFollower {
     }
 }
 
-/// Sends a heartbeat, and records a late response even if Raft has stopped waiting for it.
-/// Otherwise, a leader whose link has a long queue would conclude that it has lost its quorum.
-async fn heartbeat(replica: PeerReplica, message: PeerMessage) -> Appended {
+/// Sends a heartbeat. A late response extends the timeouts; otherwise, a leader whose link has a
+/// long queue would conclude that it has lost its quorum.
+async fn heartbeat(
+    replica: PeerReplica,
+    message: PeerMessage,
+) -> Result<AppendReply, RPCError<TypeConfig>> {
     let limit = replica.timing().heartbeat();
     let deadline = limit.max(ROUND_TRIP_MAX);
     let mut sent = Box::pin(async move {
         // A dial lasts until a restarting follower is back, so it does not measure the link.
         replica.connect(Purpose::Raft, deadline).await?;
-        let begun = Instant::now();
+        let started = Instant::now();
         let response = replica.send(Purpose::Raft, message, deadline).await?;
-        if begun.elapsed() > limit && !is_injected(Bug::IgnoreLateHeartbeat) {
-            replica.timing().record_late_heartbeat(begun.elapsed());
+        if started.elapsed() > limit && !is_injected(Bug::IgnoreLateHeartbeat) {
+            replica.timing().record_late_heartbeat(started.elapsed());
         }
         Ok(response)
     });
-    // Most heartbeats are answered too quickly to need a task.
-    match timeout(limit / 2, &mut sent).await {
-        Ok(response) => response,
-        Err(_) => tokio::spawn(sent).await.map_err(|error| NetworkError::new(&error))?,
-    }
+    // Raft sends the next heartbeat only when this one has returned, so waiting here for a lost
+    // message would cause an election.
+    timeout(limit, &mut sent).await.unwrap_or_else(|elapsed| {
+        aspen_store::spawn(sent);
+        Err(NetworkError::new(&elapsed).into())
+    })
 }
 
 impl From<SendError> for RPCError<TypeConfig> {
@@ -204,7 +205,7 @@ mod tests {
             let answered = self.established + self.round_trip;
             Box::pin(async move {
                 sleep_until(answered).await;
-                Ok(encode(&Ok::<_, PeerError>(AppendEntriesResponse::<TypeConfig>::Success)))
+                Ok(encode(&Ok::<_, PeerError>(AppendReply::Ok(None))))
             })
         }
     }
@@ -220,7 +221,9 @@ mod tests {
             shard: ShardId::SYSTEM,
             timing: Arc::new(NetworkTiming::new(&raft_config(&Timing::default(), 1, 1).unwrap())),
         };
-        heartbeat(network.peer(&address.to_string()), PeerMessage::Ping).await.unwrap();
+        let response = heartbeat(network.peer(&address.to_string()), PeerMessage::Ping).await;
+        assert!(response.is_err(), "a late heartbeat does not delay the next one");
+        sleep(dial + round_trip).await;
         network.timing.round_trip()
     }
 

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use aspen_core::ids::ProfileId;
 use aspen_store::TypeConfig;
-use openraft::raft::{AppendEntriesResponse, TransferLeaderResponse, VoteResponse};
+use openraft::raft::{TransferLeaderResponse, VoteResponse};
 use serde::{Deserialize, Serialize};
 
 use crate::peer::leader_message::LeaderReply;
+use crate::peer::message::AppendReply;
 use crate::peer::message::{
     CompileReply, ConfirmedShard, DigestReply, Envelope, PeerError, PlacementMap,
 };
@@ -19,7 +20,7 @@ use crate::peer::snapshot_message::{SnapshotPart, SnapshotProgress};
 pub enum PeerFormats {
     Request(Envelope),
     Error(PeerError),
-    Append(AppendEntriesResponse<TypeConfig>),
+    Append(AppendReply),
     Vote(VoteResponse<TypeConfig>),
     TransferLeader(TransferLeaderResponse<TypeConfig>),
     Snapshot(SnapshotProgress),

@@ -15,7 +15,7 @@ use aspen_core::two_phase::Decision;
 use aspen_store::{LogId, Proposal, RaftEntry, StoredMembership, Vote};
 use aspen_tests::fuzz::{Counting, allocated, mutated};
 use bytes::Bytes;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use openraft::{EntryPayload, Membership};
 use proptest::prelude::*;
 use serde::Serialize;
@@ -25,6 +25,8 @@ use super::leader_message::{LeaderReply, LeaderRequest, ViewReply, ViewStep};
 use super::message::PlacementMap;
 use super::message::{ConfirmedShard, DigestReply, Envelope, PeerError, PeerMessage};
 use super::snapshot_message::{SnapshotChunk, SnapshotPart, SnapshotPartRequest, SnapshotProgress};
+
+use crate::peer::message::AppendReply;
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
@@ -105,7 +107,7 @@ fn answers() -> Vec<Vec<u8>> {
     let digest = Digest::new(0x0102_0304_0506_0708);
     let confirmed = ConfirmedShard { shard: ShardId::new(2), index: 300, ago_ms: 200 };
     vec![
-        encode(&Ok::<_, PeerError>(AppendEntriesResponse::<aspen_store::TypeConfig>::Success)),
+        encode(&Ok::<_, PeerError>(AppendReply::Ok(Some(log_id(300))))),
         encode(&Ok::<_, PeerError>(VoteResponse::<aspen_store::TypeConfig>::new(
             vote,
             Some(log_id(1)),
@@ -150,7 +152,7 @@ fn check<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<(), TestCaseEr
 
 fn check_answers(bytes: &[u8]) -> Result<(), TestCaseError> {
     type Answer<T> = Result<T, PeerError>;
-    check::<Answer<AppendEntriesResponse<aspen_store::TypeConfig>>>(bytes)?;
+    check::<Answer<AppendReply>>(bytes)?;
     check::<Answer<VoteResponse<aspen_store::TypeConfig>>>(bytes)?;
     check::<Answer<Option<u64>>>(bytes)?;
     check::<Answer<SnapshotProgress>>(bytes)?;

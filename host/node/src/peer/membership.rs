@@ -13,10 +13,11 @@
 //! members (`placement/map.rs`) and uses the newest response until its own map catches up.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::ids::{Caller, NodeId};
+use aspen_core::sync::RwLock;
 use aspen_net::{Address, BoxFuture, NetError, PeerAddr, PeerId, Purpose, Transport};
 use bytes::Bytes;
 use tokio::sync::Notify;
@@ -124,13 +125,12 @@ impl Membership {
         let entry = |(node, key): (NodeId, Caller)| {
             (PeerId::from_bytes(*key.as_bytes()), (node, !map.placement.has_removed(node)))
         };
-        *self.operators.write().unwrap_or_else(PoisonError::into_inner) =
-            operators.into_iter().map(entry).collect();
+        *self.operators.write() = operators.into_iter().map(entry).collect();
     }
 
     /// Returns the node whose ticket has this key, and whether that node is a member.
     pub fn operated_by(&self, key: PeerId) -> Option<(NodeId, bool)> {
-        self.operators.read().unwrap_or_else(PoisonError::into_inner).get(&key).copied()
+        self.operators.read().get(&key).copied()
     }
 
     /// Returns true if `key` belongs to a member.
@@ -140,7 +140,7 @@ impl Membership {
 
     /// Replaces the membership derived from the local map.
     pub fn set_members(&self, members: Members) {
-        let mut lists = self.members.write().expect("lock poisoned");
+        let mut lists = self.members.write();
         lists.own = members;
         self.forget_moves(&mut lists);
         self.members_changed.notify_waiters();
@@ -148,7 +148,7 @@ impl Membership {
 
     /// Adopts the membership reported by another member, if it is the latest.
     pub fn reported(&self, members: Members) {
-        let mut lists = self.members.write().expect("lock poisoned");
+        let mut lists = self.members.write();
         if members.epoch > lists.reported.epoch {
             lists.reported = members;
             self.forget_moves(&mut lists);
@@ -173,7 +173,7 @@ impl Membership {
 
     /// Reads the latest known members.
     fn current<T>(&self, read: impl FnOnce(&Members) -> T) -> T {
-        read(self.latest(&self.members.read().expect("lock poisoned")))
+        read(self.latest(&self.members.read()))
     }
 
     fn latest<'a>(&'a self, lists: &'a MemberLists) -> &'a Members {
@@ -188,7 +188,7 @@ impl Membership {
 
     /// Records `at` as a member's self-reported address.
     pub fn record_address(&self, at: PeerAddr) {
-        let mut lists = self.members.write().expect("lock poisoned");
+        let mut lists = self.members.write();
         let Some(from) = self.latest(&lists).find(at.id).map(|known| known.addr) else { return };
         if from == at.addr {
             lists.moved.remove(&at.id)
@@ -203,7 +203,7 @@ impl Membership {
         if peer.id == self.own.id {
             return self.own;
         }
-        let lists = self.members.read().expect("lock poisoned");
+        let lists = self.members.read();
         let Some(known) = self.latest(&lists).find(peer.id) else { return *peer };
         let moved = lists.moved.get(&peer.id).filter(|moved| moved.from == known.addr);
         moved.map_or(*known, |moved| PeerAddr { addr: moved.to, ..*known })

@@ -8,12 +8,17 @@ use aspen_core::ids::{Caller, ComponentHash, LayoutId, NodeId, ShardId};
 use aspen_core::placement::Placement;
 use aspen_store::{LogId, TypeConfig, Vote};
 use bytes::Bytes;
-use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{
+    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteRequest,
+};
 use serde::{Deserialize, Serialize};
 use snafu::Snafu;
 
 use crate::peer::leader_message::LeaderRequest;
 use crate::peer::snapshot_message::{SnapshotChunk, SnapshotPartRequest};
+
+/// The last entry that a follower accepted, or its reason for rejecting an append.
+pub type AppendReply = StreamAppendResult<TypeConfig>;
 
 /// A message to the replica of one shard on another node.
 #[derive(Debug, Serialize, Deserialize)]

@@ -10,17 +10,6 @@
 //! and number of appends in flight are bounded. The commit index is piggybacked on entries if
 //! possible, because a separate message costs as much as one with entries. Out of scope: restoring
 //! the order at the follower (`replica/append.rs`).
-//!
-//! openraft (0.10.0-alpha.37) takes a reply as confirming the leader at the time of the *latest*
-//! request that ends at the same entry. A request without entries would thus be confirmed by the
-//! reply to its predecessor, which permits stale reads. While an append is in flight, the pipeline
-//! therefore takes a request from Raft only if the log has grown. If the request is empty anyway,
-//! the predecessor's reply is withheld.
-//!
-//! The first reply may make openraft queue its next stream. An error after that makes it abandon
-//! that stream but still run it: the replies are ignored, and its entries may be purged. The
-//! pipeline therefore ends without reporting such an error, and Raft resumes from the last reply.
-//! If the fault persists, the first append of the next stream reports it.
 
 use std::collections::VecDeque;
 use std::io;
@@ -31,7 +20,7 @@ use futures::future::BoxFuture;
 use futures::stream::{self, Fuse, FuturesOrdered, Stream, StreamExt};
 use openraft::EntryPayload;
 use openraft::errors::{RPCError, Unreachable};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::limits::{
@@ -42,9 +31,7 @@ use crate::limits::{
 /// A request to append entries.
 pub type Append = AppendEntriesRequest<TypeConfig>;
 /// A follower's reply.
-pub type Appended = Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>>;
-/// A reply in the format of Raft's replication stream.
-pub type Progress = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+pub type Appended = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// The destination of a pipeline.
 pub trait Follower: Sync {
@@ -65,7 +52,7 @@ pub trait Follower: Sync {
 }
 
 /// Sends Raft's requests to `follower` and yields the replies.
-pub fn pipeline<F, S>(follower: &F, input: S) -> impl Stream<Item = Progress> + Send
+pub fn pipeline<F, S>(follower: &F, input: S) -> impl Stream<Item = Appended> + Send
 where
     F: Follower,
     S: Stream<Item = Append> + Send + Unpin,
@@ -107,7 +94,7 @@ struct Sent {
 }
 
 impl<F: Follower, S: Stream<Item = Append> + Unpin> Pipeline<'_, F, S> {
-    async fn next(&mut self) -> Option<Progress> {
+    async fn next(&mut self) -> Option<Appended> {
         while self.phase != Phase::Ended {
             let has_capacity = self.has_capacity();
             if has_capacity && let Some(request) = self.rest.take() {
@@ -132,16 +119,13 @@ impl<F: Follower, S: Stream<Item = Append> + Unpin> Pipeline<'_, F, S> {
                 if has_entries {
                     sleep_until(newest.at + PIPELINE_DELAY).await;
                 }
+                // The commit index alone is not worth a message while an append is in flight.
                 follower.entries_after(newest.last).await;
                 input.next().await
             };
             tokio::select! {
                 biased;
-                reply = self.replies.next() => {
-                    if let Some(progress) = self.receive(reply?) {
-                        return Some(progress);
-                    }
-                }
+                reply = self.replies.next() => return self.receive(reply?),
                 request = overlapping, if may_overlap => self.rest = request,
             }
         }
@@ -183,24 +167,16 @@ impl<F: Follower, S: Stream<Item = Append> + Unpin> Pipeline<'_, F, S> {
         self.sent.push_back(Sent { vote, previous, last: last.or(previous), bytes, at });
     }
 
-    /// Handles the reply to the oldest append. Returns `None` if it must be withheld from Raft.
-    fn receive(&mut self, reply: Appended) -> Option<Progress> {
-        let Sent { vote, previous, last, .. } = self.sent.pop_front()?;
-        if reply.is_err() && self.phase == Phase::Streaming {
-            self.phase = Phase::Ended;
-            return None;
-        }
-        let progress = reply.map(|reply| reply.into_stream_result(previous, last));
+    /// Handles the reply to the oldest append.
+    fn receive(&mut self, reply: Appended) -> Option<Appended> {
+        let Sent { vote, previous, .. } = self.sent.pop_front()?;
         // While Raft searches for the end of the follower's log, one reply per request is enough.
         let is_search = self.phase == Phase::Probing
             && self.rest.is_some()
             && self.follower.acknowledged(&vote) < previous;
-        if is_search || !matches!(progress, Ok(Ok(_))) {
-            self.phase = Phase::Ended;
-            return Some(progress);
-        }
-        self.phase = Phase::Streaming;
-        self.sent.front().is_none_or(|next| next.last != last).then_some(progress)
+        let is_accepted = matches!(reply, Ok(Ok(_)));
+        self.phase = if is_accepted && !is_search { Phase::Streaming } else { Phase::Ended };
+        Some(reply)
     }
 }
 
@@ -237,7 +213,7 @@ fn size(entry: &RaftEntry) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
+    use aspen_core::sync::Mutex;
 
     use aspen_store::Proposal;
     use openraft::impls::leader_id_adv::LeaderId;
@@ -258,13 +234,13 @@ mod tests {
 
     impl Follower for Delayed {
         async fn append(&self, request: Append, _: bool) -> Appended {
-            self.commits.lock().unwrap().push(request.leader_commit.unwrap().index);
+            self.commits.lock().push(request.leader_commit.unwrap().index);
             let slow = request.entries.iter().filter(|entry| size(entry) == SLOW_BYTES).count();
             tokio::time::sleep(self.round_trip + Duration::from_millis(20 * slow as u64)).await;
             if request.prev_log_id == Some(id(FAILS_AFTER)) {
                 return Err(Unreachable::new(&std::fmt::Error).into());
             }
-            Ok(AppendEntriesResponse::Success)
+            Ok(Ok(request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)))
         }
 
         fn round_trip(&self) -> Option<Duration> {
@@ -286,8 +262,8 @@ mod tests {
         LogId::new(LeaderId { term: 1, node_id: 1 }, index)
     }
 
-    /// Sends requests given as (previous, last, commit). Returns each reply's index and time in
-    /// milliseconds, and the commit indexes sent.
+    /// Sends requests given as (previous, last, commit). Returns each reply's index (0 for an
+    /// error) and time in milliseconds, and the commit indexes sent.
     async fn run(
         round_trip_ms: u64,
         entry_bytes: usize,
@@ -304,8 +280,9 @@ mod tests {
         let round_trip = Duration::from_millis(round_trip_ms);
         let follower = Delayed { round_trip, commits: Mutex::default() };
         let begun = Instant::now();
-        let timed =
-            |it: Progress| (it.unwrap().unwrap().unwrap().index, begun.elapsed().as_millis());
+        let timed = |it: Appended| {
+            (it.map_or(0, |it| it.unwrap().unwrap().index), begun.elapsed().as_millis())
+        };
         let replies = pipeline(&follower, stream::iter(requests)).map(timed).collect().await;
         (replies, follower.commits.into_inner().unwrap())
     }
@@ -332,14 +309,14 @@ mod tests {
             let replies: Vec<_> =
                 pipeline(&follower, requests).map(|it| it.is_ok()).collect().await;
             assert_eq!(replies, expected);
-            assert_eq!(follower.commits.lock().unwrap().len(), expected.len() - 1, "appends sent");
+            assert_eq!(follower.commits.lock().len(), expected.len() - 1, "appends sent");
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn failure_after_the_first_reply_ends_the_stream_without_an_error() {
+    async fn failure_is_reported_and_ends_the_stream() {
         let requests = [(1, FAILS_AFTER, 1), (FAILS_AFTER, 30, 1), (30, 31, 1)];
-        assert_eq!(run(80, 1, &requests).await.0, [(FAILS_AFTER, 80)]);
+        assert_eq!(run(80, 1, &requests).await.0, [(FAILS_AFTER, 80), (0, 160)]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -347,11 +324,6 @@ mod tests {
         let replies = run(80, APPEND_BYTES_MAX, &[(1, 6, 1)]).await.0;
         assert_eq!(replies, [(2, 80), (3, 160), (4, 160), (5, 160), (6, 240)]);
         assert_eq!(run(80, APPEND_PROBE_BYTES, &[(3, 9, 1)]).await.0, [(4, 80)], "a search");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn reply_does_not_confirm_a_later_request_without_entries() {
-        assert_eq!(run(80, 1, &[(1, 2, 1), (2, 3, 1), (3, 3, 2)]).await.0, [(2, 80), (3, 165)]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -28,7 +28,7 @@ use crate::limits::{
 use crate::peer::append::{Metrics, RemoteFollower};
 use crate::peer::client::ShardNetwork;
 use crate::peer::message::PeerMessage;
-use crate::peer::pipeline::{Append, Appended, Follower, Progress, pipeline};
+use crate::peer::pipeline::{Append, Appended, Follower, pipeline};
 use crate::peer::snapshot_message::{SnapshotChunk, SnapshotProgress, chunk_offsets};
 
 /// Creates Raft's connections to the other members of a group.
@@ -141,14 +141,14 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Progress>, RPCError<TypeConfig>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Appended>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = Append> + Send + Unpin + 'static,
     {
         if self.member.purpose == Purpose::Raft {
             return stream_append_sequential(self, input, option);
         }
-        let replies: BoxStream<'s, Progress> = Box::pin(pipeline(&self.member, input));
+        let replies: BoxStream<'s, Appended> = Box::pin(pipeline(&self.member, input));
         Box::pin(std::future::ready(Ok(replies)))
     }
 

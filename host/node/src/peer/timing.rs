@@ -8,11 +8,11 @@
 //! of scope: measuring and replicating (`replication/round_trips.rs`).
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::NodeId;
+use aspen_core::sync::Mutex;
 use aspen_protocol::TimingStatus;
 use aspen_store::TimeScale;
 use tokio::time::Instant;
@@ -73,7 +73,7 @@ impl NetworkTiming {
 
     /// Changes the known round-trip times and adjusts the timeouts of all Raft groups.
     pub fn update(&self, change: impl FnOnce(&mut RoundTrips)) {
-        let mut round_trips = self.lock();
+        let mut round_trips = self.round_trips.lock();
         round_trips.late.take_if(|(_, at)| at.elapsed() > LATE_HEARTBEAT_AGE_MAX);
         change(&mut round_trips);
         if !is_injected(Bug::FixedTiming) {
@@ -88,23 +88,23 @@ impl NetworkTiming {
 
     /// Returns the round-trip time that the timeouts allow for.
     pub fn round_trip(&self) -> Duration {
-        self.lock().allowed()
+        self.round_trips.lock().allowed()
     }
 
     /// Returns the measured round-trip time to `peer`, if it responds.
     pub fn round_trip_to(&self, peer: NodeId) -> Option<Duration> {
-        self.lock().peers.get(&peer).map(|peer| peer.round_trip)
+        self.round_trips.lock().peers.get(&peer).map(|peer| peer.round_trip)
     }
 
     /// Returns the round-trip time that this node asks the cluster to allow for. This ignores the
     /// replicated value, which could otherwise never decrease.
     pub fn needed(&self) -> Duration {
-        self.lock().needed()
+        self.round_trips.lock().needed()
     }
 
     /// Returns the largest [`Self::needed`] of this node and the peers that respond.
     pub fn needed_by_cluster(&self) -> Duration {
-        let known = self.lock();
+        let known = self.round_trips.lock();
         let reported = known.peers.values().map(|peer| peer.needed);
         reported.fold(known.needed(), Duration::max).min(ROUND_TRIP_MAX)
     }
@@ -131,7 +131,8 @@ impl NetworkTiming {
 
     /// Returns the timeouts and measurements.
     pub fn status(&self) -> TimingStatus {
-        let (known, ms) = (self.lock(), |duration: Duration| duration.as_millis() as u64);
+        let (known, ms) =
+            (self.round_trips.lock(), |duration: Duration| duration.as_millis() as u64);
         TimingStatus {
             round_trip_ms: ms(known.allowed()),
             heartbeat_ms: ms(self.heartbeat()),
@@ -140,10 +141,6 @@ impl NetworkTiming {
             is_fixed: known.fixed.is_some(),
             peers: known.peers.iter().map(|(id, peer)| (*id, ms(peer.round_trip))).collect(),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, RoundTrips> {
-        self.round_trips.lock().expect("lock poisoned")
     }
 }
 

@@ -16,7 +16,7 @@ use snafu::ResultExt;
 use tokio::time::{sleep, timeout};
 
 use crate::error::{NodeError, RaftSnafu};
-use crate::limits::{FIRST_ELECTION_WAIT, LEADER_RETRY, POLL_INTERVAL};
+use crate::limits::{LEADER_RETRY, POLL_INTERVAL};
 use crate::placement::version_gate::PROTOCOL_KEY;
 use crate::replica::Replica;
 use crate::replication::LocalNode;
@@ -24,7 +24,6 @@ use crate::replication::system::{update_with, write_of};
 
 /// Creates the Raft group of a replica's shard, unless the group exists.
 pub async fn create_group(
-    node: &LocalNode,
     replica: &Replica,
     members: Vec<(NodeId, String)>,
 ) -> Result<(), NodeError> {
@@ -36,24 +35,7 @@ pub async fn create_group(
     let member = |(id, address): (NodeId, String)| (id.get(), openraft::BasicNode::new(address));
     let members: BTreeMap<u64, openraft::BasicNode> = members.into_iter().map(member).collect();
     replica.raft.initialize(members).await.boxed().context(RaftSnafu { what })?;
-    node.tasks().spawn(repeat_first_election(replica.raft.clone()));
     Ok(())
-}
-
-/// Retries the election until the group has elected its first leader. openraft (0.10.0-alpha.37)
-/// starts the first election immediately and then considers itself the leader, so it would wait
-/// forever if all votes were lost.
-async fn repeat_first_election(raft: Raft) {
-    loop {
-        sleep(FIRST_ELECTION_WAIT).await;
-        // A second log entry shows that a leader has been elected. Stop at that point to avoid
-        // disrupting later elections.
-        let was_led = raft.metrics().borrow_watched().last_log_index > Some(0);
-        // Triggering an election fails only if the group has stopped.
-        if was_led || raft.trigger().elect(false).await.is_err() {
-            return;
-        }
-    }
 }
 
 /// Writes the map and the protocol version of a new cluster, unless they have already been written.

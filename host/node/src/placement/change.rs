@@ -5,10 +5,10 @@
 //! placement rules (`aspen_core::placement::Placement`) and the resulting moves (`reconcile.rs`).
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 use aspen_core::ids::{Caller, NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange, PlacementError};
+use aspen_core::sync::Mutex;
 use aspen_core::transaction::{Read, WriteOp};
 use aspen_net::{NetError, PeerAddr, Purpose};
 use aspen_protocol::request::Join;
@@ -145,7 +145,7 @@ pub async fn change(
         if let Some(by) = invited {
             also.push(use_invitation(node, by, added)?);
         }
-        *given.lock().expect("lock poisoned") = added;
+        *given.lock() = added;
         let mut is_changed = *placement != before;
         if let Some((added, operator)) = added.zip(operator) {
             let mut operators: Operators = read(node, OPERATORS_KEY, reads)?;
@@ -155,7 +155,7 @@ pub async fn change(
         Ok(is_changed)
     };
     let map = update_reading(node, PLACEMENT_KEY, make).await?;
-    let node = given.into_inner().expect("lock poisoned");
+    let node = given.into_inner();
     Ok((map.epoch, node))
 }
 

@@ -26,6 +26,7 @@ pub async fn follow(node: Weak<LocalNode>) {
 
 /// Adopts the stored map if it is newer than the local copy.
 pub fn reload_map(node: &LocalNode) {
+    let _reloading = node.reloading_map.lock();
     match stored(node, PLACEMENT_KEY) {
         Ok(Some(SystemValue { epoch, value: placement })) if epoch > node.map().epoch => {
             let map = PlacementMap { epoch, placement };

@@ -181,7 +181,7 @@ impl Step {
                 open(node, shard).await;
             }
             Step::Bootstrap(replica) => {
-                if let Err(error) = create_group(node, &replica, map.replicas(shard)).await {
+                if let Err(error) = create_group(&replica, map.replicas(shard)).await {
                     tracing::error!("cannot create {shard}: {error}");
                 }
             }

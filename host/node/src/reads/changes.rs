@@ -9,7 +9,6 @@
 //! replica can respond. Guarantees that there are no gaps between pages, even if the client resumes
 //! on another replica. Out of scope: merging shards (`aspen_client::Watch`).
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use aspen_core::change::ChangeSet;
@@ -18,6 +17,7 @@ use aspen_core::ids::{Revision, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
 use aspen_core::limits::{CHANGES_PAGE_BYTES, CHANGES_WAIT_MS_MAX};
 use aspen_core::state::{CatalogChange, ChangeLogStatus, Header};
+use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_core::two_phase::Locks;
 use aspen_core::view::View;
 use aspen_protocol::{ChangesFrom, ChangesPage, ChangesRequest, Consistency, ErrorReply};
@@ -35,7 +35,7 @@ pub struct WatchLag(Mutex<Histogram>);
 
 impl WatchLag {
     pub fn histogram(&self) -> MutexGuard<'_, Histogram> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

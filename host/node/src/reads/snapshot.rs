@@ -17,12 +17,12 @@
 //! the same T succeeds. Safety does not depend on any clock.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{Revision, ShardId, Timestamp};
 use aspen_core::key::{Key, KeyRange};
+use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_core::view::At;
 use aspen_protocol::{ErrorReply, Incoming, Request, Response};
 use aspen_store::Runtime;
@@ -100,7 +100,7 @@ impl Snapshot {
     }
 
     fn unvalidated(&self) -> MutexGuard<'_, BTreeMap<ShardId, Revision>> {
-        self.unvalidated.lock().expect("lock poisoned")
+        self.unvalidated.lock()
     }
 }
 

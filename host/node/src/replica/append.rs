@@ -10,11 +10,12 @@ use aspen_store::TypeConfig;
 use futures::future::poll_immediate;
 use openraft::LogIdOptionExt;
 use openraft::errors::RaftError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, StreamAppendError};
 
+use crate::peer::AppendReply;
 use crate::replica::parts::Replica;
 
-type Appended = Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>>;
+type Appended = Result<AppendReply, RaftError<TypeConfig>>;
 
 impl Replica {
     /// Handles an append or a heartbeat.
@@ -29,22 +30,25 @@ impl Replica {
             Some(response) => response?,
             None => appending.await?,
         };
-        if response.is_conflict() {
+        if matches!(response, Err(AppendError::Conflict { .. })) {
             // The leader will resume from an earlier entry.
             self.appended.update(|_| (term, 0));
         }
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(response, Err(AppendError::HigherVote(_))) {
             self.record_leader_contact();
         }
-        Ok(response)
+        Ok(response.map_err(Into::into))
     }
 
     /// Handles an append that may have overtaken its predecessor.
     pub async fn append_next(&self, request: AppendEntriesRequest<TypeConfig>) -> Appended {
         let start = start(&request);
-        if !is_injected(Bug::UnorderedAppends) && !self.appended.wait(|at| at >= start).await {
+        if let Some(previous) = request.prev_log_id
+            && !is_injected(Bug::UnorderedAppends)
+            && !self.appended.wait(|at| at >= start).await
+        {
             // Raft would take this old request as a sign that the leader is alive.
-            return Ok(AppendEntriesResponse::Conflict);
+            return Ok(Err(StreamAppendError::Conflict(previous)));
         }
         self.append(request).await
     }

@@ -12,12 +12,13 @@
 
 use std::collections::VecDeque;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::EntryBatch;
 use aspen_core::ids::LogIndex;
 use aspen_core::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
+use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_net::limits::BULK_BYTES_MIN;
 use aspen_store::{Proposal, Raft};
 use bytes::Bytes;
@@ -64,7 +65,7 @@ impl Batches {
         let (caller, outcome) = oneshot::channel();
         let begun = self.queue().add(entries, caller);
         if let Some(released) = begun {
-            tokio::spawn(self.clone().propose_first(raft.clone(), released));
+            aspen_store::spawn(self.clone().propose_first(raft.clone(), released));
         }
         // The task exits without replying only when the runtime shuts down.
         outcome.await.unwrap_or(Err(ReplicaError::Unknown))
@@ -91,7 +92,7 @@ impl Batches {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock().expect("lock poisoned")
+        self.0.lock()
     }
 }
 

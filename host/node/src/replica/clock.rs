@@ -16,11 +16,12 @@
 //! these clocks, because each entry carries its timestamp.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::Timestamp;
+use aspen_core::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::config::Clock;
@@ -79,14 +80,13 @@ impl NodeClock {
             |previous: &u64| Duration::from_millis(previous.saturating_sub(low)) > CLOCK_SKEW_MAX;
         let median = self.median_ms().filter(is_far).map_or(low, |previous| previous.min(high));
         self.is_known.store(true, Ordering::Relaxed);
-        *self.median.lock().expect("lock poisoned") =
-            (!others.is_empty()).then(|| (median, Instant::now()));
+        *self.median.lock() = (!others.is_empty()).then(|| (median, Instant::now()));
     }
 
     /// Makes a clock that has had no peers ignore jumps until the next comparison.
     pub fn anchor(&self) {
         if self.is_known() {
-            let mut median = self.median.lock().expect("lock poisoned");
+            let mut median = self.median.lock();
             median.get_or_insert_with(|| (self.machine_ms(), Instant::now()));
         }
     }
@@ -104,7 +104,7 @@ impl NodeClock {
     }
 
     fn median_ms(&self) -> Option<u64> {
-        let median = *self.median.lock().expect("lock poisoned");
+        let median = *self.median.lock();
         median.map(|(time, at)| time + at.elapsed().as_millis() as u64)
     }
 }
@@ -134,7 +134,7 @@ impl ShardClock {
 
     /// Returns the timestamp for a new entry, given the previous entry's timestamp `last`.
     pub fn now(&self, last: Timestamp) -> Timestamp {
-        let mut seen = self.seen.lock().expect("lock poisoned");
+        let mut seen = self.seen.lock();
         let continues = |(time, at): (Timestamp, Instant)| {
             let passed = self.node.machine.passed_ms(at);
             time.after(passed - passed / CLOCK_SLEW_DIVISOR)

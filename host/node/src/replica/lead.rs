@@ -4,10 +4,8 @@
 //! takes over. Out of scope: when to transfer (`node/lifecycle.rs`,
 //! `placement/leader_balancing.rs`).
 //!
-//! Once a transfer starts, openraft (0.10.0-alpha.37) stops sending heartbeats and accepting
-//! requests, even if the target never takes over. The shard still gets a leader, because the old
-//! leader keeps replicating and grants its vote: every voter catches up and campaigns after its
-//! normal election timeout.
+//! During a transfer, the leader sends no heartbeats and accepts no requests. If the target does
+//! not take over, an election follows, in which the old leader also campaigns.
 
 use std::time::Duration;
 

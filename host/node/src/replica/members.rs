@@ -27,12 +27,12 @@ impl Replica {
 
     /// Records contact from the leader.
     pub fn record_leader_contact(&self) {
-        *self.heard.lock().expect("lock poisoned") = Some(Instant::now());
+        *self.heard.lock() = Some(Instant::now());
     }
 
     /// Returns true if this replica has heard from the leader within `limit`.
     pub fn heard_within(&self, limit: Duration) -> bool {
-        let heard = *self.heard.lock().expect("lock poisoned");
+        let heard = *self.heard.lock();
         heard.is_some_and(|heard| heard.elapsed() <= limit)
     }
 

@@ -6,12 +6,13 @@
 //! view (`reads/views.rs`).
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::access::Ledger;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{Owner, ViewId};
+use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_net::{PoolSlot, SharedPool};
 use aspen_store::{Gate, LogId, PinnedView};
 use tokio::time::Instant;
@@ -188,6 +189,6 @@ impl OpenViews {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("lock poisoned")
+        self.inner.lock()
     }
 }

@@ -2,9 +2,8 @@
 //!
 //! Out of scope: replica operations, which the other files in this module implement.
 
-use std::sync::Mutex;
-
 use aspen_core::ids::ShardId;
+use aspen_core::sync::Mutex;
 use aspen_store::{Raft, ShardLog, Snapshot, SnapshotReceiver, StateReader, TypeConfig};
 use openraft::raft::linearizable_read::Linearizer;
 use tokio::sync::watch;

@@ -5,9 +5,9 @@
 //! snapshot count as applied.
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use aspen_core::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::limits::RATE_WINDOW;
@@ -19,7 +19,7 @@ pub struct Rate(Mutex<VecDeque<(Instant, u64)>>);
 impl Rate {
     /// Records a sample of the applied index.
     pub fn record(&self, now: Instant, applied: u64) {
-        let mut samples = self.0.lock().expect("lock poisoned");
+        let mut samples = self.0.lock();
         while samples.pop_front_if(|(at, _)| now.duration_since(*at) > RATE_WINDOW).is_some() {}
         samples.push_back((now, applied));
     }
@@ -27,7 +27,7 @@ impl Rate {
     /// Returns entries per second since the oldest sample, rounded down, or 0 if there are no
     /// samples.
     pub fn per_second(&self, now: Instant, applied: u64) -> u64 {
-        let samples = self.0.lock().expect("lock poisoned");
+        let samples = self.0.lock();
         let Some((since, before)) = samples.front() else { return 0 };
         let passed = now.duration_since(*since).max(Duration::from_millis(1));
         applied.saturating_sub(*before) * 1000 / passed.as_millis() as u64
@@ -48,6 +48,6 @@ mod tests {
         // With no new entries, the old samples age out.
         (5..=20).for_each(|second| rate.record(at(second), 1100));
         assert_eq!(rate.per_second(at(20), 1100), 0);
-        assert_eq!(rate.0.lock().unwrap().len() as u64, RATE_WINDOW.as_secs() + 1);
+        assert_eq!(rate.0.lock().len() as u64, RATE_WINDOW.as_secs() + 1);
     }
 }

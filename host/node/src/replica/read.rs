@@ -66,7 +66,7 @@ impl Replica {
     }
 
     fn set_fresh(&self, as_of: Instant) {
-        let mut fresh = self.fresh.lock().expect("lock poisoned");
+        let mut fresh = self.fresh.lock();
         *fresh = (*fresh).max(Some(as_of));
     }
 
@@ -89,7 +89,7 @@ impl Replica {
     /// Returns the time since this replica was up to date, or `None` if it never was or has
     /// stopped.
     fn age(&self, now: Instant) -> Option<Duration> {
-        let fresh = *self.fresh.lock().expect("lock poisoned");
+        let fresh = *self.fresh.lock();
         let noted = fresh.map(|fresh| now.saturating_duration_since(fresh));
         // A leader can determine its freshness locally.
         let applied = self.reader.status().applied.map(|log_id| log_id.index);

@@ -12,9 +12,10 @@
 //! section 6.4). A round begins when the previous one ends or has run for [`PIPELINE_DELAY`].
 //! Failures are shared too. Out of scope: the request itself (`read.rs`).
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use aspen_core::bug::{Bug, is_injected};
+use aspen_core::sync::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
@@ -38,14 +39,14 @@ impl<T: Clone> ReadRounds<T> {
     /// Returns the result of a round that starts after this call, running `ask` if necessary. If
     /// the caller that runs a round is canceled, another caller restarts it.
     pub async fn share<F: Future<Output = T>>(&self, ask: impl FnOnce() -> F) -> T {
-        let round = self.next.lock().expect("lock poisoned").clone();
+        let round = self.next.lock().clone();
         // Boxed because the future is large and few callers run it.
         round.get_or_init(|| Box::pin(self.run(ask))).await.clone()
     }
 
     async fn run<F: Future<Output = T>>(&self, ask: impl FnOnce() -> F) -> T {
         let turn = self.turn.lock().await;
-        let close = || *self.next.lock().expect("lock poisoned") = Arc::default();
+        let close = || *self.next.lock() = Arc::default();
         let mut asking = Box::pin(ask());
         if is_injected(Bug::LateReadRound) {
             let result = asking.await;

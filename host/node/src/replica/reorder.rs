@@ -4,8 +4,7 @@
 //! because a message that leaves a gap is rejected. Tokio's `watch` channel is not used, because it
 //! wakes receivers in a random order, which the simulator cannot replay.
 
-use std::sync::Mutex;
-
+use aspen_core::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -21,12 +20,12 @@ pub struct Position<T> {
 impl<T: Copy> Position<T> {
     /// Returns the current position.
     pub fn get(&self) -> T {
-        *self.value.lock().expect("lock poisoned")
+        *self.value.lock()
     }
 
     /// Changes the position and wakes the waiting handlers.
     pub fn update(&self, change: impl FnOnce(T) -> T) {
-        let mut value = self.value.lock().expect("lock poisoned");
+        let mut value = self.value.lock();
         *value = change(*value);
         drop(value);
         self.changed.notify_waiters();

@@ -83,7 +83,7 @@ impl Replica {
             Ok(Ok(_)) => {}
             Ok(Err(_)) | Err(TryRecvError::Closed) => return Err(ReplicaError::NoQuorum),
             // openraft logs a warning if nothing receives the outcome.
-            Err(TryRecvError::Empty) => drop(tokio::spawn(outcome)),
+            Err(TryRecvError::Empty) => drop(aspen_store::spawn(outcome)),
         }
         Ok(())
     }
@@ -106,8 +106,8 @@ impl Replica {
     /// leader's messages. An unknown length is [`Duration::MAX`]. Call only on the leader.
     fn gap(&self) -> Option<Duration> {
         let is_leader = || self.leader() == Some(NodeId::new(*self.raft.node_id()));
-        let served = *self.served.lock().expect("lock poisoned");
-        let heard = *self.heard.lock().expect("lock poisoned");
+        let served = *self.served.lock();
+        let heard = *self.heard.lock();
         let gap = served.max(heard).map_or(Duration::MAX, |last| last.elapsed());
         let normal = SERVICE_GAP_MIN.max(2 * self.heartbeat());
         let is_new = heard > served;
@@ -123,6 +123,6 @@ impl Replica {
     }
 
     fn mark_in_service(&self, at: Instant) {
-        *self.served.lock().expect("lock poisoned") = Some(at);
+        *self.served.lock() = Some(at);
     }
 }

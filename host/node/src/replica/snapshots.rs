@@ -59,7 +59,9 @@ impl Replica {
         // it, openraft skips the snapshot and applies the log instead, as etcd's Raft does.
         let (entries, leader_commit) = (Vec::new(), meta.last_log_id);
         let commit = AppendEntriesRequest { vote, prev_log_id: None, entries, leader_commit };
-        self.raft.append_entries(commit).await.map_err(|error| error.to_string())?;
+        // If the vote is outdated, the installation reports that too.
+        let _ = self.raft.append_entries(commit).await.map_err(|error| error.to_string())?;
+        tracing::info!(bytes = snapshot.bytes, "{}: received a snapshot", self.id);
         let path = snapshot.path.clone();
         let installed = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await;
         let response = installed.map_err(|error| error.to_string())?;

@@ -41,7 +41,7 @@ impl Replica {
             digest: state.header.digest,
             keys: state.header.keys,
             failed: state.failed.or(failed),
-            warning: self.warning.lock().expect("lock poisoned").clone(),
+            warning: self.warning.lock().clone(),
             replicas,
             bytes: self.reader.bytes(),
             rate: self.rate.per_second(Instant::now(), self.reader.applied_entries()),
@@ -65,7 +65,7 @@ impl Replica {
 
     /// Sets the warning that the status shows.
     pub fn warn(&self, text: Option<String>) {
-        let mut warning = self.warning.lock().expect("lock poisoned");
+        let mut warning = self.warning.lock();
         if let Some(text) = &text
             && warning.is_none()
         {

@@ -12,11 +12,11 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Mutex, MutexGuard};
 
 use aspen_core::change::ChangeSet;
 use aspen_core::ids::Revision;
 use aspen_core::key::{Key, KeyRange};
+use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_store::StateReader;
 use futures::future::{Either, select};
 use tokio::sync::oneshot;
@@ -156,7 +156,7 @@ impl Watchers {
     }
 
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().expect("lock poisoned")
+        self.waiting.lock()
     }
 }
 

@@ -1,22 +1,14 @@
 //! A shared heartbeat timer for all shards.
 //!
-//! By default, each Raft group ticks five times per heartbeat. Every tick wakes a thread, which
-//! with 256 shards dominates the cost of an idle node. Instead, healthy groups sleep and a single
-//! task wakes once per heartbeat:
-//!
-//! ```text
-//! leader                      triggers a heartbeat; the group's timer is off
-//! follower, recent contact    does nothing; the group's timer is off
-//! follower, no contact        enables the group's timer; Raft handles the election
-//! failed replica              shuts down Raft, so that another replica can lead
-//! ```
+//! With a timer per Raft group, the wakeups and packets of 256 shards would dominate the cost of an
+//! idle node. Instead, a single task triggers the heartbeats of all leaders. It also shuts down the
+//! Raft instance of a failed replica, so that another replica can lead.
 //!
 //! A replica does not campaign if it is missing entries that it acknowledged (`ShardLog::promised`)
 //! or if its node is shutting down.
 //!
-//! Guarantees that all heartbeats to a node are sent together so that they share packets, and that
-//! a silent leader is detected at most one heartbeat later than with per-group timers. A slow shard
-//! delays the others by at most one heartbeat.
+//! Guarantees that all heartbeats to a node are sent together so that they share packets. A slow
+//! shard delays the others by at most one heartbeat.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -51,14 +43,15 @@ async fn send_heartbeat(replica: &Replica, leads: bool, elects: bool) {
         let raft = replica.raft.clone();
         if raft.metrics().borrow_watched().running_state.is_ok() {
             // Use a separate task, so that the caller's timeout cannot cancel the shutdown.
-            tokio::spawn(async move { raft.shutdown().await.ok() });
+            aspen_store::spawn(async move { raft.shutdown().await.ok() });
         }
         return;
     }
-    let has_heard = replica.heard_within(replica.heartbeat() * 5 / 4);
     let config = replica.raft.runtime_config();
-    config.tick(!leads && !has_heard);
-    config.elect(elects);
+    // Setting the option wakes the group even if the value is the same.
+    if config.is_elect_enabled() != elects {
+        config.elect(elects);
+    }
     if leads {
         // This fails only if the Raft group has stopped.
         let _ = replica.raft.trigger().heartbeat().await;

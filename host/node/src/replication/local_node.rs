@@ -4,12 +4,13 @@
 //! state, which belongs to the feature's module, and deciding which replicas to host (`placement`).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use aspen_core::ids::{LayoutId, NodeId, ShardId};
 use aspen_core::placement::ShardRouter;
+use aspen_core::sync::RwLock;
 use aspen_functions::WasmFunctions;
 use aspen_protocol::ReplicaStatus;
 use futures::future::BoxFuture;
@@ -34,6 +35,8 @@ pub struct LocalNode {
     opener: ReplicaOpener,
     slots: BTreeMap<ShardId, ReplicaSlot>,
     map: watch::Sender<Arc<PlacementMap>>,
+    /// Held from reading a stored map until it is adopted, so that the epoch never decreases.
+    pub reloading_map: aspen_core::sync::Mutex<()>,
     leader_server: LeaderServer,
     leaving: AtomicBool,
     stopping: AtomicBool,
@@ -47,6 +50,7 @@ impl LocalNode {
         LocalNode {
             slots: shards.map(|shard| (shard, ReplicaSlot::default())).collect(),
             map: watch::Sender::default(),
+            reloading_map: Default::default(),
             leader_server,
             leaving: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
@@ -107,18 +111,18 @@ impl LocalNode {
 
     /// Returns the replica of `shard`, if it runs here.
     pub fn replica(&self, shard: ShardId) -> Option<Arc<Replica>> {
-        self.slots.get(&shard)?.replica.read().expect("lock poisoned").clone()
+        self.slots.get(&shard)?.replica.read().clone()
     }
 
     /// Returns why the replica of `shard` is not running yet.
     pub fn waiting(&self, shard: ShardId) -> Option<String> {
-        self.slots.get(&shard)?.waiting.lock().expect("lock poisoned").clone()
+        self.slots.get(&shard)?.waiting.lock().clone()
     }
 
     /// Records why the replica of `shard` is not running yet, for status reports.
     pub fn set_waiting(&self, shard: ShardId, why: &str) {
         tracing::warn!("{shard} is {why}");
-        *self.slots[&shard].waiting.lock().expect("lock poisoned") = Some(why.to_string());
+        *self.slots[&shard].waiting.lock() = Some(why.to_string());
     }
 
     /// Returns the lock that is held while the replica of `shard` is opened or deleted.
@@ -130,14 +134,14 @@ impl LocalNode {
     /// previous replica.
     pub fn set_replica(&self, shard: ShardId, new: Option<Replica>) -> Option<Arc<Replica>> {
         let ReplicaSlot { replica, waiting, .. } = &self.slots[&shard];
-        let mut replica = replica.write().expect("lock poisoned");
-        *waiting.lock().expect("lock poisoned") = None;
+        let mut replica = replica.write();
+        *waiting.lock() = None;
         std::mem::replace(&mut *replica, new.map(Arc::new))
     }
 
     /// Returns the running local replicas, with the system group last.
     pub fn replicas(&self) -> impl Iterator<Item = Arc<Replica>> {
-        self.slots.values().filter_map(|slot| slot.replica.read().expect("lock poisoned").clone())
+        self.slots.values().filter_map(|slot| slot.replica.read().clone())
     }
 
     /// Returns this node's copy of the placement map.
@@ -153,6 +157,12 @@ impl LocalNode {
     /// Replaces the local copy of the map and updates the set of members allowed to connect to this
     /// node.
     pub fn set_map(&self, map: PlacementMap) {
+        let previous = self.map();
+        assert!(map.epoch > previous.epoch, "map epoch {} follows {}", map.epoch, previous.epoch);
+        if !map.placement.nodes.keys().eq(previous.placement.nodes.keys()) {
+            let nodes = Vec::from_iter(map.placement.nodes.keys().map(NodeId::to_string));
+            tracing::info!(epoch = map.epoch, "the cluster's nodes are [{}]", nodes.join(" "));
+        }
         self.membership().set_members(Members::from(&map));
         if map.placement.nodes.len() > 1 {
             self.clock().anchor();
@@ -237,7 +247,7 @@ struct ReplicaSlot {
     /// Set while the replica is running on this node.
     replica: RwLock<Option<Arc<Replica>>>,
     /// The reason the replica is not running yet.
-    waiting: std::sync::Mutex<Option<String>>,
+    waiting: aspen_core::sync::Mutex<Option<String>>,
     /// Held while the replica is opened or deleted.
     changing: Mutex<()>,
 }

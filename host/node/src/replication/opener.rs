@@ -21,6 +21,7 @@ use crate::config::directory::{Identity, shard_directory};
 use crate::error::{NodeError, RaftSnafu};
 use crate::peer::{MemberTransport, NetworkTiming, RaftNetwork, ShardNetwork};
 use crate::replica::{NodeClock, Replica, ShardClock};
+use crate::replication::events::log_events;
 
 // Functions run on the apply threads.
 const _: () = assert!(aspen_store::APPLY_STACK_BYTES >= aspen_functions::STACK_BYTES);
@@ -103,6 +104,11 @@ impl ReplicaOpener {
         let deleted = log.fit(applied).await.boxed().context(RaftSnafu { what })?;
         let covered = machine.cover(deleted).await;
         covered.boxed().context(RaftSnafu { what: "cannot build a snapshot" })?;
+        let snapshot = reader.status().snapshot;
+        assert!(
+            deleted <= snapshot && snapshot <= applied,
+            "{shard}: expected purged {deleted:?} <= snapshot {snapshot:?} <= applied {applied:?}"
+        );
         reader.await_confirmations();
         let (id, net) = (self.identity.node.get(), self.net(shard));
         let (network, metrics) = RaftNetwork::new(net.clone(), log.clone(), reader.clone());
@@ -110,6 +116,7 @@ impl ReplicaOpener {
         let made = openraft::Raft::new(id, self.raft.clone(), network, log, machine);
         let made = self.timing.scale().scope(made);
         let raft = made.await.boxed().context(RaftSnafu { what: "cannot start Raft" })?;
+        log_events(shard, &raft);
         metrics.get_or_init(|| raft.metrics());
         raft.runtime_config().elect(self.log.shard(shard).promised().is_none());
         let log = self.log.shard(shard);

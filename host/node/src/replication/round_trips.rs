@@ -30,6 +30,7 @@ const ROUND_TRIP_KEY: &str = "round-trip";
 /// unresponsive peer does not delay the others.
 pub async fn measure_round_trips(node: Weak<LocalNode>, heartbeat: Duration) {
     let (mut busy, mut running) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut responsive = BTreeMap::new();
     while let Some(node) = node.upgrade() {
         let (mut changes, net) = (node.map_changes(), node.opener().net(ShardId::SYSTEM));
         let peers = peers(&node);
@@ -48,6 +49,12 @@ pub async fn measure_round_trips(node: Weak<LocalNode>, heartbeat: Duration) {
                 _ = &mut next_round => break,
             };
             busy.remove(&id);
+            match (responsive.insert(id, measured.is_some()), &measured) {
+                (Some(true), None) => tracing::warn!("node {id} has stopped responding"),
+                (None, None) => tracing::info!("node {id} is not responding yet"),
+                (Some(false), Some(_)) => tracing::info!("node {id} is responding"),
+                _ => {}
+            }
             net.timing.update(|known| {
                 known.peers.remove(&id);
                 known.peers.extend(measured.map(|measured| (id, measured)));

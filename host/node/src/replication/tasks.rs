@@ -4,9 +4,9 @@
 //! is awaited, and are canceled when their owner is dropped.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 use aspen_core::ids::ShardId;
+use aspen_core::sync::Mutex;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::task::JoinHandle;
@@ -37,7 +37,7 @@ impl<T> ShardJobs<T> {
     /// Starts a job for `shard`, which must not already have one.
     pub fn start(&mut self, shard: ShardId, job: impl Future<Output = T> + Send + 'static) {
         let is_new = self.busy.insert(shard);
-        debug_assert!(is_new, "one job per shard");
+        assert!(is_new, "one job per shard");
         self.running.push(Box::pin(async move { (shard, job.await) }));
     }
 
@@ -60,13 +60,13 @@ pub struct NodeTasks(Mutex<Vec<JoinHandle<()>>>);
 impl NodeTasks {
     /// Runs a task until it completes or the node stops.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let task = tokio::spawn(task);
-        self.0.lock().expect("lock poisoned").push(task);
+        let task = aspen_store::spawn(task);
+        self.0.lock().push(task);
     }
 
     /// Stops all tasks, one at a time.
     pub async fn stop(&self) {
-        let tasks = std::mem::take(&mut *self.0.lock().expect("lock poisoned"));
+        let tasks = std::mem::take(&mut *self.0.lock());
         for task in tasks {
             task.abort();
             // An aborted task is expected to return an error.

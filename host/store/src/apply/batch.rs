@@ -23,17 +23,14 @@ use crate::buffer::BufferedState;
 use crate::error::chain;
 use crate::limits::APPLY_BATCH_ENTRIES_MAX;
 use crate::replica::{CallOrigin, CallRecorder};
-use crate::sync::lock;
 use crate::types::{EncodedOutcomes, LogId, RaftEntry, TypeConfig, weight};
 
 impl ApplyWorker {
     /// Applies entries and replies to their proposers.
     pub(super) fn apply(&mut self, entries: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         let mut entries = entries.into_iter();
-        tracing::trace!(target: "aspen::timeline", "apply begins");
         while entries.len() > 0 {
             let applied = self.apply_batch(&mut entries);
-            tracing::trace!(target: "aspen::timeline", "applied");
             applied.map_err(|(log_id, fault)| self.stopped(log_id, &fault))?;
         }
         Ok(())
@@ -42,7 +39,7 @@ impl ApplyWorker {
     /// Converts a fault into an error for Raft.
     fn stopped(&self, log_id: Option<LogId>, fault: &HostError) -> io::Error {
         let shard = self.shared.owner.shard;
-        let path = lock(&self.shared.live).file.path.clone();
+        let path = self.shared.live.lock().file.path.clone();
         let (at, path) = (log_id.map_or(0, |log_id| log_id.index), path.display());
         io::Error::other(format!("{shard} entry {at}, state {path}: {}", chain(fault)))
     }

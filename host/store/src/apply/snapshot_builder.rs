@@ -19,7 +19,6 @@ use crate::replica::{ApplyRequest, Shared};
 use crate::runtime::Runtime;
 use crate::snapshot::{Snapshot, SnapshotFile};
 use crate::state;
-use crate::sync::lock;
 use crate::types::TypeConfig;
 
 /// Builds a snapshot of one shard.
@@ -45,15 +44,20 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let boost = self.is_awaited.then(|| shared.throttle.boost());
         let copying = shared.copying.lock().await;
         let begun = shared.snapshot_due.begun();
+        let applied_before = shared.live.lock().status.applied;
         handle.request(|done| ApplyRequest::Flush { done }).await??;
         let copy = |shared: &Shared| {
-            let (path, begun) = (lock(&shared.live).file.path.clone(), Instant::now());
+            let (path, begun) = (shared.live.lock().file.path.clone(), Instant::now());
             let built = shared.snapshots.build(&path, &shared.throttle)?;
             state::sync(&path, &shared.throttle)?;
-            lock(&shared.snapshot_times).count(begun.elapsed().as_micros() as u64);
+            shared.snapshot_times.lock().count(begun.elapsed().as_micros() as u64);
             Ok(built)
         };
         let built = on_disk(&shared, copy).await?;
+        // Raft purges the log up to this entry.
+        let last = built.meta.last_log_id;
+        let applied = applied_before..=shared.live.lock().status.applied;
+        assert!(applied.contains(&last), "a snapshot ends at {last:?}, outside {applied:?}");
         #[cfg(madsim)]
         shared.throttle.drain().await;
         drop((copying, handle, boost));
@@ -63,7 +67,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let _handle = self.handle()?;
         let adopt = move |shared: &Shared| {
             let current = shared.snapshots.adopt(built)?;
-            lock(&shared.live).status.snapshot = current.meta.last_log_id;
+            shared.live.lock().status.snapshot = current.meta.last_log_id;
             shared.snapshot_due.made(begun);
             Ok(current)
         };

@@ -5,11 +5,12 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use aspen_core::function::Functions;
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
+use aspen_core::sync::Mutex;
 use futures::{FutureExt, Stream, TryStreamExt};
 use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};

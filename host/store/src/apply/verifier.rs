@@ -26,7 +26,6 @@ use crate::error::chain;
 use crate::replica::{Shared, VerificationTask};
 use crate::runtime::{Pool, Worker};
 use crate::state::{ResidentStore, read_changes};
-use crate::sync::lock;
 
 /// A worker that hashes states one at a time. Started on first use.
 #[derive(Default)]
@@ -107,7 +106,7 @@ fn verify(
     drop(task);
     // Reading the change log on disk verifies each block.
     let _all = shared.snapshots.pins().pin_all();
-    let spilled = lock(&shared.live).spilled.clone();
+    let spilled = shared.live.lock().spilled.clone();
     let transaction = shared.begin_dedicated_read()?;
     read_changes(transaction.db(), &shared.dir, &spilled, Revision::new(0), &mut |_| is_wanted())
         .map_err(|error| HostError::new("reading the change log", error))?;

@@ -23,7 +23,7 @@ use crate::error::{StoreError, chain};
 use crate::limits::CHANGE_SPILL_BYTES;
 use crate::replica::{ApplyRequest, Inspection, Shared};
 use crate::snapshot::Snapshot;
-use crate::sync::{CompletionSender, lock};
+use crate::sync::CompletionSender;
 use crate::{files, recovery};
 
 /// The simulator writes too little to reach the normal threshold.
@@ -133,15 +133,15 @@ impl ApplyWorker {
     /// deleted once the new one is in place.
     fn install(&mut self, snapshot: Snapshot) -> Result<(), StoreError> {
         let Shared { owner, snapshots, snapshot_due, live, .. } = &*self.shared;
-        let current = lock(live).file.clone();
+        let current = live.lock().file.clone();
         let mut state = recovery::install(&snapshot, owner, &current)?;
         snapshots.adopt(snapshot)?;
         snapshot_due.made(snapshot_due.begun());
         state.pins = snapshots.pins();
-        let next = LiveState::new(&state, snapshots.last(), &lock(live).cache);
+        let next = LiveState::new(&state, snapshots.last(), &live.lock().cache);
         self.state = BufferedState::new(&mut state, live.clone())?;
         self.state.cache = next.cache.clone();
-        *lock(live) = next;
+        *live.lock() = next;
         self.shared.changed.notify_one();
         self.shared.close_idle();
         // The old file is being discarded, so errors from closing it do not matter.
@@ -166,7 +166,7 @@ impl ApplyWorker {
         drop(state);
         shared.close_idle();
         let closed = flusher.stop().await.map(|file| file.close());
-        if let (Some(Ok(())), None) = (closed, &lock(&shared.live).status.failed)
+        if let (Some(Ok(())), None) = (closed, &shared.live.lock().status.failed)
             && let Err(error) = recovery::mark_closed(&shared.dir)
         {
             tracing::warn!("{}", chain(&error));
@@ -211,7 +211,7 @@ impl ApplyWorker {
         if self.state.unspilled_bytes() < SPILL_BYTES || is_nearly_full {
             return;
         }
-        let log = lock(&self.shared.live).status.change_log;
+        let log = self.shared.live.lock().status.change_log;
         // With a small retention, most change sets expire in memory and are never written.
         let is_retained = log.retention.bytes >= self.memtable_bytes_max as u64;
         if is_retained && !self.flusher.is_running() && self.shared.failed().is_none() {
@@ -238,7 +238,7 @@ impl ApplyWorker {
 
     /// Returns true if there are unflushed applied entries.
     fn is_ahead(&self) -> bool {
-        self.state.applied() != lock(&self.shared.live).flushed()
+        self.state.applied() != self.shared.live.lock().flushed()
     }
 
     /// Waits for the current flush to finish, preempting other work on the file.
@@ -254,13 +254,13 @@ impl ApplyWorker {
     fn flushed(&mut self, ended: io::Result<FileResult>) {
         let result = ended.and_then(|ended| match ended {
             FileResult::Flushed(flush) => {
-                lock(&self.shared.live).end_flush(flush.progress.applied);
+                self.shared.live.lock().end_flush(flush.progress.applied);
                 self.flusher.free(flush);
-                lock(&self.shared.flush_times).count(self.flusher.elapsed().as_micros() as u64);
+                self.shared.flush_times.lock().count(self.flusher.elapsed().as_micros() as u64);
                 Ok(())
             }
             FileResult::Spilled(blocks, changes) => {
-                lock(&self.shared.live).end_spill(blocks);
+                self.shared.live.lock().end_spill(blocks);
                 self.flusher.free(changes);
                 Ok(())
             }
@@ -268,7 +268,7 @@ impl ApplyWorker {
             // The new file contains all flushed data, so the memtables remain valid.
             FileResult::Moved(file, old) => {
                 self.state.read_from(&file.path)?;
-                lock(&self.shared.live).file = file;
+                self.shared.live.lock().file = file;
                 self.shared.close_idle();
                 self.flusher.remove(old);
                 Ok(())
@@ -280,7 +280,7 @@ impl ApplyWorker {
         }
         self.copying = None;
         let bytes = self.flusher.bytes();
-        lock(&self.shared.live).bytes = bytes;
+        self.shared.live.lock().bytes = bytes;
         self.state.scale_to(bytes.pages, self.state.header().router.shards());
         if let Err(error) = &result {
             self.shared.fail(error);

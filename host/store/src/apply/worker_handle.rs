@@ -10,7 +10,6 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::replica::{ApplyRequest, Shared};
 use crate::runtime::Worker;
-use crate::sync::lock;
 
 /// A handle to a running apply worker.
 pub struct WorkerHandle {
@@ -48,7 +47,7 @@ impl WorkerHandle {
             return Ok(answer);
         }
         let failed = || "the apply worker panicked".to_string();
-        let failed = lock(&self.shared.live).status.failed.get_or_insert_with(failed).clone();
+        let failed = self.shared.live.lock().status.failed.get_or_insert_with(failed).clone();
         Err(io::Error::other(failed))
     }
 }

@@ -10,13 +10,14 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use aspen_core::change::{Change, ChangeSet};
 use aspen_core::digest::Digest;
 use aspen_core::ids::{ComponentHash, Name};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::state::{Header, Resident, State};
+use aspen_core::sync::Mutex;
 use aspen_core::view::{Alias, AliasTarget, Components, HostError, Record, View};
 use bytes::Bytes;
 use rusqlite::Connection;
@@ -33,7 +34,6 @@ use crate::memtable::{
     ChangeBatch, ChangeBatches, Memtable, Memtables, RecordCache, memtable_budget, write_bytes,
 };
 use crate::state::{self, Flush, Progress, SqliteState, SqliteView};
-use crate::sync::lock;
 use crate::types::{LogId, StoredMembership};
 
 /// The state of one shard, open for apply.
@@ -82,7 +82,7 @@ struct UnflushedBytes {
 impl BufferedState {
     /// Opens the state that `file` holds.
     pub fn new(file: &mut SqliteState, live: Arc<Mutex<LiveState>>) -> Result<Self, StoreError> {
-        let cache = lock(&live).cache.clone();
+        let cache = live.lock().cache.clone();
         let mut state = Self {
             live,
             db: state::open_for_apply(&file.file.path)?,
@@ -150,7 +150,7 @@ impl BufferedState {
     /// Returns the change sets to spill. Must be called between batches.
     pub fn spill(&mut self) -> Arc<ChangeBatches> {
         self.bytes.spilled = self.bytes.changes;
-        lock(&self.live).changes.begin_flush(self.progress.header.clock)
+        self.live.lock().changes.begin_flush(self.progress.header.clock)
     }
 
     /// Prepares for writes to `keys`. Affects only performance.
@@ -170,7 +170,7 @@ impl BufferedState {
 
     /// Starts a batch.
     pub fn begin(&mut self) {
-        self.below = lock(&self.live).memtables();
+        self.below = self.live.lock().memtables();
     }
 
     /// Reserves memory in the batch for the given number of writes.
@@ -206,7 +206,7 @@ impl BufferedState {
         let (batch, changes) = (std::mem::take(&mut self.batch), std::mem::take(&mut self.changes));
         let digests = self.digests.drain(..);
         self.bytes.replaced +=
-            lock(&self.live).commit(batch, changes, digests, self.progress, &self.resident);
+            self.live.lock().commit(batch, changes, digests, self.progress, &self.resident);
         Ok(())
     }
 
@@ -214,7 +214,7 @@ impl BufferedState {
     pub fn flush(&mut self) -> Flush {
         assert!(self.batch.is_empty(), "cannot flush in the middle of a batch");
         let UnflushedBytes { writes, replaced, .. } = std::mem::take(&mut self.bytes);
-        let (memtables, changes) = lock(&self.live).begin_flush();
+        let (memtables, changes) = self.live.lock().begin_flush();
         Flush {
             memtables,
             cache: self.cache.clone(),

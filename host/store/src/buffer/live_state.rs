@@ -105,6 +105,9 @@ impl LiveState {
         progress: Progress,
         resident: &Resident,
     ) -> usize {
+        let before = &self.status;
+        assert!(progress.applied >= before.applied, "the applied entry moved backward");
+        assert!(progress.header.revision >= before.header.revision, "the revision decreased");
         self.changes.extend(changes);
         digests.for_each(|(index, digest)| self.digests.push(index, digest));
         self.status.header = progress.header;
@@ -129,6 +132,12 @@ impl LiveState {
 
     /// Drops the immutable memtables once they are flushed up to `reached`.
     pub fn end_flush(&mut self, reached: Option<LogId>) {
+        assert!(
+            (self.flushed..=self.status.applied).contains(&reached),
+            "a flush to {reached:?} follows one to {:?}, with {:?} applied",
+            self.flushed,
+            self.status.applied
+        );
         self.memtables.drop_oldest(self.immutable);
         self.end_spill(Arc::default());
         self.immutable = 0;

@@ -10,7 +10,8 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+
+use aspen_core::sync::Mutex;
 
 use super::with_suffix;
 
@@ -19,7 +20,7 @@ static DIRECTORIES: Mutex<Option<(PathBuf, PathBuf)>> = Mutex::new(None);
 
 /// Enables shadow copies: whenever a file under `root` is synced, it is copied to `copies`.
 pub fn keep_synced(root: &Path, copies: &Path) {
-    let mut directories = DIRECTORIES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut directories = DIRECTORIES.lock();
     *directories = Some((root.to_path_buf(), copies.to_path_buf()));
 }
 
@@ -93,7 +94,7 @@ pub fn removed(path: &Path) {
 }
 
 fn copy_of(path: &Path) -> Option<PathBuf> {
-    let directories = DIRECTORIES.lock().unwrap_or_else(PoisonError::into_inner);
+    let directories = DIRECTORIES.lock();
     let (root, copies) = directories.as_ref()?;
     Some(copies.join(path.strip_prefix(root).ok()?))
 }

@@ -6,7 +6,6 @@
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
@@ -18,8 +17,7 @@ use crate::error::{StoreError, chain};
 /// The reason that the log failed. It is unset until a failure occurs.
 pub type Failure = Arc<OnceLock<String>>;
 
-/// Runs `work` unless the log has already failed. Any failure, including a redb panic on a corrupt
-/// page, is permanent.
+/// Runs `work` unless the log has already failed. Any failure is permanent.
 pub fn guarded(
     failure: &Failure,
     work: impl FnOnce() -> Result<(), StoreError>,
@@ -27,11 +25,7 @@ pub fn guarded(
     if let Some(failure) = failure.get() {
         return Err(failure.clone());
     }
-    let error = match catch_unwind(AssertUnwindSafe(work)) {
-        Ok(Ok(())) => return Ok(()),
-        Ok(Err(error)) => chain(&error),
-        Err(_) => "raft log: a write panicked".to_string(),
-    };
+    let Err(error) = work().map_err(|error| chain(&error)) else { return Ok(()) };
     let error = format!("{error}; the log will reject writes until this node restarts");
     tracing::error!("{error}");
     Err(failure.get_or_init(|| error).clone())

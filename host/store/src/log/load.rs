@@ -24,7 +24,6 @@ use super::sizes::LogSizes;
 use super::tail::{ShardTail, tail_of};
 use crate::error::{ForeignLogSnafu, Identity, StoreError};
 use crate::limits::LOG_ENTRY_OVERHEAD_BYTES;
-use crate::sync::lock;
 
 /// Returns the segments and an empty journal. Creates a log if the directory is empty.
 pub fn load(
@@ -137,7 +136,7 @@ fn read_manifests(view: &ReadTransaction) -> Result<Manifests, redb::Error> {
 
 /// Initializes a shard's bounds and entry sizes, and checks for gaps.
 fn load_tail(tail: &ShardTail, manifest: &ShardManifest) -> Result<(), StoreError> {
-    let (shard, mut memory) = (tail.shard.get(), lock(&tail.memory));
+    let (shard, mut memory) = (tail.shard.get(), tail.memory.lock());
     let extents = std::mem::take(&mut memory.extents);
     let (mut sizes, mut last) = (LogSizes::default(), None);
     let mut next = extents.first().map_or(0, |(indexes, _)| indexes.start);

@@ -6,12 +6,13 @@
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use aspen_core::function::Histogram;
 use aspen_core::ids::ShardId;
+use aspen_core::panic::contain;
+use aspen_core::sync::Mutex;
 use snafu::ResultExt;
 use tokio::sync::mpsc;
 
@@ -26,7 +27,6 @@ use crate::error::{FileSnafu, Identity, LogCorruptSnafu, StoreError};
 use crate::files;
 use crate::limits::{LOG_REQUESTS_MAX, LOG_SEGMENT_BYTES, LOG_WRITER_STACK_BYTES};
 use crate::runtime::spawn_worker;
-use crate::sync::lock;
 use crate::throttle::{IoThrottle, Reservation};
 
 /// The log of a node. A clone is another handle to the same log.
@@ -55,8 +55,8 @@ impl Log {
     ) -> Result<Log, StoreError> {
         let (path, (cleaner, tasks)) = (directory.path().to_path_buf(), mpsc::unbounded_channel());
         // redb may panic on a corrupt file instead of returning an error.
-        let load = AssertUnwindSafe(|| load(&directory, identity, segment_bytes, cleaner));
-        let (segments, journal) = catch_unwind(load).unwrap_or_else(|_| {
+        let load = || load(&directory, identity, segment_bytes, cleaner);
+        let (segments, journal) = contain(load).unwrap_or_else(|| {
             Err("redb panicked while reading it".into()).context(LogCorruptSnafu { path: &path })
         })?;
         let (failure, throttle) = (Failure::default(), IoThrottle::new());
@@ -87,7 +87,7 @@ impl Log {
             delay: writer.delay.clone(),
         };
         let worker = spawn_worker("aspen-log", LOG_WRITER_STACK_BYTES, writer.run(failure));
-        *lock(&handle.worker) = Some(worker.context(starting)?);
+        *handle.worker.lock() = Some(worker.context(starting)?);
         Ok(Log { handle: Arc::new(handle), throttle })
     }
 
@@ -115,7 +115,7 @@ impl Log {
 
     /// Returns the shards that have a log on this node.
     pub fn shards(&self) -> Vec<ShardId> {
-        lock(&self.handle.shards).keys().copied().collect()
+        self.handle.shards.lock().keys().copied().collect()
     }
 
     /// Returns the log's disk usage in bytes, excluding the holes in redb's sparse files.
@@ -127,7 +127,7 @@ impl Log {
 
     /// Returns write latencies in microseconds, including fsync, since the log was opened.
     pub fn commits(&self) -> Histogram {
-        lock(&self.handle.commits).clone()
+        self.handle.commits.lock().clone()
     }
 
     /// Returns the reason the log has failed, if any.
@@ -139,7 +139,7 @@ impl Log {
     /// handles fail.
     pub async fn close(self) -> io::Result<()> {
         let closed = self.handle.request(|done| LogRequest::Close { done }).await;
-        let worker = lock(&self.handle.worker).take();
+        let worker = self.handle.worker.lock().take();
         let has_panicked = match worker {
             Some(worker) => !worker.join().await,
             None => false,

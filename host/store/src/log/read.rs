@@ -15,7 +15,6 @@ use openraft::{OptionalSend, alias};
 use super::shard_log::ShardLog;
 use super::tail::cost;
 use crate::limits::{LOG_CHUNK_BYTES_MAX, LOG_CHUNK_ENTRIES_MAX};
-use crate::sync::lock;
 use crate::types::{RaftEntry, TypeConfig, Vote};
 
 type LeaderId = alias::LeaderIdOf<TypeConfig>;
@@ -62,7 +61,7 @@ impl RaftLogReader<TypeConfig> for ShardLog {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(lock(&self.tail.memory).vote)
+        Ok(self.tail.memory.lock().vote)
     }
 }
 
@@ -78,7 +77,7 @@ impl ShardLog {
         while !self.log.requests.is_closed() {
             // Read the cache and the extents under one lock. Otherwise the writer could evict an
             // entry between the two reads, and the entry would be found in neither.
-            let memory = lock(&self.tail.memory);
+            let memory = self.tail.memory.lock();
             let (range, truncations) = (memory.clip(range.clone()), memory.truncations);
             let split = memory.cached_from().clamp(range.start, range.end.max(range.start));
             let stored = memory.extents.iter().filter_map(|(indexes, segment)| {
@@ -104,7 +103,7 @@ impl ShardLog {
                 cached.into_iter().all(take);
             }
             // After a concurrent truncation, the result could mix old and new entries.
-            if stored.is_empty() || lock(&self.tail.memory).truncations == truncations {
+            if stored.is_empty() || self.tail.memory.lock().truncations == truncations {
                 return check_contiguous(entries);
             }
         }
@@ -112,7 +111,7 @@ impl ShardLog {
     }
 
     fn check_leader(&self, leader: LeaderId) -> Result<(), LeaderReadError> {
-        let vote = lock(&self.tail.memory).vote;
+        let vote = self.tail.memory.lock().vote;
         if vote.is_some_and(|vote| vote.leader_id == leader && vote.committed) {
             Ok(())
         } else {

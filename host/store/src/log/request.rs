@@ -6,7 +6,7 @@ use aspen_core::ids::ShardId;
 use openraft::storage::IOFlushed;
 
 use super::tail::ShardTail;
-use crate::sync::{CompletionSender, lock};
+use crate::sync::CompletionSender;
 use crate::types::{LogId, RaftEntry, TypeConfig, Vote};
 
 /// A change to the log. The writer responds once it is durable.
@@ -39,13 +39,13 @@ impl LogRequest {
     pub fn record_written(&self) {
         match self {
             Self::Append { tail, append, entries, .. } => {
-                let mut memory = lock(&tail.memory);
+                let mut memory = tail.memory.lock();
                 memory.flushed(*append);
                 memory.reaches(entries.last().map(|entry| entry.log_id));
             }
-            Self::Purge { tail, upto } => lock(&tail.memory).reaches(Some(*upto)),
-            Self::Vote { tail, vote, .. } => lock(&tail.memory).vote = Some(*vote),
-            Self::Forget { tail, .. } => lock(&tail.memory).forget(),
+            Self::Purge { tail, upto } => tail.memory.lock().reaches(Some(*upto)),
+            Self::Vote { tail, vote, .. } => tail.memory.lock().vote = Some(*vote),
+            Self::Forget { tail, .. } => tail.memory.lock().forget(),
             Self::Truncate { .. } | Self::Promise { .. } | Self::Close { .. } => {}
         }
     }
@@ -53,7 +53,7 @@ impl LogRequest {
     /// Returns the shard and entries if the request changes only entries and so can be journaled.
     pub fn for_journal(&self) -> Option<(ShardId, &[RaftEntry])> {
         let Self::Append { tail, entries, .. } = self else { return None };
-        lock(&tail.memory).promised.is_none().then_some((tail.shard, entries))
+        tail.memory.lock().promised.is_none().then_some((tail.shard, entries))
     }
 
     /// Acknowledges an append whose entries are in the journal.

@@ -16,11 +16,12 @@
 
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::ShardId;
+use aspen_core::sync::RwLock;
 use redb::{
     AccessGuard, Builder, Database, ReadTransaction, ReadableDatabase, ReadableTable, Table,
     TableDefinition, WriteTransaction,
@@ -98,7 +99,7 @@ impl Segment {
         &self,
         read: impl FnOnce(&ReadTransaction) -> Result<T, redb::Error>,
     ) -> Result<T, StoreError> {
-        let run = || match &*self.db.read().unwrap_or_else(PoisonError::into_inner) {
+        let run = || match &*self.db.read() {
             Some(db) => read(&db.begin_read()?),
             None => read(&self.directory.view(&self.name, &builder())?.begin_read()?),
         };
@@ -153,7 +154,7 @@ impl Segment {
         manifests: impl IntoIterator<Item = (&'a ShardId, &'a ShardManifest)>,
     ) -> Result<(), StoreError> {
         let run = || -> Result<(), redb::Error> {
-            let db = self.db.read().unwrap_or_else(PoisonError::into_inner);
+            let db = self.db.read();
             let mut transaction = db.as_ref().ok_or(redb::Error::DatabaseClosed)?.begin_write()?;
             if is_injected(Bug::AckBeforeSync) {
                 transaction.set_durability(redb::Durability::None)?;
@@ -180,7 +181,7 @@ impl Segment {
     /// Closes the file. Readers are blocked in the meantime, because they cannot reopen the file
     /// until it is fully closed.
     pub fn close(&self) -> Result<(), StoreError> {
-        let mut db = self.db.write().unwrap_or_else(PoisonError::into_inner);
+        let mut db = self.db.write();
         let closed = db.take().map_or(Ok(()), Database::close);
         closed.map_err(|error| log_error("closing", self.path(), error))
     }

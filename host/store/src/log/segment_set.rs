@@ -26,7 +26,6 @@ use super::segment::{Cleanup, Segment, SegmentHeader, builder};
 use super::sizes::LogSizes;
 use super::tail::{ShardTails, cost, tail_of};
 use crate::error::StoreError;
-use crate::sync::lock;
 use crate::types::RaftEntry;
 
 /// The segments and the changes staged for the next commit. No writes are allowed after an error.
@@ -78,7 +77,7 @@ impl SegmentSet {
                 (extent.indexes.clone(), sealed.map_or(&self.active, |it| &it.0).clone())
             };
             let extents = self.manifests[&shard].extents.iter().map(locate).collect();
-            lock(&tail_of(&self.shards, shard).memory).extents = extents;
+            tail_of(&self.shards, shard).memory.lock().extents = extents;
         }
         self.reclaim();
         Ok(())

@@ -6,10 +6,11 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::function::Histogram;
+use aspen_core::sync::Mutex;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{LogIdOptionExt, OptionalSend};
 use tokio::sync::{mpsc, oneshot};
@@ -18,7 +19,7 @@ use super::failure::Failure;
 use super::request::LogRequest;
 use super::tail::{ShardTail, ShardTails};
 use crate::runtime::Worker;
-use crate::sync::{CompletionSender, lock};
+use crate::sync::CompletionSender;
 use crate::types::{LogId, RaftEntry, TypeConfig, Vote};
 
 /// A handle to a node's log writer.
@@ -67,30 +68,30 @@ impl LogHandle {
 impl ShardLog {
     /// Returns the last purged entry.
     pub fn purged(&self) -> Option<LogId> {
-        lock(&self.tail.memory).purged
+        self.tail.memory.lock().purged
     }
 
     /// Returns the last entry that this replica acknowledged, if that entry is now missing from the
     /// log. This happens when a replica is deleted or restored from an older copy. Its peers assume
     /// that it still has the entry, so it must neither campaign nor vote for a shorter log.
     pub fn promised(&self) -> Option<LogId> {
-        lock(&self.tail.memory).promised.filter(|_| !is_injected(Bug::ForgetPromise))
+        self.tail.memory.lock().promised.filter(|_| !is_injected(Bug::ForgetPromise))
     }
 
     /// Returns the last entry, whether or not it is on disk yet.
     pub fn last(&self) -> Option<LogId> {
-        lock(&self.tail.memory).last()
+        self.tail.memory.lock().last()
     }
 
     /// Returns the approximate size of the entries after `after`, up to `upto`.
     pub fn bytes_between(&self, after: u64, upto: u64) -> u64 {
-        lock(&self.tail.memory).sizes.between(after, upto)
+        self.tail.memory.lock().sizes.between(after, upto)
     }
 
     /// Returns the last index to purge so that the remaining entries through `upto` total at most
     /// `bytes`, or `None` if no purge is needed.
     pub fn cut(&self, upto: u64, bytes: u64) -> Option<u64> {
-        lock(&self.tail.memory).sizes.cut(upto, bytes)
+        self.tail.memory.lock().sizes.cut(upto, bytes)
     }
 
     /// Drops log entries that conflict with a received snapshot whose last entry is `applied`. Must
@@ -103,7 +104,7 @@ impl ShardLog {
     /// merely shorter is kept; openraft closes the gap by purging up to `applied`.
     pub async fn fit(&mut self, applied: Option<LogId>) -> io::Result<Option<LogId>> {
         let (last, purged) = {
-            let memory = lock(&self.tail.memory);
+            let memory = self.tail.memory.lock();
             (memory.last(), memory.purged)
         };
         let contradicts = last < applied && last.index() >= applied.index();
@@ -132,7 +133,7 @@ impl RaftLogStorage<TypeConfig> for ShardLog {
     type LogReader = ShardLog;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
-        let memory = lock(&self.tail.memory);
+        let memory = self.tail.memory.lock();
         Ok(LogState { last_purged_log_id: memory.purged, last_log_id: memory.last() })
     }
 
@@ -141,6 +142,9 @@ impl RaftLogStorage<TypeConfig> for ShardLog {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        if let Some(saved) = self.tail.memory.lock().vote {
+            assert!(vote.leader_id >= saved.leader_id, "vote {vote} follows {saved}");
+        }
         let (tail, vote) = (self.tail.clone(), *vote);
         self.log.request(|done| LogRequest::Vote { tail, vote, done }).await
     }
@@ -148,14 +152,14 @@ impl RaftLogStorage<TypeConfig> for ShardLog {
     /// Keeps the committed log ID in memory until a later transaction writes it. A crash before
     /// then loses no entries; the replica only waits briefly for the leader to resend the ID.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        let mut memory = lock(&self.tail.memory);
+        let mut memory = self.tail.memory.lock();
         memory.committed = committed;
         memory.committed_unsaved = true;
         Ok(())
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        Ok(lock(&self.tail.memory).committed)
+        Ok(self.tail.memory.lock().committed)
     }
 
     async fn append<I>(&mut self, entries: I, done: IOFlushed<TypeConfig>) -> io::Result<()>
@@ -164,13 +168,13 @@ impl RaftLogStorage<TypeConfig> for ShardLog {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<RaftEntry> = entries.into_iter().collect();
-        let append = lock(&self.tail.memory).append(&entries);
+        let append = self.tail.memory.lock().append(&entries);
         let tail = self.tail.clone();
         self.log.send(LogRequest::Append { tail, entries, append, done: Some(done) }).await
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
-        lock(&self.tail.memory).truncate(last);
+        self.tail.memory.lock().truncate(last);
         let (tail, from) = (self.tail.clone(), last.next_index());
         self.log.request(|done| LogRequest::Truncate { tail, from, done }).await
     }
@@ -179,11 +183,11 @@ impl RaftLogStorage<TypeConfig> for ShardLog {
     /// only leaves extra entries in the log.
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let upto = if is_injected(Bug::PurgeEarly) {
-            lock(&self.tail.memory).committed.unwrap_or(upto).max(upto)
+            self.tail.memory.lock().committed.unwrap_or(upto).max(upto)
         } else {
             upto
         };
-        lock(&self.tail.memory).purge(upto);
+        self.tail.memory.lock().purge(upto);
         let tail = self.tail.clone();
         self.log.send(LogRequest::Purge { tail, upto }).await
     }

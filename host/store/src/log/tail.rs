@@ -11,15 +11,15 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use aspen_core::ids::ShardId;
+use aspen_core::sync::Mutex;
 use openraft::EntryPayload;
 
 use super::segment::Segment;
 use super::sizes::LogSizes;
 use crate::limits::{LOG_CACHE_BYTES_MAX, LOG_ENTRY_OVERHEAD_BYTES};
-use crate::sync::lock;
 use crate::types::{LogId, RaftEntry, Vote};
 
 /// The tails of all shards, shared by the log's handles and writer.
@@ -34,7 +34,11 @@ pub struct ShardTail {
 
 /// Returns the tail of `shard`, creating an empty one if necessary.
 pub fn tail_of(shards: &ShardTails, shard: ShardId) -> ShardTail {
-    lock(shards).entry(shard).or_insert_with(|| ShardTail { shard, memory: Arc::default() }).clone()
+    shards
+        .lock()
+        .entry(shard)
+        .or_insert_with(|| ShardTail { shard, memory: Arc::default() })
+        .clone()
 }
 
 /// The bounds of a shard's log and its latest entries.
@@ -95,7 +99,13 @@ impl Tail {
     /// Adds entries and returns the append's sequence number.
     pub fn append(&mut self, entries: &[RaftEntry]) -> u64 {
         self.appends += 1;
+        for [before, after] in entries.array_windows().map(|[a, b]| [a.log_id, b.log_id]) {
+            assert!(after.index == before.index + 1 && after > before, "{after} follows {before}");
+        }
         if let Some(first) = entries.first() {
+            if let Some(last) = self.last() {
+                assert!(first.log_id.index <= last.index + 1, "{} follows {last}", first.log_id);
+            }
             self.drop_from(first.log_id.index);
             self.sizes.truncate(first.log_id.index);
         }

@@ -15,12 +15,13 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Instant;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::function::Histogram;
 use aspen_core::ids::ShardId;
+use aspen_core::sync::Mutex;
 use futures::FutureExt;
 use tokio::sync::mpsc;
 
@@ -35,7 +36,6 @@ use super::tail::{ShardTail, cost};
 use crate::error::StoreError;
 use crate::limits::{JOURNAL_RECORD_BYTES_MAX, LOG_REQUESTS_MAX, LOG_REWRITE_BYTES, THROTTLE_TICK};
 use crate::runtime::{Worker, worker_timeout};
-use crate::sync::lock;
 use crate::throttle::{IoThrottle, Reservation};
 use crate::types::LogId;
 
@@ -70,15 +70,13 @@ impl LogWriter {
             self.delay.pass().await;
             #[cfg(madsim)]
             crate::runtime::sim_cost::log(requests.iter().map(LogRequest::entries).sum()).await;
-            tracing::trace!(target: "aspen::timeline", "log write begins");
             let appended = requests.iter().map(appended_bytes).sum();
             self.throttle.credit(appended);
             let mut result = Ok(());
             if !requests.is_empty() || !open {
                 let begun = Instant::now();
                 result = guarded(&failure, || self.write_durably(&mut requests, !open));
-                lock(&self.commits).count(begun.elapsed().as_micros() as u64);
-                tracing::trace!(target: "aspen::timeline", "on disk");
+                self.commits.lock().count(begun.elapsed().as_micros() as u64);
             }
             if result.is_ok() {
                 requests.iter().for_each(LogRequest::record_written);
@@ -161,8 +159,8 @@ impl LogWriter {
     /// members in the resulting placement map. With a stale index, the node could reject voters
     /// that were added later in its log, and so never learn that those entries were committed.
     fn system_has_committed(&self) -> bool {
-        let shards = lock(&self.segments.shards);
-        shards.get(&ShardId::SYSTEM).is_some_and(|tail| lock(&tail.memory).committed_unsaved)
+        let shards = self.segments.shards.lock();
+        shards.get(&ShardId::SYSTEM).is_some_and(|tail| tail.memory.lock().committed_unsaved)
     }
 
     /// Writes the requests to the journal if they are all appends and there is enough space.
@@ -187,25 +185,25 @@ impl LogWriter {
             }
             LogRequest::Vote { tail, vote, .. } => segments.manifest(tail.shard).vote = Some(*vote),
             LogRequest::Truncate { tail, from, .. } => {
-                segments.manifest(tail.shard).retain(0..*from, &lock(&tail.memory).sizes);
+                segments.manifest(tail.shard).retain(0..*from, &tail.memory.lock().sizes);
             }
             LogRequest::Purge { tail, upto } => {
                 let manifest = segments.manifest(tail.shard);
                 manifest.purged = manifest.purged.max(Some(*upto));
                 manifest.promised.take_if(|promised| *promised <= *upto);
-                manifest.retain(upto.index + 1..u64::MAX, &lock(&tail.memory).sizes);
+                manifest.retain(upto.index + 1..u64::MAX, &tail.memory.lock().sizes);
             }
             LogRequest::Promise { tail, acknowledged, .. } => {
                 // Update the in-memory state now, because a later append in this transaction may
                 // restore the missing entry.
-                let mut memory = lock(&tail.memory);
+                let mut memory = tail.memory.lock();
                 if memory.promise() < Some(*acknowledged) {
                     memory.promised = Some(*acknowledged);
                     segments.manifest(tail.shard).promised = memory.promised;
                 }
             }
             LogRequest::Forget { tail, .. } => {
-                let (manifest, mut memory) = (segments.manifest(tail.shard), lock(&tail.memory));
+                let (manifest, mut memory) = (segments.manifest(tail.shard), tail.memory.lock());
                 memory.committed_unsaved = false;
                 let (vote, promised) = (manifest.vote, memory.promise());
                 *manifest = ShardManifest { vote, promised, ..ShardManifest::default() };
@@ -226,7 +224,7 @@ impl LogWriter {
             }
         }
         let unsaved = |tail: &ShardTail| {
-            let mut memory = lock(&tail.memory);
+            let mut memory = tail.memory.lock();
             let written = written.get(&tail.shard).copied().unwrap_or_default();
             if !memory.committed_unsaved || !memory.is_committed_written(written) {
                 return None;
@@ -236,7 +234,7 @@ impl LogWriter {
                 if is_injected(Bug::ApplyBeforeCommit) { memory.last() } else { memory.committed };
             Some((tail.shard, committed))
         };
-        lock(&self.segments.shards).values().filter_map(unsaved).collect()
+        self.segments.shards.lock().values().filter_map(unsaved).collect()
     }
 }
 

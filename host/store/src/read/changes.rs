@@ -21,7 +21,6 @@ use rusqlite::Connection;
 
 use super::reader::StateReader;
 use crate::state::{self, Block, StateFileError};
-use crate::sync::lock;
 
 /// The progress of a change log read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +72,7 @@ impl StateReader {
         loop {
             let through = reading.through;
             let (revision, log, tail) = {
-                let live = lock(&self.shared.live);
+                let live = self.shared.live.lock();
                 let status = &live.status;
                 (status.header.revision, status.change_log, live.changes.after(through))
             };
@@ -112,7 +111,7 @@ impl StateReader {
         time: Timestamp,
     ) -> Result<Result<Revision, ChangeLogStatus>, HostError> {
         let (revision, (batch, may_be_in_file)) = {
-            let live = lock(&self.shared.live);
+            let live = self.shared.live.lock();
             (live.status.header.revision, live.changes.first_after(time))
         };
         let mut sets = batch.iter().flat_map(|batch| batch.sets());
@@ -125,7 +124,7 @@ impl StateReader {
         let found = first.map_or(revision, |first| Revision::new(first.get().saturating_sub(1)));
         // Check the retention horizon last, because it may have advanced past `time` during the
         // read.
-        let log = lock(&self.shared.live).status.change_log;
+        let log = self.shared.live.lock().status.change_log;
         let is_kept = log.retention.is_on() && time >= log.horizon_time;
         Ok(if is_kept { Ok(found.max(log.horizon)) } else { Err(log) })
     }
@@ -138,7 +137,7 @@ impl StateReader {
         mut read: impl FnMut(&Connection, &Path, &[Block]) -> Result<T, StateFileError>,
     ) -> Result<T, HostError> {
         let mut attempt = || {
-            let spilled = lock(&self.shared.live).spilled.clone();
+            let spilled = self.shared.live.lock().spilled.clone();
             let transaction = self.shared.begin_read()?;
             let result = read(transaction.db(), &self.shared.dir, &spilled);
             self.shared.end_read(transaction).map(|()| result)
@@ -161,7 +160,7 @@ impl StateReader {
     /// revision. Only one task may wait at a time, and it must use a timeout because a stopped
     /// replica never advances.
     pub async fn beyond(&self, revision: Revision) {
-        while lock(&self.shared.live).status.header.revision <= revision {
+        while self.shared.live.lock().status.header.revision <= revision {
             self.shared.changed.notified().await;
         }
     }

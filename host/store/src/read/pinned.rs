@@ -12,10 +12,9 @@
 //! limit), a connection, the write-ahead log written since the view was pinned, and the old state
 //! file if that file is replaced. Out of scope: limits on view count and lifetime (`aspen-node`).
 
-use std::sync::Mutex;
-
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::state::{Header, Resident, State};
+use aspen_core::sync::Mutex;
 use aspen_core::view::{HostError, View};
 use tokio::sync::oneshot;
 
@@ -24,7 +23,6 @@ use crate::buffer::OverlayView;
 use crate::limits::PINNED_PAGE_CACHE_KIB;
 use crate::memtable::Memtable;
 use crate::replica::{ApplyRequest, Inspection, ReadTransaction};
-use crate::sync::lock;
 
 /// An immutable view. Dropping it releases all its resources.
 pub struct PinnedView {
@@ -44,7 +42,7 @@ impl PinnedView {
         &self,
         read: impl FnOnce(&dyn View, Header) -> Result<R, HostError>,
     ) -> Result<R, HostError> {
-        let transaction = lock(&self.transaction);
+        let transaction = self.transaction.lock();
         let view = OverlayView { batch: Some(&self.records), cache: None, ..transaction.view() };
         read(&view, self.header)
     }

@@ -26,7 +26,7 @@ use crate::recovery::{self, Divergence};
 use crate::replica::{ApplyRequest, CallObserver, Shared};
 use crate::runtime::Runtime;
 use crate::snapshot::{SnapshotFile, SnapshotReceiver};
-use crate::sync::{CompletionSender, lock};
+use crate::sync::CompletionSender;
 
 /// Reads the state of one shard. Clones are handles to the same state.
 #[derive(Clone)]
@@ -57,7 +57,7 @@ impl StateReader {
         &self,
         read: impl Fn(&dyn View, Header) -> Result<R, HostError>,
     ) -> Result<R, HostError> {
-        let live = lock(&self.shared.live);
+        let live = self.shared.live.lock();
         let (memtables, cache, header) = (live.memtables(), live.cache.clone(), live.status.header);
         drop(live);
         let cache = Some((&cache, header.revision));
@@ -98,22 +98,22 @@ impl StateReader {
 
     /// Returns the replica's status.
     pub fn status(&self) -> Status {
-        lock(&self.shared.live).status.clone()
+        self.shared.live.lock().status.clone()
     }
 
     /// Returns the entry time of the latest batch.
     pub fn entry_time(&self) -> Timestamp {
-        lock(&self.shared.live).status.header.clock
+        self.shared.live.lock().status.header.clock
     }
 
     /// Returns the shard layout as of the latest batch.
     pub fn router(&self) -> ShardRouter {
-        lock(&self.shared.live).status.header.router
+        self.shared.live.lock().status.header.router
     }
 
     /// Returns the index of the last applied entry.
     pub fn applied(&self) -> u64 {
-        lock(&self.shared.live).status.applied.map_or(0, |log_id| log_id.index)
+        self.shared.live.lock().status.applied.map_or(0, |log_id| log_id.index)
     }
 
     /// Returns a counter of applied entries, counting each entry in a batch separately.
@@ -123,7 +123,7 @@ impl StateReader {
 
     /// Returns the entry time of the next lease expiry or other work for a tick.
     pub fn next_due(&self) -> Option<Timestamp> {
-        lock(&self.shared.live).status.next_due
+        self.shared.live.lock().status.next_due
     }
 
     /// Returns the combined size of the state file, its write-ahead log and all segments.
@@ -198,13 +198,13 @@ impl StateReader {
 
     /// Returns the first and the last entry whose digests are in memory.
     pub fn digest_window(&self) -> Option<(u64, u64)> {
-        lock(&self.shared.live).digests.window()
+        self.shared.live.lock().digests.window()
     }
 
     /// Returns the digest after each entry in `at`, or `None` for an entry whose digest is not in
     /// memory.
     pub fn digests(&self, at: &[u64]) -> Vec<Option<Digest>> {
-        let live = lock(&self.shared.live);
+        let live = self.shared.live.lock();
         at.iter().map(|index| live.digests.get(*index)).collect()
     }
 
@@ -239,24 +239,24 @@ impl StateReader {
         // The caller's next request starts after the last index returned, so do not return calls
         // from a partially applied batch.
         let applied = LogIndex::new(self.applied());
-        let mut notes = lock(&self.shared.calls.notes).after(after, of);
+        let mut notes = self.shared.calls.notes.lock().after(after, of);
         notes.retain(|note| note.index <= applied);
         notes
     }
 
     /// Returns the call log record for a request, if this replica has it.
     pub fn call_record(&self, request: &RequestId) -> Option<CallRecord> {
-        lock(&self.shared.calls.notes).of_request(request)
+        self.shared.calls.notes.lock().of_request(request)
     }
 
     /// Returns per-function statistics since this replica was opened.
     pub fn statistics(&self) -> Vec<FunctionStatistics> {
-        lock(&self.shared.calls.notes).statistics()
+        self.shared.calls.notes.lock().statistics()
     }
 
     /// Returns flush and snapshot copy durations in microseconds.
     pub fn flush_and_snapshot_times(&self) -> (Histogram, Histogram) {
-        (lock(&self.shared.flush_times).clone(), lock(&self.shared.snapshot_times).clone())
+        (self.shared.flush_times.lock().clone(), self.shared.snapshot_times.lock().clone())
     }
 
     /// Returns the progress of the state hash requested by the [`Command::Verify`] at `index`.

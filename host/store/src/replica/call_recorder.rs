@@ -2,13 +2,12 @@
 //!
 //! Guarantees that the applied state never depends on these records or on call durations.
 
-use std::sync::{Mutex, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use aspen_core::function::{Call, CallLog, CallRecord, CallReport};
 use aspen_core::ids::{Caller, ComponentRef, Fuel, LogIndex, RequestId, ShardId, Timestamp};
-
-use crate::sync::lock;
+use aspen_core::sync::Mutex;
 
 /// A callback for each applied call. Receives the locally measured duration and, if the function
 /// ran to completion, the fuel charged.
@@ -71,6 +70,6 @@ impl CallRecorder {
             ended: called.ended,
             lines: called.log,
         };
-        lock(&self.notes).record(request, of.1, called, micros, describe);
+        self.notes.lock().record(request, of.1, called, micros, describe);
     }
 }

@@ -5,16 +5,14 @@
 //! begins. If no flush completed between those two steps, the memtables hold every write after the
 //! file's last entry. After a snapshot is installed, the next transaction uses the new file.
 
-use std::sync::Mutex;
-
 use aspen_core::state::Header;
+use aspen_core::sync::Mutex;
 use aspen_core::view::HostError;
 use rusqlite::Connection;
 
 use crate::buffer::{LiveState, OverlayView};
 use crate::memtable::{Memtables, RecordCache};
 use crate::state::{self, PROGRESS, Progress, StateFile, StateFileError};
-use crate::sync::lock;
 use crate::types::LogId;
 
 /// A connection with an open read transaction, and the memtables layered over its state file.
@@ -34,9 +32,9 @@ impl ReadTransaction {
         live: &Mutex<LiveState>,
         kept: impl Fn(&StateFile) -> Option<Connection>,
     ) -> Result<Self, HostError> {
-        let file = lock(live).file.clone();
+        let file = live.lock().file.clone();
         let begun = begin_on(&file, kept(&file));
-        let live = lock(live);
+        let live = live.lock();
         // The file may have been replaced before the transaction began. Its WAL may then already be
         // deleted, and the transaction would see stale data.
         let (file, db) = match begun {

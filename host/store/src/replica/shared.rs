@@ -5,10 +5,11 @@
 //! serving reads.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex};
 
 use aspen_core::function::Histogram;
+use aspen_core::sync::Mutex;
 use aspen_core::view::HostError;
 use rusqlite::Connection;
 use tokio::sync::Notify;
@@ -22,7 +23,6 @@ use crate::files;
 use crate::limits::IDLE_CONNECTIONS_MAX;
 use crate::snapshot::{Confirmation, SnapshotDue, Snapshots};
 use crate::state::{Owner, StateBytes};
-use crate::sync::lock;
 use crate::throttle::IoThrottle;
 
 /// The shared parts of one replica's state.
@@ -88,17 +88,17 @@ impl Shared {
     pub fn fail(&self, error: &dyn std::error::Error) {
         let reason = chain(error);
         tracing::error!("{} stopped: {reason}", self.owner.shard);
-        lock(&self.live).status.failed.get_or_insert(reason);
+        self.live.lock().status.failed.get_or_insert(reason);
     }
 
     /// Returns the reason that the replica stopped, or `None` if it has not failed.
     pub fn failed(&self) -> Option<String> {
-        lock(&self.live).status.failed.clone()
+        self.live.lock().status.failed.clone()
     }
 
     /// Returns the combined size of the state file and its WAL, in bytes.
     pub fn file_bytes(&self) -> u64 {
-        let path = lock(&self.live).file.path.clone();
+        let path = self.live.lock().file.path.clone();
         let log = files::with_suffix(&path, "-wal");
         // This is only a metric, so a file that is inaccessible or being replaced counts as empty.
         [path, log].iter().filter_map(|path| Some(std::fs::metadata(path).ok()?.len())).sum()
@@ -106,7 +106,7 @@ impl Shared {
 
     /// Returns the disk usage as of the last flush.
     pub fn state_bytes(&self) -> StateBytes {
-        lock(&self.live).bytes
+        self.live.lock().bytes
     }
 
     /// Begins to read the live state, on an idle connection if there is one.
@@ -122,8 +122,8 @@ impl Shared {
     /// Ends a read and keeps the connection for reuse, unless the state file has been replaced.
     pub fn end_read(&self, transaction: ReadTransaction) -> Result<(), HostError> {
         let (number, db) = transaction.end()?;
-        let live = lock(&self.live);
-        let mut idle = lock(&self.idle);
+        let live = self.live.lock();
+        let mut idle = self.idle.lock();
         if number == live.file.number && idle.len() < IDLE_CONNECTIONS_MAX {
             idle.push((number, db));
         }
@@ -132,11 +132,11 @@ impl Shared {
 
     /// Closes the idle connections.
     pub fn close_idle(&self) {
-        lock(&self.idle).clear();
+        self.idle.lock().clear();
     }
 
     fn take_idle(&self, number: u64) -> Option<Connection> {
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.lock();
         idle.retain(|(of, _)| *of == number);
         idle.pop().map(|(_, db)| db)
     }

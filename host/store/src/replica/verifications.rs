@@ -4,14 +4,13 @@
 //! (`apply/verifier.rs`).
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
 
 use aspen_core::ids::LogIndex;
 use aspen_core::limits::VERIFICATIONS_MAX;
 use aspen_core::state::{Header, Resident, Verification};
+use aspen_core::sync::Mutex;
 
 use super::read_transaction::ReadTransaction;
-use crate::sync::lock;
 
 /// A request to hash the state.
 struct RequestedVerification {
@@ -37,7 +36,7 @@ impl Verifications {
     /// that state. Evicts the oldest request if necessary.
     pub fn begin(&self, index: LogIndex, keys: u64) {
         let progress = Verification::Running { keys: 0, of: keys };
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         all.push_back(RequestedVerification { index, progress, task: None });
         if all.len() > VERIFICATIONS_MAX {
             all.pop_front();
@@ -61,15 +60,15 @@ impl Verifications {
 
     /// Abandons all requests, because no client will poll for them again.
     pub fn abort(&self) {
-        lock(&self.0).clear();
+        self.0.lock().clear();
     }
 
     /// Returns the oldest request that has not been started.
     pub fn next(&self) -> Option<(LogIndex, VerificationTask)> {
-        lock(&self.0).iter_mut().find_map(|request| Some((request.index, request.task.take()?)))
+        self.0.lock().iter_mut().find_map(|request| Some((request.index, request.task.take()?)))
     }
 
     fn with<T>(&self, at: LogIndex, f: impl FnOnce(&mut RequestedVerification) -> T) -> Option<T> {
-        lock(&self.0).iter_mut().find(|request| request.index == at).map(f)
+        self.0.lock().iter_mut().find(|request| request.index == at).map(f)
     }
 }

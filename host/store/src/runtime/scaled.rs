@@ -28,6 +28,7 @@ use openraft_rt_tokio::TokioRuntime as Base;
 
 #[cfg(madsim)]
 use super::sim_runtime::SimRuntime as Base;
+use super::supervisor::{supervised, supervised_blocking};
 
 /// The scale, in percent, that leaves durations unchanged.
 const UNSCALED: u32 = 100;
@@ -67,8 +68,7 @@ impl TimeScale {
 /// The scale of a task.
 struct Scope {
     scale: Option<TimeScale>,
-    /// The factor for one poll. openraft computes its next tick as `start + (now - start + step)`,
-    /// so a change between the two operations would delay the tick by a multiple of the uptime.
+    /// The factor for one poll. It is fixed, so that the steps of one calculation agree.
     percent: u32,
 }
 
@@ -177,7 +177,7 @@ impl AsyncRuntime for Runtime {
         T::Output: OptionalSend + 'static,
     {
         let scale = CURRENT.with_borrow(|current| current.scale.clone());
-        Base::spawn(scale.unwrap_or_default().scope(future))
+        Base::spawn(supervised(scale.unwrap_or_default().scope(future)))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
@@ -223,7 +223,7 @@ impl AsyncRuntime for Runtime {
         F: FnOnce() -> T + Send + 'static,
         T: Send + 'static,
     {
-        Base::spawn_blocking(work)
+        Base::spawn_blocking(supervised_blocking(work))
     }
 }
 

@@ -12,12 +12,11 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::{self, Thread};
 
+use aspen_core::sync::Mutex;
 use async_task::Runnable;
-
-use crate::sync::lock;
 
 /// The threads and their run queue.
 #[derive(Debug, Default)]
@@ -60,7 +59,7 @@ impl Threads {
     }
 
     fn wake(&self, runnable: Runnable) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.woken.push_back(runnable);
         let thread = state.asleep.pop();
         drop(state);
@@ -72,7 +71,7 @@ impl Threads {
     fn work(&self) {
         let this = thread::current();
         loop {
-            let mut state = lock(&self.0);
+            let mut state = self.0.lock();
             // Wakeups can be spurious.
             state.asleep.retain(|thread| thread.id() != this.id());
             let Some(runnable) = state.woken.pop_front() else {
@@ -82,8 +81,7 @@ impl Threads {
                 continue;
             };
             drop(state);
-            // A panic can be ignored here: the task that joins the worker sees that it has exited,
-            // and the worker's state is not used again.
+            // The worker's supervisor handles a panic. Other stores still need this thread.
             let _ = catch_unwind(AssertUnwindSafe(|| runnable.run()));
         }
     }

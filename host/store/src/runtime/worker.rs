@@ -15,6 +15,8 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+use super::supervisor::supervised;
+
 /// A thread pool for workers. An apply worker may wait for a flush or prefetch worker; no other
 /// worker may wait for a pooled worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,13 +130,15 @@ pub fn spawn_worker(
 impl Pool {
     /// Drives `future` on the threads of the pool.
     pub fn spawn(self, future: impl Future<Output = ()> + Send + 'static) -> io::Result<Worker> {
-        use std::sync::{Arc, Mutex};
+        use std::sync::Arc;
+
+        use aspen_core::sync::Mutex;
 
         use super::threads::Threads;
         use crate::limits;
 
         static STARTED: Mutex<[Option<Arc<Threads>>; 4]> = Mutex::new([const { None }; 4]);
-        let mut started = crate::sync::lock(&STARTED);
+        let mut started = STARTED.lock();
         let threads = match &mut started[self as usize] {
             Some(threads) => threads,
             none => {
@@ -190,5 +194,5 @@ fn report_exit(future: impl Future) -> (impl Future<Output = ()>, oneshot::Recei
         // The receiver may have been dropped.
         let _ = running.send(());
     };
-    (reporting, ended)
+    (supervised(reporting), ended)
 }

@@ -12,8 +12,9 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use aspen_core::sync::Mutex;
 use bytes::Bytes;
 use openraft::alias;
 use snafu::{ResultExt, ensure};
@@ -24,7 +25,6 @@ use crate::files;
 use crate::limits::{SNAPSHOT_CHUNK_BYTES, UNSYNCED_BYTES_MAX};
 use crate::state;
 use crate::state::segments::{self, Extent, SegmentPin};
-use crate::sync::lock;
 use crate::throttle::IoThrottle;
 use crate::types::TypeConfig;
 
@@ -93,7 +93,7 @@ impl SnapshotFile {
     /// Concurrent transfers share the same running checksum.
     pub(crate) fn read_checked(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StoreError> {
         let chunk = self.read_chunk(offset, bytes_max)?;
-        let (length, checksum) = &mut *lock(&self.checked);
+        let (length, checksum) = &mut *self.checked.lock();
         if *length == offset {
             checksum.update(&chunk);
             *length += chunk.len() as u64;

@@ -17,7 +17,8 @@
 //! [`crate::ShardLog::fit`]).
 
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+
+use aspen_core::sync::Mutex;
 
 use super::file::{Snapshot, SnapshotFile};
 use super::manifest::{self, NAME, NEW_NAME};
@@ -26,7 +27,6 @@ use crate::error::{StoreError, state_error};
 use crate::files;
 use crate::state::segments::SegmentPins;
 use crate::state::{self, MEMBERSHIP, PROGRESS, Progress, StateFileError};
-use crate::sync::lock;
 use crate::throttle::IoThrottle;
 use crate::types::{LogId, SnapshotMeta};
 
@@ -76,17 +76,17 @@ impl Snapshots {
 
     /// Returns the current snapshot.
     pub(crate) fn current(&self) -> Option<Snapshot> {
-        lock(&self.inner).current.clone()
+        self.inner.lock().current.clone()
     }
 
     /// Returns the last entry in the current snapshot.
     pub(crate) fn last(&self) -> Option<LogId> {
-        lock(&self.inner).current.as_ref().and_then(|snapshot| snapshot.meta.last_log_id)
+        self.inner.lock().current.as_ref().and_then(|snapshot| snapshot.meta.last_log_id)
     }
 
     /// Discards the current snapshot after it was found to be corrupt.
     pub fn discard(&self) -> Result<(), StoreError> {
-        let corrupt = lock(&self.inner).current.take();
+        let corrupt = self.inner.lock().current.take();
         files::remove(&self.dir.join(NAME))?;
         corrupt.map_or(Ok(()), |snapshot| files::remove(&snapshot.snapshot.path))
     }
@@ -116,7 +116,7 @@ impl Snapshots {
     pub fn adopt(&self, snapshot: Snapshot) -> Result<Snapshot, StoreError> {
         let Snapshot { meta, snapshot: file } = snapshot;
         let target = self.fresh("snapshot");
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         let same = |current: &&Snapshot| current.snapshot.path == file.path;
         let newer = |current: &&Snapshot| current.meta.last_log_id > meta.last_log_id;
         if let Some(current) = inner.current.as_ref().filter(|c| same(c) || newer(c)) {
@@ -154,7 +154,7 @@ impl Snapshots {
     }
 
     fn fresh(&self, kind: &str) -> PathBuf {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         let number = inner.next_file;
         inner.next_file += 1;
         self.dir.join(format!("{kind}-{number}.db"))

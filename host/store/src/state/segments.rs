@@ -8,16 +8,16 @@ use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use aspen_core::bug::{Bug, is_injected};
+use aspen_core::sync::Mutex;
 use serde::{Deserialize, Serialize};
 use snafu::ResultExt;
 
 use crate::error::{FileSnafu, StoreError};
 use crate::files;
 use crate::limits::{CHANGE_SEGMENT_BYTES, UNSYNCED_BYTES_MAX};
-use crate::sync::lock;
 use crate::throttle::IoThrottle;
 
 /// The simulator uses smaller segments, because it writes too little to fill a segment of the
@@ -116,7 +116,7 @@ pub struct SegmentPins(Arc<Mutex<Vec<Weak<Range<u64>>>>>);
 impl SegmentPins {
     /// Keeps the segments until the last clone of `pin` is dropped.
     pub fn add(&self, pin: &SegmentPin) {
-        let mut pins = lock(&self.0);
+        let mut pins = self.0.lock();
         pins.retain(|pin| pin.strong_count() > 0);
         pins.push(Arc::downgrade(pin));
     }
@@ -130,7 +130,7 @@ impl SegmentPins {
     }
 
     pub fn contains(&self, segment: u64) -> bool {
-        lock(&self.0).iter().filter_map(Weak::upgrade).any(|pin| pin.contains(&segment))
+        self.0.lock().iter().filter_map(Weak::upgrade).any(|pin| pin.contains(&segment))
     }
 }
 

@@ -1,12 +1,13 @@
 //! Tests that memtables layered over a file match the model at every step of a flush, both for the
 //! apply worker within a batch and for readers between batches.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use aspen_core::change::{Cause, Change, ChangeSet};
 use aspen_core::ids::{LeaseId, Revision, Version};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::state::{Header, Model, State};
+use aspen_core::sync::Mutex;
 use aspen_core::view::{Record, View};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -18,7 +19,6 @@ use crate::limits::{INLINE_BYTES_MAX, PREFETCH_BYTES_MAX, RECORD_OVERHEAD_BYTES}
 use crate::replica::Shared;
 use crate::snapshot::Snapshots;
 use crate::state::{self, Flush, SqliteState, StateFile, schema_tests};
-use crate::sync::lock;
 use crate::throttle::IoThrottle;
 
 #[derive(Clone, Debug)]
@@ -179,7 +179,7 @@ fn storage_flushed_records_are_read_from_the_cache() {
     state.set_header(Header { revision, ..state.header() });
     state.commit().unwrap();
     file.write(&state.flush(), &IoThrottle::unlimited()).unwrap();
-    lock(&reader.shared.live).end_flush(file.progress.applied);
+    reader.shared.live.lock().end_flush(file.progress.applied);
     let passes = || {
         let passes = std::cell::Cell::new(0);
         let found = reader.read_cached(|view, _| {
@@ -212,7 +212,7 @@ impl Parts {
     fn flush(&mut self) {
         self.state.commit().unwrap();
         self.file.write(&self.state.flush(), &IoThrottle::unlimited()).unwrap();
-        lock(&self.reader.shared.live).end_flush(None);
+        self.reader.shared.live.lock().end_flush(None);
         self.state.begin();
     }
 
@@ -341,7 +341,7 @@ proptest! {
                 Step::EndFlush if flush.as_ref().is_some_and(|flush| {
                     flush.progress.applied == file.progress.applied
                 }) => {
-                    lock(&reader.shared.live).end_flush(file.progress.applied);
+                    reader.shared.live.lock().end_flush(file.progress.applied);
                     flush = None;
                 }
                 Step::BeginFlush | Step::EndFlush => {}

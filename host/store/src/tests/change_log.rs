@@ -115,7 +115,7 @@ async fn spill(machine: &mut StateMachine, reader: &StateReader, indexes: RangeI
     let (done, answer) = tokio::sync::oneshot::channel();
     reader.requests.upgrade().unwrap().send(ApplyRequest::Vacuum { done }).await.ok().unwrap();
     answer.await.unwrap().unwrap();
-    assert!(!reader.shared.live.lock().unwrap().spilled.is_empty());
+    assert!(!reader.shared.live.lock().spilled.is_empty());
 }
 
 #[test]

@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use aspen_core::ids::ShardId;
+use aspen_core::sync::Mutex;
 use futures::FutureExt;
 use openraft::impls::Vote;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
@@ -78,7 +79,7 @@ impl Disks {
 
     /// Simulates a power failure. Each unsynced change to the directory is randomly kept or lost.
     pub fn crash(&self, rng: &mut SmallRng) {
-        let names = &mut *self.names.lock().unwrap();
+        let names = &mut *self.names.lock();
         for (old, new) in names.unsynced.drain(..).filter(|_| rng.random()) {
             names.durable.remove(&old);
             names.durable.extend(new);
@@ -88,7 +89,7 @@ impl Disks {
     }
 
     fn step(&self) -> io::Result<()> {
-        let mut outage = self.outage.lock().unwrap();
+        let mut outage = self.outage.lock();
         let Some(Outage { steps, in_cleaner }) = &mut *outage else { return Ok(()) };
         let is_cleaner = std::thread::current().name() == Some("aspen-log-clean");
         *steps -= i32::from(is_cleaner == *in_cleaner);
@@ -97,7 +98,7 @@ impl Disks {
 
     fn change(&self, old: &str, new: Option<(String, File)>) -> io::Result<()> {
         self.step()?;
-        let mut names = self.names.lock().unwrap();
+        let mut names = self.names.lock();
         names.view.remove(old);
         names.view.extend(new.clone());
         names.unsynced.push((old.into(), new));
@@ -105,15 +106,15 @@ impl Disks {
     }
 
     fn existing(&self, name: &str) -> io::Result<Power> {
-        let file = self.names.lock().unwrap().view.get(name).cloned();
+        let file = self.names.lock().view.get(name).cloned();
         let file = file.ok_or(io::ErrorKind::NotFound)?;
-        let powered = file.lock().unwrap().powered;
+        let powered = file.lock().powered;
         Ok(Power(file, powered, self.clone()))
     }
 
     fn create(&self, name: &str, file: File) -> io::Result<Power> {
         if self.existing(name).is_err() {
-            *file.lock().unwrap() = Disk::default();
+            *file.lock() = Disk::default();
             self.change(name, Some((name.into(), file)))?;
         }
         self.existing(name)
@@ -126,7 +127,7 @@ impl LogDirectory for Disks {
     }
 
     fn names(&self) -> io::Result<Vec<String>> {
-        Ok(self.names.lock().unwrap().view.keys().cloned().collect())
+        Ok(self.names.lock().view.keys().cloned().collect())
     }
 
     fn open_file(&self, name: &str) -> io::Result<Box<dyn redb::StorageBackend>> {
@@ -134,7 +135,7 @@ impl LogDirectory for Disks {
     }
 
     fn open(&self, name: &str, with: &Builder) -> Result<Database, DatabaseError> {
-        let is_later = std::mem::replace(&mut self.names.lock().unwrap().has_created, true);
+        let is_later = std::mem::replace(&mut self.names.lock().has_created, true);
         let file = if is_later { File::default() } else { self.log.clone() };
         with.create_with_backend(self.create(name, file)?)
     }
@@ -156,7 +157,7 @@ impl LogDirectory for Disks {
 
     fn sync(&self) -> io::Result<()> {
         self.step()?;
-        let mut names = self.names.lock().unwrap();
+        let mut names = self.names.lock();
         names.durable = names.view.clone();
         names.unsynced.clear();
         Ok(())
@@ -172,7 +173,7 @@ impl Power {
         if cost > 0 {
             self.2.step()?;
         }
-        let mut disk = self.0.lock().unwrap();
+        let mut disk = self.0.lock();
         if let Some(budget) = &mut disk.budget {
             let left = budget.checked_sub(cost);
             *budget = left.ok_or_else(|| io::Error::from(io::ErrorKind::StorageFull))?;
@@ -229,7 +230,7 @@ impl redb::StorageBackend for Power {
 
 /// Simulates a power failure. Each unsynced sector is randomly kept or lost.
 fn crash(disk: &File, rng: &mut SmallRng) {
-    let mut disk = disk.lock().unwrap();
+    let mut disk = disk.lock();
     let mut image = std::mem::take(&mut disk.durable);
     for change in std::mem::take(&mut disk.unsynced) {
         match change {
@@ -290,7 +291,7 @@ fn storage_acknowledged_log_writes_survive_power_failure() {
                 // An unacknowledged entry may have survived; Raft would overwrite it.
                 let last = (index > 0).then(|| log_id(1, index));
                 shard.truncate_after(last).await.unwrap();
-                disks.log.lock().unwrap().budget = Some(rng.random_range(1..200));
+                disks.log.lock().budget = Some(rng.random_range(1..200));
                 (index, term) = write_until_failure(&log, index, term).await;
                 assert!(log.failed().is_some());
                 disks.crash(&mut rng);
@@ -304,12 +305,12 @@ fn storage_log_rejects_writes_on_a_full_disk_and_recovers_once_space_is_freed() 
     run(async {
         let disks = Disks::default();
         let log = disks.open();
-        disks.log.lock().unwrap().budget = Some(100);
+        disks.log.lock().budget = Some(100);
         let (index, term) = write_until_failure(&log, 0, 0).await;
         let failed = log.failed().unwrap();
         assert!(failed.contains("writing failed"), "{failed}");
         let mut shard = log.shard(SHARD);
-        disks.log.lock().unwrap().budget = None;
+        disks.log.lock().budget = None;
         let error = shard.save_vote(&Vote::new(99, 1)).await.unwrap_err();
         assert_eq!(error.to_string(), failed, "a failed log rejects writes");
         drop(shard);
@@ -330,7 +331,7 @@ fn storage_group_commit_uses_one_sync() {
         let waiting = {
             // The writer is blocked on the disk, so at most one write has begun. (More than 128
             // appends would exhaust tokio's cooperative task budget.)
-            let mut disk = disks.journal.lock().unwrap();
+            let mut disk = disks.journal.lock();
             disk.syncs = 0;
             let append = |shard| {
                 let mut log = log.shard(ShardId::new(shard));
@@ -341,7 +342,7 @@ fn storage_group_commit_uses_one_sync() {
         for flushed in waiting {
             flushed.await.unwrap().unwrap();
         }
-        let syncs = disks.journal.lock().unwrap().syncs;
+        let syncs = disks.journal.lock().syncs;
         assert!((1..=2).contains(&syncs), "{syncs} syncs");
     });
 }

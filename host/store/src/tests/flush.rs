@@ -1,11 +1,12 @@
 //! Tests that unflushed writes are immediately readable, reapplied after a crash, bounded in size
 //! and never partially visible.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
 use aspen_core::function::NoFunctions;
 use aspen_core::key::Key;
+use aspen_core::sync::Mutex;
 use futures::FutureExt;
 use openraft::storage::RaftStateMachine;
 use rusqlite::Connection;
@@ -178,5 +179,5 @@ fn storage_apply_waits_when_the_flusher_is_behind() {
     let mut fourth = send(3);
     assert!(worker.as_mut().now_or_never().is_none());
     fourth.try_recv().unwrap_err();
-    assert_eq!(shared.live.lock().unwrap().status.applied, Some(log_id(1, 120)));
+    assert_eq!(shared.live.lock().status.applied, Some(log_id(1, 120)));
 }

@@ -56,7 +56,7 @@ fn storage_acknowledged_journal_writes_survive_power_failure() {
                 }
                 let (disk, most) =
                     if rng.random() { (&disks.journal, 3 * RECORDS) } else { (&disks.log, 200) };
-                disk.lock().unwrap().budget = Some(rng.random_range(1..most as u32));
+                disk.lock().budget = Some(rng.random_range(1..most as u32));
                 loop {
                     let shard = rng.random_range(0..2);
                     let (index, bytes) =
@@ -79,9 +79,8 @@ fn storage_journal_absorbs_syncs_until_it_is_full() {
     run(async {
         let disks = Disks::default();
         let log = disks.open();
-        let syncs = || {
-            [&disks.log, &disks.journal].map(|disk| std::mem::take(&mut disk.lock().unwrap().syncs))
-        };
+        let syncs =
+            || [&disks.log, &disks.journal].map(|disk| std::mem::take(&mut disk.lock().syncs));
         syncs();
         for index in 1..=RECORDS as u64 {
             write(&log, entry(1, index, 100)).await;

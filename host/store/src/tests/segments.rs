@@ -137,9 +137,9 @@ fn fail_at_every_step(restart: impl Fn(&Disks, &mut SmallRng)) {
     for in_cleaner in [false, true] {
         for steps in 0.. {
             let (disks, mut rng) = (Disks::default(), SmallRng::seed_from_u64(steps as u64));
-            *disks.outage.lock().unwrap() = Some(Outage { steps, in_cleaner });
+            *disks.outage.lock() = Some(Outage { steps, in_cleaner });
             let allowed = run(play(&disks, vec![Model::default(); 3], &SCRIPT));
-            if disks.outage.lock().unwrap().take().unwrap().steps >= 0 {
+            if disks.outage.lock().take().unwrap().steps >= 0 {
                 assert_eq!(disks.names().unwrap(), ["00000004.redb"]);
                 break;
             }
@@ -168,10 +168,10 @@ fn storage_log_loses_nothing_when_the_repair_of_a_torn_seal_is_interrupted() {
         for repairing in 0.. {
             let (disks, mut rng) = (Disks::default(), SmallRng::seed_from_u64(sealing as u64));
             let mut fail = |outage, script| {
-                *disks.outage.lock().unwrap() = Some(outage);
+                *disks.outage.lock() = Some(outage);
                 let allowed = run(play(&disks, vec![Model::default(); 3], script));
                 disks.crash(&mut rng);
-                (disks.outage.lock().unwrap().take().unwrap().steps < 0).then_some(allowed)
+                (disks.outage.lock().take().unwrap().steps < 0).then_some(allowed)
             };
             let Some(allowed) = fail(Outage { steps: sealing, in_cleaner: true }, &script[..])
             else {
@@ -203,9 +203,9 @@ fn storage_log_matches_a_model_through_repeated_failures() {
             let script = [(); 60].map(|()| (ShardId::new(rng.random_range(0..3)), step(&mut rng)));
             let mut fail = |most, script| {
                 let steps = rng.random_range(0..most);
-                *disks.outage.lock().unwrap() = Some(Outage { steps, in_cleaner: false });
+                *disks.outage.lock() = Some(Outage { steps, in_cleaner: false });
                 let allowed = run(play(&disks, models.clone(), script));
-                *disks.outage.lock().unwrap() = None;
+                *disks.outage.lock() = None;
                 if rng.random() {
                     disks.crash(&mut rng);
                 }

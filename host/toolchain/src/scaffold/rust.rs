@@ -87,7 +87,7 @@ publish = false
 [dependencies]
 aspen-guest-macros = { path = "macros" }
 aspen-tables = { path = "tables" }
-wit-bindgen = "0.61"
+wit-bindgen = "0.64"
 serde = { version = "1", features = ["derive"] }
 serde_json = { version = "1", features = ["float_roundtrip"] }
 "#;

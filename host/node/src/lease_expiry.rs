@@ -14,13 +14,12 @@ use aspen_core::state::{Header, Resident};
 use aspen_core::view::View;
 use tokio::time::Instant;
 
-use crate::functions::runner::FunctionRunner;
 use crate::limits::{EXPIRY_CHECK_INTERVAL, EXPIRY_CHECK_SHARE, LEASE_CHECKPOINT};
 use crate::replica::Replica;
-use crate::replication::ShardJobs;
+use crate::replication::{LocalNode, ShardJobs};
 
 /// Polls every shard until the node is dropped.
-pub async fn tick(runner: Weak<FunctionRunner>) {
+pub async fn expire(node: Weak<LocalNode>) {
     let mut jobs = ShardJobs::default();
     let mut next = Instant::now() + EXPIRY_CHECK_INTERVAL;
     loop {
@@ -29,14 +28,13 @@ pub async fn tick(runner: Weak<FunctionRunner>) {
             Some((_, ())) = jobs.next() => continue,
             () = tokio::time::sleep_until(next) => {}
         }
-        let Some(runner) = runner.upgrade() else { return };
-        let node = &runner.node;
+        let Some(node) = node.upgrade() else { return };
         let shards = node.router().all().count() as u32;
         next = Instant::now() + EXPIRY_CHECK_INTERVAL.max(EXPIRY_CHECK_SHARE * shards);
         for replica in node.replicas().filter(|replica| node.serves(replica.id)) {
             let has_work = replica.must_resume() || is_due(&replica) || needs_checkpoint(&replica);
             if has_work && !jobs.is_busy(replica.id) {
-                jobs.start(replica.id, propose_due(Arc::downgrade(&runner), replica));
+                jobs.start(replica.id, propose_due(Arc::downgrade(&node), replica));
             }
         }
     }
@@ -57,7 +55,7 @@ fn needs_checkpoint(replica: &Replica) -> bool {
 
 /// Keeps proposing entries as long as work is due and each entry makes progress. A failed step is
 /// retried later, by this leader or the next.
-async fn propose_due(runner: Weak<FunctionRunner>, replica: Arc<Replica>) {
+async fn propose_due(node: Weak<LocalNode>, replica: Arc<Replica>) {
     if replica.resume().await.is_err() {
         return;
     }
@@ -65,9 +63,9 @@ async fn propose_due(runner: Weak<FunctionRunner>, replica: Arc<Replica>) {
     if needs_checkpoint(&replica) && replica.propose(tick()).await.is_err() {
         return;
     }
-    let has_work = |runner: &Arc<FunctionRunner>| runner.node.leads(replica.id) && is_due(&replica);
+    let has_work = |node: &Arc<LocalNode>| node.leads(replica.id) && is_due(&replica);
     let mut leases = usize::MAX;
-    while runner.upgrade().as_ref().is_some_and(has_work) {
+    while node.upgrade().as_ref().is_some_and(has_work) {
         let clock = replica.now();
         let inspect = move |_: &dyn View, resident: &Resident, header: Header| {
             let now = header.clock.max(clock);

@@ -1,0 +1,61 @@
+//! Logs the changes in a Raft group that an operator needs to know about.
+//!
+//! Guarantees that an idle or steadily loaded group logs nothing. Changes in quick succession may
+//! be reported as one.
+
+use aspen_core::ids::{NodeId, ShardId};
+use aspen_store::{Raft, TypeConfig};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::Fatal;
+use openraft::metrics::RaftServerMetrics;
+use openraft::type_config::alias::WatchReceiverOf;
+use tracing::{error, info};
+
+/// Logs leader and membership changes until the replica stops, and then any error that stopped it.
+pub fn log_events(shard: ShardId, raft: &Raft) {
+    let changes = raft.server_metrics();
+    let metrics = raft.metrics();
+    aspen_store::spawn(async move {
+        log_changes(shard, changes).await;
+        match &metrics.borrow_watched().running_state {
+            Ok(()) | Err(Fatal::Stopped) => {}
+            Err(fatal) => error!("{shard}: Raft has stopped: {fatal}"),
+        }
+    });
+}
+
+async fn log_changes(
+    shard: ShardId,
+    mut changes: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+) {
+    let mut logged_leader = None;
+    let mut logged_members = None;
+    loop {
+        let group = changes.borrow_watched().clone();
+        let term = group.vote.leader_id.term;
+        let leader = group.current_leader.map(|id| (NodeId::new(id), term));
+        if leader != logged_leader {
+            logged_leader = leader;
+            match leader {
+                Some((leader, _)) => info!(term, "{shard}: the leader is {leader}"),
+                None => info!(term, "{shard}: an election has started"),
+            }
+        }
+        let members = group.membership_config.membership();
+        let entry = *group.membership_config.log_id();
+        // A joint configuration is only a step toward the next one.
+        if entry != logged_members && members.get_joint_config().len() == 1 {
+            logged_members = entry;
+            let voters = names(members.voter_ids());
+            let learners = names(members.learner_ids());
+            info!("{shard}: the voters are [{voters}] and the learners are [{learners}]");
+        }
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn names(ids: impl Iterator<Item = u64>) -> String {
+    Vec::from_iter(ids.map(|id| NodeId::new(id).to_string())).join(" ")
+}
