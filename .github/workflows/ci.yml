@@ -18,10 +18,10 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-latest
-    # The Makefile installs its tools from Debian, as root.
+    # `make setup` installs tools from Debian. The system tests mount disks and create networks.
     container:
       image: rust:1.95-bookworm
-      options: --init
+      options: --init --privileged
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
@@ -31,14 +31,14 @@ jobs:
       - uses: taiki-e/install-action@v2
         with:
           tool: cargo-nextest,cargo-deny@0.19.0
-      - run: apt-get update -qq && apt-get install -y -qq python3-venv iproute2
-      - run: git config --global --add safe.directory "$PWD"
+      - run: apt-get update -qq && apt-get install -y -qq python3-venv
+      - run: git config --global --add safe.directory '*'
       - run: .ci/run
       - uses: actions/upload-artifact@v4
         if: always()
         with:
           name: junit
-          path: target/nextest/default/junit.xml
+          path: target/nextest/*/junit.xml
 
   advisories:
     runs-on: ubuntu-latest
@@ -47,4 +47,4 @@ jobs:
       - uses: taiki-e/install-action@v2
         with:
           tool: cargo-deny@0.19.0
-      - run: cargo deny check advisories
+      - run: cargo deny --workspace check advisories

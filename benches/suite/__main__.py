@@ -1,6 +1,6 @@
-"""Runs the benchmarks whose results are published, and generates their pages.
+"""The benchmark driver: compares Aspen with other stores or with another revision.
 
-It also runs the training workload for profile-guided optimization.
+It also generates the published pages, and runs the training workload for PGO.
 The load comes from aspen-load and benches/peers; this only controls processes. Requires Linux.
 """
 
@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pages
 import peers
+import revisions
 import scale
-import targets
 import train
 from system import ROOT, Failure, describe, log
 
@@ -37,18 +37,23 @@ def parse():
         for flag, kind, default, text in (*options, output):
             suffix = "" if default is None else " [default: %(default)s]"
             inner.add_argument(flag, type=kind, default=default, help=text + suffix)
+        return inner
 
     parser = argparse.ArgumentParser(prog="benches/suite", description=__doc__)
     commands = parser.add_subparsers(dest="command", required=True)
+    data = ("--data", path, "/var/tmp", "a directory on the disk to measure")
     common = [
         ("--aspen", path, ROOT / "target/dist/aspen", "the server"),
         ("--load", path, ROOT / "target/dist/aspen-load", "Aspen's load generator"),
         ("--build", str, None, "commit and profile of those binaries; required if either is given"),
-        ("--data", path, "/var/tmp", "a directory on the disk to measure"),
+        data,
     ]
-    comparison = [
+    rounds = [
         ("--rounds", positive(int), 3, "number of rounds"),
         ("--seconds", positive(float), 5, "duration of a concurrent workload"),
+    ]
+    comparison = [
+        *rounds,
         ("--peers", path, None, "directory of the other stores' binaries [default: install them]"),
         ("--peer-load", path, None, "their load generator [default: build it]"),
         ("--bank", path, None, "the component of examples/bank [default: build it]"),
@@ -57,7 +62,16 @@ def parse():
         "peers", "compare Aspen with etcd, Valkey and PostgreSQL", *common, *comparison,
         ("--keys", positive(int), 100_000, "number of keys, and of accounts"),
     )
-    command("targets", "print watch latency and transfers against targets", *common, *comparison)
+    command(
+        "run", "measure the working tree, or compare it with a revision", data, *rounds,
+        ("--base", str, None, "the Git revision to compare with"),
+        ("--keys", positive(int), 100_000, "number of keys, and of accounts"),
+        ("--replicas", positive(int), 3, "number of nodes in a workload"),
+        ("--shards", positive(int), 1, "number of shards for put and get"),
+    ).add_argument(
+        "names", nargs="*", metavar="NAME",
+        help=f"a workload ({', '.join(revisions.WORKLOADS)}; all by default) or a scenario "
+        f"({', '.join(revisions.SCENARIOS)})")
     command(
         "scale", "measure three nodes that have more data than memory", *common,
         ("--keys", positive(int), 20_000_000, "number of keys"),
@@ -92,7 +106,7 @@ def write(path, text):
 
 def main():
     options = parse()
-    if action := {"targets": targets.check, "train": train.train}.get(options.command):
+    if action := {"run": revisions.compare, "train": train.train}.get(options.command):
         with tempfile.TemporaryDirectory(prefix="aspen-bench-", dir=options.data) as directory:
             action(options, Path(directory))
         return

@@ -5,6 +5,8 @@
 //! freed blocks are reused within their size class, so a loop that frees what it allocates runs in
 //! constant memory. Out of scope: coalescing free blocks.
 
+#![allow(unsafe_code, reason = "implements the global allocator")]
+
 use core::alloc::{GlobalAlloc, Layout};
 use core::arch::wasm32;
 use core::cell::Cell;

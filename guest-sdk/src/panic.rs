@@ -3,6 +3,8 @@
 //! Guarantees that the line has the prefix by which the host recognizes the cause of a fault. The
 //! hook is installed before any function runs. In native tests, the panic propagates to the test.
 
+#![allow(unsafe_code, reason = "registers a static constructor")]
+
 use std::panic::{self, PanicHookInfo};
 
 use crate::imports;

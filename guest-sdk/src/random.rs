@@ -6,6 +6,8 @@
 //! the operating system instead. Out of scope: secrets, since anyone who can read the log can
 //! compute these bytes.
 
+#![allow(unsafe_code, reason = "implements the backend of getrandom")]
+
 use crate::{context, imports};
 
 /// Fills `bytes` with pseudorandom data.

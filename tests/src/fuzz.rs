@@ -3,6 +3,8 @@
 //! Guarantees that all randomness comes from proptest, so a failing input is shrunk and printed.
 //! [`allocated`] works only if the test binary uses [`Counting`] as its allocator.
 
+#![allow(unsafe_code, reason = "implements a counting allocator")]
+
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 

@@ -1,10 +1,9 @@
-//! Shared infrastructure for system tests.
+//! Shared infrastructure for the tests that span several crates.
 //!
 //! The tests themselves are in `tests/tests`, one file or directory for each area.
 //!
 //! Modules in dependency order; each may import only earlier ones:
-//! - `fuzz`, `guests`, `share`, `small_disk`, `sweep`, `tables`, `typed`: standalone inputs and
-//!   tools
+//! - `fuzz`, `guests`, `share`, `sweep`, `tables`, `typed`: standalone inputs and tools
 //! - `history`: recording the reads and writes of clients, and checking them for strict
 //!   serializability
 //! - `hostile`: arbitrary well-formed requests from an authenticated client
@@ -20,8 +19,6 @@ extern crate madsim_tokio as tokio;
 pub mod fuzz;
 pub mod guests;
 pub mod share;
-#[cfg(not(madsim))]
-pub mod small_disk;
 #[cfg(madsim)]
 pub mod sweep;
 pub mod tables;

@@ -1,9 +1,9 @@
 //! Partitions seeds and injected bugs among several test runs.
 //!
-//! Each run covers one subset, called a share. Guarantees that test runs on [`SHARES`] consecutive
-//! Git commits together cover each seed and bug exactly once, and that a Git commit always gets the
-//! same share, so the same command reruns a failed seed. Out of scope: the list of seeds and bugs
-//! (`tests/tests/simulation.rs`). `make test-all` runs all shares.
+//! Each run covers one subset, called a share, which the hash of the Git commit selects. Guarantees
+//! that the shares together cover each seed and bug exactly once, and that a commit always gets the
+//! same share, even in a shallow clone. Out of scope: the list of seeds and bugs
+//! (`tests/tests/simulation.rs`).
 
 use std::fmt;
 use std::ops::Range;
@@ -38,13 +38,13 @@ impl Share {
     pub fn of_this_run() -> Share {
         match std::env::var(VARIABLE) {
             Ok(text) => text.parse().unwrap_or_else(|error| panic!("{VARIABLE}: {error}")),
-            Err(_) => commits().map_or(Share::ALL, Share::of_commit),
+            Err(_) => Share::of_commit(commit_hash().unwrap_or(0)),
         }
     }
 
-    /// Returns the share for a Git history of `commits` commits.
-    fn of_commit(commits: u64) -> Share {
-        Share { index: commits % SHARES, of: SHARES }
+    /// Returns the share for a commit.
+    fn of_commit(hash: u64) -> Share {
+        Share { index: hash % SHARES, of: SHARES }
     }
 
     /// Returns this share's contiguous part of a range. Part sizes differ by at most one.
@@ -59,7 +59,7 @@ impl Share {
         place as u64 % self.of == self.index
     }
 
-    /// Returns the environment variable assignment that makes `make test` and `cargo sim-test` run
+    /// Returns the environment variable assignment that makes `make test` and `make sim` run
     /// this share, such as `ASPEN_SHARE=2/3`.
     pub fn variable(self) -> String {
         format!("{VARIABLE}={self}")
@@ -87,19 +87,11 @@ impl FromStr for Share {
     }
 }
 
-/// Returns the number of commits in the Git history, counting a merge as one. Returns `None`
-/// without git or in a shallow clone, where no reliable count exists.
-fn commits() -> Option<u64> {
-    let git = |args: &[&str]| {
-        let output =
-            Command::new("git").current_dir(env!("CARGO_MANIFEST_DIR")).args(args).output();
-        let output = output.ok().filter(|output| output.status.success())?;
-        Some(String::from_utf8_lossy(&output.stdout).trim().to_string())
-    };
-    if git(&["rev-parse", "--is-shallow-repository"])? != "false" {
-        return None;
-    }
-    git(&["rev-list", "--count", "--first-parent", "HEAD"])?.parse().ok()
+/// Returns the first 32 bits of the current commit's hash, or `None` in a source archive.
+fn commit_hash() -> Option<u64> {
+    let mut git = Command::new("git");
+    let output = git.current_dir(env!("CARGO_MANIFEST_DIR")).args(["rev-parse", "HEAD"]).output();
+    u64::from_str_radix(str::from_utf8(output.ok()?.stdout.get(..8)?).ok()?, 16).ok()
 }
 
 #[cfg(test)]
@@ -107,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_of_consecutive_commits_cover_everything_once() {
+    fn shares_cover_everything_once() {
         for count in [1, 2, 12, 40, 150] {
             let shares = (900..900 + SHARES).map(Share::of_commit);
             let mut all: Vec<u64> = shares.flat_map(|share| share.range(1..1 + count)).collect();

@@ -31,21 +31,24 @@ fn without_hash(module: &str) -> Vec<&str> {
     module.lines().filter(|line| !line.contains("`sha256:")).collect()
 }
 
+/// Compares a generated module with a file of the repository, which `make golden` rewrites.
+fn check_file(file: &str, generated: &str) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file);
+    let checked_in = std::fs::read_to_string(&path).unwrap_or_default();
+    if without_hash(generated) != without_hash(&checked_in) {
+        assert!(std::env::var_os("UPDATE_GOLDEN").is_some(), "{file} differs; run `make golden`");
+        std::fs::write(path, generated).unwrap();
+    }
+}
+
 #[test]
 fn client_gen_output_matches_the_checked_in_files() {
-    let check = |example: &str, checked_in: &str| {
+    for example in ["bank", "echo"] {
         let written = from_path(&wit(example), &Options::default()).unwrap();
-        assert!(
-            written == checked_in,
-            "run: aspen function client-gen examples/{example}/wit \
-             --out tests/src/typed/{example}.rs"
-        );
-    };
-    check("bank", include_str!("../src/typed/bank.rs"));
-    check("echo", include_str!("../src/typed/echo.rs"));
+        check_file(&format!("tests/src/typed/{example}.rs"), &written);
+    }
     let uploaded = from_manifest(&manifest(), "shop", Language::Rust).unwrap();
-    let checked_in = include_str!("../src/typed/uploaded.rs");
-    assert!(uploaded == checked_in, "tests/src/typed/uploaded.rs should be:\n{uploaded}");
+    check_file("tests/src/typed/uploaded.rs", &uploaded);
 }
 
 /// The package tests and an example run these modules against a cluster and type-check them.
@@ -54,10 +57,7 @@ fn client_gen_generates_clients_for_other_languages() {
     let check = |language, source: &Path, file: &str| {
         let options = Options { language, ..Options::default() };
         let written = from_path(source, &options).unwrap();
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file);
-        let checked_in = std::fs::read_to_string(path).unwrap_or_default();
-        let is_current = without_hash(&written) == without_hash(&checked_in);
-        assert!(is_current, "{file} should be:\n{written}");
+        check_file(file, &written);
         written
     };
     check(Language::Typescript, &wit("echo"), "host/bindings/nodejs/tests/echo.ts");
@@ -82,8 +82,7 @@ fn client_gen_includes_tables_but_not_migration_functions() {
         (Language::Typescript, "host/bindings/nodejs/tests/tables.ts"),
     ] {
         let written = from_path(&source, &Options { language, ..Options::default() }).unwrap();
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file);
-        assert!(written == std::fs::read_to_string(path).unwrap(), "{file} should be:\n{written}");
+        check_file(file, &written);
         let uploaded = from_manifest(&manifest, "tables", language).unwrap();
         assert!(uploaded.ends_with(written.split_once("MovingRow").unwrap().1), "{uploaded}");
         assert!(!(written + &uploaded).to_lowercase().contains("migrate"));

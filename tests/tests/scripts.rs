@@ -1,6 +1,6 @@
 //! Checks that every golden script in `tests/scripts` produces its recorded output.
 //!
-//! `UPDATE_SCRIPTS=1 cargo test --workspace --test scripts` rewrites the outputs; review the diff
+//! `make golden` rewrites the outputs; review the diff
 //! before committing.
 
 #![cfg(not(madsim))]
@@ -32,7 +32,7 @@ fn difference(wanted: &str, got: &str) -> String {
 
 /// Runs the scripts in an area. Fails if there are fewer than `least` scripts.
 fn check(area: &str, least: usize) {
-    let update = std::env::var_os("UPDATE_SCRIPTS").is_some();
+    let update = std::env::var_os("UPDATE_GOLDEN").is_some();
     let files = files(area);
     assert!(files.len() >= least, "the scripts are found");
     let mut differ = vec![];

@@ -1,1 +1,1 @@
-../../src/bin/aspen-load/workload.rs
+../../src/workload.rs

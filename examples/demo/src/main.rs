@@ -6,7 +6,6 @@
 //! file, and fails if they differ by even a cent.
 
 mod check;
-mod cluster;
 mod failure;
 mod purchases;
 mod replay;
@@ -15,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use aspen_client::Client;
+use aspen_testbed::Cluster;
 use aspen_toolchain::build::BuildOptions;
 use clap::Parser;
 use tokio_real as tokio;
@@ -61,22 +61,21 @@ async fn run(options: Options) -> Result<(), Failure> {
     let (sales, reports) =
         (build(&examples.join("sales"))?, build(&examples.join("sales-report"))?);
 
-    let directory = tempfile::tempdir()?;
-    let mut cluster = cluster::Cluster::start(&aspen, directory.path(), 3).await?;
-    let client = Client::connect(&cluster.ticket()?).await?;
-    cluster::wait_for_nodes(&client, 3).await?;
-    println!("cluster   3 nodes, 3 processes, in {}", directory.path().display());
+    let mut cluster = Cluster::new(aspen, 3)?;
+    cluster.bootstrap(1)?;
+    let client = Client::connect(&cluster.ticket()?.to_string()).await?;
+    println!("cluster   3 nodes, 3 processes, in {}", cluster.path("").display());
     let hash = client.functions().upload("sales", sales).await?;
     println!("upload    sales is {}, with the table purchase", &hash.to_string()[..16]);
 
     let report = replay::replay(&client, &mut cluster, &purchases, reports, in_flight).await?;
     check::check(&client, &purchases).await?;
-    let digest = cluster::wait_for_equal_replicas(&client, 3).await?;
-    println!("replicas  3 of 3 have digest {digest}");
+    cluster.wait_for_equal_replicas()?;
+    println!("replicas  3 of 3 have the same digest");
     report.print();
     println!("\nEvery purchase was stored exactly once. Done.");
     client.close().await;
-    cluster.stop().await
+    Ok(cluster.stop()?)
 }
 
 fn build(function: &Path) -> Result<Vec<u8>, Failure> {

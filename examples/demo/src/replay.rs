@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use aspen_client::tables::SchemaEvent;
 use aspen_client::{Client, Val};
+use aspen_testbed::Cluster;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio_real as tokio;
 
-use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::purchases::Purchase;
 
@@ -113,10 +113,11 @@ async fn stop_and_start_leader(
     building.notified().await;
     let leader = client.admin().cluster().await?.leaders[0]
         .ok_or("no leader in the middle of the replay")?;
-    cluster.kill(leader.get()).await?;
+    let node = leader.get() as usize - 1;
+    cluster.kill(&[node])?;
     log(bar, &format!("killed the leader, {leader}"));
     reach(bar, (percent(bar) + 25).min(100)).await;
-    cluster.restart(leader.get()).await?;
+    cluster.restart(node)?;
     log(bar, &format!("restarted {leader}"));
     Ok(())
 }

@@ -6,7 +6,7 @@
 //! unchanged FROM..TO since N                       (TO excluded; either may be left out)
 //! if KEY value|version|create|mod|lease =|!=|<|> X
 //! then                                             may be left out
-//! set KEY VALUE [ttl 30s | lease S:N | keep]       operations, in order; keep: the current lease
+//! put KEY VALUE [ttl 30s | lease S:N | keep]       operations, in order; keep: the current lease
 //! get KEY
 //! delete KEY
 //! expire KEY never | keep | ttl 30s | lease S:N
@@ -16,6 +16,8 @@
 //! else                                             operations done when an expectation fails;
 //! ...                                              without it that is a conflict
 //! ```
+//!
+//! `set` is a synonym of `put`.
 //!
 //! Each line holds one statement, tokenized by `txn_words.rs`. Durations look like 500ms, 30s, 5m,
 //! 2h or 1d. Guarantees that an error reports the line and the expected word. Out of scope:
@@ -34,7 +36,7 @@ use snafu::Snafu;
 use crate::txn_words::{Problem, Word, expected, split};
 
 const STATEMENT: &str =
-    "read, unchanged, if, then, else, set, get, delete, expire, grant, keepalive or revoke";
+    "read, unchanged, if, then, else, put, get, delete, expire, grant, keepalive or revoke";
 const EXPECTATIONS_FIRST: &str = "an operation (conditions must come first)";
 
 /// A line that is not a valid statement.
@@ -190,7 +192,7 @@ impl Words {
 
     fn operation(&mut self, keyword: &str, first: &Word) -> Result<Operation, Problem> {
         Ok(match keyword {
-            "set" => {
+            "put" | "set" => {
                 let (key, value) = (self.key()?, self.value()?);
                 let expiry = self.set_expiry()?;
                 WriteOp::Set { key, value, expiry }.into()

@@ -7,6 +7,8 @@
 //! `call/convert.rs` converts values, `call/call_fault.rs` classifies errors, and `call/pool.rs`
 //! holds idle instances.
 
+#![allow(unsafe_code, reason = "lends the view to an instance that outlives the call")]
+
 use aspen_core::function::{CallEnd, CallInput, CallResult, GuestFault, Type};
 use aspen_core::ids::Fuel;
 use aspen_core::val::{Val, encode_vals};

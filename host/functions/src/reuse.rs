@@ -5,6 +5,8 @@
 //! of instance state and how it is handled. Out of scope: which components are eligible
 //! (`instrument/eligibility.rs`), and storing idle instances (`call/pool.rs`).
 
+#![allow(unsafe_code, reason = "resets an instance's memory in place")]
+
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 

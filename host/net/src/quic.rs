@@ -34,10 +34,11 @@ use std::{
     fmt,
     net::{SocketAddr, UdpSocket},
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 
+use aspen_core::sync::Mutex;
 use bytes::Bytes;
 use iroh::endpoint::QuicTransportConfig;
 use snafu::ensure;
@@ -53,7 +54,6 @@ pub use congestion::CongestionControl;
 pub use endpoint::IrohConfig;
 use endpoint::{Endpoints, Families};
 use links::{LinkEntry, Links};
-use lock::lock;
 use traversal::Traversal;
 
 use crate::error::{NetError, TooLargeSnafu};

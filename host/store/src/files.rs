@@ -3,6 +3,8 @@
 //! Guarantees that a change, including its directory entry, is durable when a syncing function
 //! returns. [`remove`] and [`write_back`] do not sync. Out of scope: file contents.
 
+#![allow(unsafe_code, reason = "calls sync_file_range")]
+
 #[cfg(madsim)]
 pub mod sim_files;
 

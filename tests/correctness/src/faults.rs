@@ -12,8 +12,8 @@ use clap::ValueEnum;
 use rustix::process::Signal;
 
 use crate::check::Result;
-use crate::cluster::{
-    Cluster, Connection, DISK_MEGABYTES, MINORITY_CLIENTS, NODES, OPERATOR, SHARDS, eventually,
+use crate::hosts::{
+    Connection, DISK_MEGABYTES, Hosts, MINORITY_CLIENTS, NODES, OPERATOR, SHARDS, eventually,
 };
 
 /// The comments appear in the help text and in the report.
@@ -70,12 +70,7 @@ impl Fault {
 }
 
 /// Injects a fault into a healthy cluster, and returns the size of its effect once it is repaired.
-pub fn inject(
-    fault: Fault,
-    cluster: &mut Cluster,
-    operator: &Connection,
-    seed: u64,
-) -> Result<u64> {
+pub fn inject(fault: Fault, cluster: &mut Hosts, operator: &Connection, seed: u64) -> Result<u64> {
     let mut choices = Choices::new(seed);
     let shard = choices.below(SHARDS.into()) as u16;
     let leader = eventually("a leader", || {
@@ -93,15 +88,15 @@ pub fn inject(
     }
 }
 
-struct Injection<'a, 'b> {
-    cluster: &'a mut Cluster<'b>,
+struct Injection<'a> {
+    cluster: &'a mut Hosts,
     operator: &'a Connection,
     choices: Choices,
     /// The nodes' hosts by rank: a shard's leader, and then the others in random order.
     hosts: Vec<usize>,
 }
 
-impl Injection<'_, '_> {
+impl Injection<'_> {
     fn run(&mut self, fault: Fault) -> Result<u64> {
         use Fault::*;
         let some = 1 + self.choices.below(3) as usize;
@@ -139,19 +134,23 @@ impl Injection<'_, '_> {
 
     fn kill(&mut self, count: usize) -> Result<u64> {
         let victims = self.hosts[..count].to_vec();
-        self.cluster.kill(&victims)?;
+        self.cluster.processes.kill(&victims)?;
         let silent = self.count_silent(&victims);
         self.hold()?;
-        victims.iter().try_for_each(|host| self.cluster.start(*host, &[]))?;
+        victims.iter().try_for_each(|host| self.cluster.processes.restart(*host))?;
         Ok(silent)
     }
 
     fn pause(&mut self, count: usize) -> Result<u64> {
         let victims = self.hosts[..count].to_vec();
-        victims.iter().try_for_each(|host| self.cluster.signal(*host, Signal::STOP))?;
+        victims
+            .iter()
+            .try_for_each(|host| self.cluster.processes.node(*host)?.signal(Signal::STOP))?;
         let silent = self.count_silent(&victims);
         self.hold()?;
-        victims.iter().try_for_each(|host| self.cluster.signal(*host, Signal::CONT))?;
+        victims
+            .iter()
+            .try_for_each(|host| self.cluster.processes.node(*host)?.signal(Signal::CONT))?;
         Ok(silent)
     }
 
@@ -160,13 +159,13 @@ impl Injection<'_, '_> {
         shape: Fault,
         during: impl FnOnce(&mut Self) -> Result<T>,
     ) -> Result<(u64, T)> {
-        let network = self.cluster.network;
-        let before = network.packets_cut();
+        let network = self.cluster.processes.network();
+        let before = network.packets_dropped();
         let rank = |host| self.hosts.iter().position(|it| *it == host).unwrap_or(host);
         network.partition(|from, to| is_cut(shape, rank(from), rank(to)));
         let result = during(self);
         network.partition(|_, _| false);
-        Ok((network.packets_cut() - before, result?))
+        Ok((network.packets_dropped() - before, result?))
     }
 
     /// Skews a minority of the clocks, which is the most that Aspen tolerates.
@@ -205,10 +204,10 @@ impl Injection<'_, '_> {
             }
         })?;
         self.hold()?;
-        self.cluster.kill(&[host])?;
+        self.cluster.processes.kill(&[host])?;
         fs::remove_file(path)?;
         self.cluster.nodes[host].disk.resize(DISK_MEGABYTES);
-        self.cluster.start(host, &[])?;
+        self.cluster.processes.restart(host)?;
         Ok(halted)
     }
 

@@ -5,7 +5,7 @@
 //! effect and a client without progress all fail the run. Start reading at `run.rs`.
 
 mod check;
-mod cluster;
+mod hosts;
 mod faults;
 mod page;
 mod plot;

@@ -24,7 +24,7 @@ pub fn write(path: &Path, build: &str, run: &Run, control: Option<&Run>) -> Resu
     let page = format!(
         include_str!("page.md.in"),
         verdict = verdict(run),
-        version = system::output(Command::new(run.plan.binary.canonicalize()?).arg("-V"))?,
+        version = aspen_testbed::output(Command::new(run.plan.binary.canonicalize()?).arg("-V"))?,
         build = build,
         machine = system::machine()?,
         date = humantime::format_rfc3339_seconds(SystemTime::now()),

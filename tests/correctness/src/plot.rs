@@ -62,7 +62,7 @@ pub fn draw(path: &Path, title: &str, run: &Run, samples: &[Sample]) -> Result<(
         match sample.status {
             Status::Ok => latencies.push(sample.latency.as_secs_f64() * 1e3),
             Status::Unknown => *has_timeout = true,
-            Status::Failed => *has_timeout |= sample.latency >= crate::cluster::TIMEOUT / 2,
+            Status::Failed => *has_timeout |= sample.latency >= crate::hosts::TIMEOUT / 2,
         }
     }
     intervals.iter_mut().for_each(|(_, latencies, _)| latencies.sort_by(f64::total_cmp));

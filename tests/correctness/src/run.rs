@@ -14,14 +14,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use aspen_client::Options;
-use aspen_testbed::{Testbed, Uplink};
+use aspen_testbed::{Cluster, Uplink};
 use aspen_tests::history::Choices;
 
 use crate::check::{Check, OWN_CHECKER, PORCUPINE, Result, Verdict};
-use crate::cluster::{
-    Cluster, Connection, MAJORITY_CLIENTS, MINORITY_CLIENTS, OPERATOR, SHARDS, TIMEOUT, eventually,
-};
 use crate::faults::{self, Fault};
+use crate::hosts::{
+    Connection, Hosts, MAJORITY_CLIENTS, MINORITY_CLIENTS, NODES, OPERATOR, SHARDS, TIMEOUT,
+    eventually,
+};
 use crate::site::{Sample, Shared, Site};
 use crate::workloads;
 
@@ -69,13 +70,15 @@ pub fn run(plan: Plan, tools: &Tools) -> Result<Run> {
         return Err(format!("{:?} exists; choose another --output", plan.directory).into());
     }
     fs::create_dir_all(&plan.directory)?;
-    let network = Testbed::new(&[Uplink::Public; OPERATOR + 1])?;
+    let processes = Cluster::on_network(&plan.binary, &[Uplink::Public; NODES])?;
+    let processes = processes.in_directory(&plan.directory)?;
+    let network = processes.network();
     network.set_round_trips(|_, _| ROUND_TRIP);
-    network.run(OPERATOR, || run_on(&network, plan, tools))?
+    network.run(OPERATOR, || run_on(processes, plan, tools))?
 }
 
-fn run_on(network: &Testbed, plan: Plan, tools: &Tools) -> Result<Run> {
-    let mut cluster = Cluster::bootstrap(network, &plan.binary, plan.bug, &plan.directory)?;
+fn run_on(processes: Cluster, plan: Plan, tools: &Tools) -> Result<Run> {
+    let mut cluster = Hosts::bootstrap(processes, plan.bug)?;
     let impatient = || Options::default().timeout(TIMEOUT).attempt_timeout(TIMEOUT / 2);
     let operator = cluster.connect(OPERATOR, impatient())?;
     eventually("the cluster to form", || cluster.health(&operator))?;
@@ -174,7 +177,7 @@ impl Run {
 
     fn inject_faults(
         &mut self,
-        cluster: &mut Cluster,
+        cluster: &mut Hosts,
         operator: &Connection,
         sites: &[Site],
         has_failed: impl Fn() -> bool,
@@ -234,7 +237,7 @@ impl Run {
     }
 }
 
-fn converge(cluster: &mut Cluster, operator: &Connection) -> Result<String> {
+fn converge(cluster: &mut Hosts, operator: &Connection) -> Result<String> {
     let nodes = cluster.health(operator)?;
     let replicas: Vec<_> = nodes.iter().flat_map(|node| &node.shards).collect();
     for one in &replicas {

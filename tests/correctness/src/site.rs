@@ -11,7 +11,7 @@ use aspen_tests::history::Choices;
 use tokio::time::sleep;
 
 use crate::check::Result;
-use crate::cluster::PATIENCE;
+use crate::hosts::PATIENCE;
 
 /// The state that all workloads share.
 pub struct Shared {

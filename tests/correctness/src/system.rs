@@ -1,10 +1,14 @@
 //! Operating system facilities. Guarantees that no mount and no node outlives this process, even
 //! after Ctrl-C or `kill -9`, because the kernel removes them.
 
+#![allow(unsafe_code, reason = "makes system calls")]
+
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
+
+use aspen_testbed::output;
 
 use crate::check::Result;
 
@@ -13,7 +17,8 @@ pub fn isolate_mounts() -> Result<()> {
     unshare().map_err(|error| format!("mount namespaces require Linux and root: {error}"))?;
     output(Command::new("mount").args(["--make-rprivate", "/"]))?;
     // libfaketime leaves shared memory behind when its process is killed.
-    output(Command::new("mount").args(["-t", "tmpfs", "tmpfs", "/dev/shm"])).map(drop)
+    output(Command::new("mount").args(["-t", "tmpfs", "tmpfs", "/dev/shm"]))?;
+    Ok(())
 }
 
 #[cfg(target_os = "linux")]
@@ -44,18 +49,7 @@ pub fn faketime() -> Result<PathBuf> {
     let debian = format!("lib/{}-linux-gnu", std::env::consts::ARCH);
     let path = |directory| PathBuf::from(format!("/usr/{directory}/faketime/libfaketimeMT.so.1"));
     let found = [&debian, "lib64", "lib", "local/lib"].map(path).into_iter().find(|it| it.exists());
-    Ok(found.ok_or("clock faults require libfaketime; run `apt-get install libfaketime`")?)
-}
-
-/// Returns a command's standard output. A nonzero exit code is an error.
-pub fn output(command: &mut Command) -> Result<String> {
-    let output = command.output().map_err(|error| format!("{command:?}: {error}"))?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    if !output.status.success() {
-        let errors = String::from_utf8_lossy(&output.stderr);
-        return Err(format!("{command:?} failed\n{text}{errors}").into());
-    }
-    Ok(text.trim().into())
+    Ok(found.ok_or("clock faults require libfaketime; run `make setup`")?)
 }
 
 /// Describes the processor and the kernel.

@@ -2,6 +2,8 @@
 //!
 //! Guarantees cleanup even after `kill -9`: the kernel deletes a namespace with its last user.
 
+#![allow(unsafe_code, reason = "makes system calls")]
+
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
@@ -9,6 +11,8 @@ use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::Arc;
+
+use crate::process::output;
 
 /// The name of the TUN device.
 pub const DEVICE: &str = "wan0";
@@ -45,21 +49,12 @@ impl Namespace {
     }
 
     pub fn ip(&self, arguments: &str) -> io::Result<()> {
-        execute(self.command("ip").args(arguments.split(' ')))
+        output(self.command("ip").args(arguments.split(' '))).map(drop)
     }
 
     pub fn nft(&self, script: &str) -> io::Result<()> {
-        execute(self.command("nft").arg(script))
+        output(self.command("nft").arg(script)).map(drop)
     }
-}
-
-fn execute(command: &mut Command) -> io::Result<()> {
-    let reason = match command.output() {
-        Ok(output) if output.status.success() => return Ok(()),
-        Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_string(),
-        Err(error) => error.to_string(),
-    };
-    Err(io::Error::other(format!("{command:?}: {reason}")))
 }
 
 fn in_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {

@@ -1,7 +1,10 @@
 //! Forwards IPv4 packets between TUN devices over links with a delay, a bandwidth and a queue.
 //!
-//! Guarantees that a link delivers packets in order and never early. A packet can be up to a
-//! millisecond late, or more if the machine is busy. A full queue drops new packets (tail drop).
+//! Guarantees that a link with a constant delay and no [`PacketFaults`] delivers packets in order.
+//! A packet is never early. It can be up to a millisecond late, or more if the machine is busy. A
+//! full queue drops new packets (tail drop).
+
+#![allow(unsafe_code, reason = "makes system calls")]
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::File;
@@ -18,6 +21,7 @@ const IDLE_POLL: Duration = Duration::from_millis(100);
 /// The packets read from one device before the others get a turn.
 const BURST: usize = 64;
 const ETHERNET_MTU: usize = 1500;
+const REORDER_DELAY_MAX: Duration = Duration::from_millis(40);
 
 /// The forwarding thread stops when this is dropped.
 #[derive(Debug)]
@@ -37,11 +41,21 @@ pub struct Link {
     pub bits_per_second: u64,
     pub mtu: usize,
     pub is_cut: bool,
-    packets_cut: u64,
+    pub faults: PacketFaults,
+    packets_dropped: u64,
     bytes_sent: u64,
     busy_until: Instant,
-    /// Packets with their delivery times.
+    /// Packets in the order of their delivery times.
     in_flight: VecDeque<(Instant, Vec<u8>)>,
+}
+
+/// The percentages of packets that suffer each fault.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PacketFaults {
+    pub lost: u32,
+    pub duplicated: u32,
+    /// These packets are delayed by up to 40 ms, so that later ones overtake them.
+    pub reordered: u32,
 }
 
 /// Returns a host's address in 198.18.0.0/15, which RFC 2544 reserves for benchmarks.
@@ -56,7 +70,8 @@ impl Router {
             bits_per_second: 200_000_000,
             mtu: ETHERNET_MTU,
             is_cut: false,
-            packets_cut: 0,
+            faults: PacketFaults::default(),
+            packets_dropped: 0,
             bytes_sent: 0,
             busy_until: Instant::now(),
             in_flight: VecDeque::new(),
@@ -87,8 +102,8 @@ impl Router {
         self.lock().links[from][to].bytes_sent
     }
 
-    pub fn packets_cut(&self) -> u64 {
-        self.lock().links.iter().flatten().map(|link| link.packets_cut).sum()
+    pub fn packets_dropped(&self) -> u64 {
+        self.lock().links.iter().flatten().map(|link| link.packets_dropped).sum()
     }
 
     pub fn foreign_destinations(&self) -> Vec<Ipv4Addr> {
@@ -140,13 +155,22 @@ impl Link {
     fn send(&mut self, packet: &[u8]) {
         let (now, bytes) = (Instant::now(), packet.len() as u64);
         self.bytes_sent += bytes;
-        self.packets_cut += u64::from(self.is_cut);
-        if self.is_cut || packet.len() > self.mtu || self.busy_until > now + QUEUE_TIME {
+        let happens = |percent| rand::random_ratio(percent, 100);
+        let is_dropped = self.is_cut || happens(self.faults.lost);
+        self.packets_dropped += u64::from(is_dropped);
+        if is_dropped || packet.len() > self.mtu || self.busy_until > now + QUEUE_TIME {
             return;
         }
         let transmission = Duration::from_nanos(bytes * 8_000_000_000 / self.bits_per_second);
         self.busy_until = self.busy_until.max(now) + transmission;
-        self.in_flight.push_back((self.busy_until + self.delay, packet.to_vec()));
+        for _ in 0..=u8::from(happens(self.faults.duplicated)) {
+            let mut due = self.busy_until + self.delay;
+            if happens(self.faults.reordered) {
+                due += REORDER_DELAY_MAX.mul_f64(rand::random());
+            }
+            let position = self.in_flight.partition_point(|(other, _)| *other <= due);
+            self.in_flight.insert(position, (due, packet.to_vec()));
+        }
     }
 }
 

@@ -22,11 +22,11 @@ use tempfile::{TempDir, tempdir};
 
 use crate::content::{self, BASE, DAY, MINUTE, SHARDS};
 use crate::generate::Kind;
-use crate::{assert_same, directories, newest, pack, read, reading, sets};
+use crate::{archive, assert_same, directories, newest, read, reading, sets};
 
 const FULL: &str = "backup-full.tar";
-const CONTINUOUS: &str = "backup-continuous.pack";
-const ENCRYPTED: &str = "backup-encrypted.pack";
+const CONTINUOUS: &str = "backup-continuous.tar.gz";
+const ENCRYPTED: &str = "backup-encrypted.tar.gz";
 
 const FOLLOW: FollowOptions = FollowOptions {
     every: Duration::from_secs(2),
@@ -54,8 +54,8 @@ pub async fn create(set: &Path) {
     let followers = both.iter().map(|files| follow(client, files, FOLLOW, writes.clone(), |_| {}));
     let followers = futures::future::try_join_all(followers);
     futures::future::join(followers, writes).await.0.unwrap();
-    fs::write(set.join(CONTINUOUS), pack::pack(&pack::files(plain.path()))).unwrap();
-    fs::write(set.join(ENCRYPTED), pack::pack(&pack::files(encrypted.path()))).unwrap();
+    fs::write(set.join(CONTINUOUS), archive::pack(&archive::files(plain.path()))).unwrap();
+    fs::write(set.join(ENCRYPTED), archive::pack(&archive::files(encrypted.path()))).unwrap();
     fs::write(set.join("backup-key.txt"), key.to_string().expose_secret()).unwrap();
 
     let archive = File::create(set.join(FULL)).unwrap();
@@ -90,7 +90,7 @@ fn unpack(set: &Path, name: &str) -> (TempDir, Files) {
     if name == FULL {
         tar::Archive::new(&bytes[..]).unpack(dir.path()).unwrap();
     } else {
-        pack::unpack(&bytes, dir.path());
+        archive::unpack(&bytes, dir.path());
     }
     let identities = vec![read(set, "backup-key.txt").parse().unwrap()];
     let files = Files::new(dir.path(), Keys { recipients: vec![], identities });
@@ -124,7 +124,7 @@ async fn backups_of_a_newer_format_are_refused() {
     let is_format = |error: &BackupError| matches!(error, BackupError::Format { format: 77, .. });
     let newer = |name: &str, prefix: &str| {
         let (dir, files) = unpack(&newest(), name);
-        for (name, bytes) in pack::files(dir.path()) {
+        for (name, bytes) in archive::files(dir.path()) {
             if name.starts_with(prefix) && name.ends_with(".json") {
                 let mut manifest: serde_json::Value = serde_json::from_slice(&bytes).unwrap();
                 manifest["format"] = json!(77);
@@ -143,9 +143,9 @@ async fn backups_of_a_newer_format_are_refused() {
     assert!(matches!(&error, BackupError::PartiallyRestorable { source, .. } if is_format(source)));
     directories::unpack(&newest(), Kind::Stopped, data.path());
     let store = Store::open(data.path(), BASE + MINUTE, NO_SNAPSHOTS).await;
-    let before = pack::files(dir.path());
+    let before = archive::files(dir.path());
     let error = follow(&store.client, &files, FOLLOW, async {}, |_| {}).await.unwrap_err();
-    assert!(is_format(&error) && before == pack::files(dir.path()), "{error}");
+    assert!(is_format(&error) && before == archive::files(dir.path()), "{error}");
     store.close().await;
 }
 

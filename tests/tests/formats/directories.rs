@@ -9,18 +9,18 @@ use aspen_tests::lone_node::{NO_SNAPSHOTS, Store};
 
 use crate::content::BEFORE;
 use crate::generate::Kind;
-use crate::{assert_same, pack, reading, resume, sets};
+use crate::{archive, assert_same, reading, resume, sets};
 
 /// Unpacks a golden directory into `to` and returns its listing.
 pub fn unpack(set: &Path, kind: Kind, to: &Path) -> String {
     let file = |extension: &str| set.join(kind.name()).with_extension(extension);
-    pack::unpack(&fs::read(file("pack")).unwrap(), to);
+    archive::unpack(&fs::read(file("tar.gz")).unwrap(), to);
     fs::read_to_string(file("txt")).unwrap()
 }
 
 /// Returns the SQLite file in the directory `shard` of a data directory.
 pub fn state_file(path: &Path, shard: &str) -> PathBuf {
-    let mut names = pack::files(&path.join(shard)).into_keys();
+    let mut names = archive::files(&path.join(shard)).into_keys();
     let name = names.find(|name| name.starts_with("state-") && name.ends_with(".db"));
     path.join(shard).join(name.unwrap())
 }

@@ -17,8 +17,8 @@ use aspen_tests::lone_node::{NO_SNAPSHOTS, Store, until};
 use rusqlite::{Connection, OpenFlags};
 use tokio::task::JoinSet;
 
+use crate::archive::{self, Files};
 use crate::content::{self, BASE, BEFORE, MINUTE, PAIRS, SHARDS, pair, tags};
-use crate::pack::{self, Files};
 use crate::reading;
 
 /// Identifies one of the three directories in a set.
@@ -80,7 +80,7 @@ pub async fn make(set: &Path) {
     content::fill(set, &store).await;
     let said = reading::digests(&store);
     store.close().await;
-    let stopped = pack::files(path);
+    let stopped = archive::files(path);
     assert!(
         stopped.keys().any(|name| name.starts_with("shard-0/snapshot-")),
         "{:?}",
@@ -110,23 +110,23 @@ pub async fn make(set: &Path) {
 
 /// Writes a directory and its listing, after checking that its contents match `said`.
 async fn write(set: &Path, kind: Kind, files: &Files, said: &str) {
-    let packed = pack::pack(files);
+    let packed = archive::pack(files);
     let dir = tempfile::tempdir().unwrap();
-    pack::unpack(&packed, dir.path());
+    archive::unpack(&packed, dir.path());
     let store = Store::open(dir.path(), BEFORE, NO_SNAPSHOTS).await;
     let text = reading::text(&store, kind).await;
     store.close().await;
     assert!(text.contains(said), "{said}\nis not in\n{text}");
-    fs::write(set.join(kind.name()).with_extension("pack"), packed).unwrap();
+    fs::write(set.join(kind.name()).with_extension("tar.gz"), packed).unwrap();
     fs::write(set.join(kind.name()).with_extension("txt"), text).unwrap();
 }
 
 /// The files of a running node, captured while it is idle.
 async fn files_at_rest(path: &Path) -> Files {
-    let mut before = pack::files(path);
+    let mut before = archive::files(path);
     let mut rests = async || {
         tokio::time::sleep(Duration::from_millis(500)).await;
-        let now = pack::files(path);
+        let now = archive::files(path);
         let rests = before == now;
         before = now;
         rests
@@ -139,7 +139,7 @@ async fn files_at_rest(path: &Path) -> Files {
 async fn interrupted(stopped: &Files) -> Files {
     for _ in 0..TRIES_MAX {
         let dir = tempfile::tempdir().unwrap();
-        pack::unpack(&pack::pack(stopped), dir.path());
+        archive::unpack(&archive::pack(stopped), dir.path());
         let store = Store::open(dir.path(), BASE + MINUTE, NO_SNAPSHOTS).await;
         let mut clients = JoinSet::new();
         for n in 0..PAIRS {
@@ -155,7 +155,7 @@ async fn interrupted(stopped: &Files) -> Files {
         tokio::time::sleep(UNDISTURBED).await;
         store.close().await;
         clients.shutdown().await;
-        let files = pack::files(dir.path());
+        let files = archive::files(dir.path());
         let prepared = |shard| count(&files, shard, "SELECT count(*) FROM prepared");
         if (0..SHARDS).map(prepared).sum::<i64>() > 0 {
             return files;
@@ -167,7 +167,7 @@ async fn interrupted(stopped: &Files) -> Files {
 /// Queries a number from a shard's state file.
 fn count(files: &Files, shard: u16, query: &str) -> i64 {
     let dir = tempfile::tempdir().unwrap();
-    pack::unpack(&pack::pack(files), dir.path());
+    archive::unpack(&archive::pack(files), dir.path());
     let is_state = |name: &&String| {
         name.starts_with(&format!("shard-{shard}/state-")) && name.ends_with(".db")
     };

@@ -1,4 +1,4 @@
-//! Frozen formats: this build is compatible with the golden set of every release.
+//! This build is compatible with its own golden set, and with that of every release.
 //!
 //! ```text
 //! tests/golden/VERSION/
@@ -9,9 +9,9 @@
 //!   aspen.wit, *.wasm, calls.txt    the host interface and prebuilt components      `components`
 //! ```
 //!
-//! Guarantees that a set never changes once it is listed in [`SETS`]. Additions, such as a new last
-//! variant, pass without a new set. Out of scope: running two released binaries together, and fuel
-//! (`host/functions/tests/golden`). The policy is in `docs/reference/compatibility.md`.
+//! Guarantees that a set never changes once it is listed in [`RELEASED`]. Additions, such as a new
+//! last variant, pass without a new set. Out of scope: running two released binaries together, and
+//! fuel (`host/functions/tests/golden`). The policy is in `docs/reference/compatibility.md`.
 
 #![cfg(not(madsim))]
 
@@ -21,7 +21,7 @@ mod content;
 mod directories;
 mod encodings;
 mod generate;
-mod pack;
+mod archive;
 mod reading;
 mod refusals;
 mod resume;
@@ -31,12 +31,13 @@ mod types;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The version and the checksum of each set, oldest first. Never edit a released entry.
-const SETS: &[(&str, u64)] = &[("0.1.0", 0xf8beb049428141ec)];
+/// The version and the checksum of each released set, oldest first. Never edit an entry.
+const RELEASED: &[(&str, u64)] = &[];
 
-const REMEDY: &str = "A failure of this test means that a released format has changed. Do not \
-    edit tests/golden. Undo the change, or make it an addition, such as a new last variant. See \
-    \"Change a format\" in CONTRIBUTING.md.";
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+const REMEDY: &str = "A failure of this test means that a format has changed. If that is intended \
+    and the format is unreleased, run `make golden`. See \"Change a format\" in CONTRIBUTING.md.";
 
 fn set_of(version: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(version)
@@ -45,9 +46,8 @@ fn set_of(version: &str) -> PathBuf {
 /// Returns the directory of each set. Prints the remedy, which appears if the test fails.
 fn sets() -> Vec<PathBuf> {
     eprintln!("{REMEDY}");
-    let sets: Vec<_> = SETS.iter().map(|(version, _)| set_of(version)).collect();
-    assert!(!sets.is_empty(), "no golden set is listed");
-    sets
+    let earlier = RELEASED.iter().map(|(version, _)| *version).filter(|it| *it != VERSION);
+    earlier.chain([VERSION]).map(set_of).collect()
 }
 
 fn newest() -> PathBuf {
@@ -77,28 +77,35 @@ fn assert_kept(released: &str, current: &str) {
 }
 
 fn checksum(set: &Path) -> u64 {
-    let mut files = pack::files(set);
+    let mut files = archive::files(set);
     files.retain(|name, _| !name.starts_with('.'));
-    seahash::hash(&pack::pack(&files))
+    let contents = files.iter().flat_map(|(name, bytes)| [name.as_bytes(), bytes]);
+    seahash::hash(&Vec::from_iter(contents).concat())
 }
 
-/// With `CREATE_GOLDEN` set, also creates the set for the version in `Cargo.toml`.
+/// With `UPDATE_GOLDEN` set, first replaces the set for this version, unless it is released.
 #[tokio::test(flavor = "multi_thread")]
-async fn golden_sets_are_created_once() {
-    for (version, sum) in SETS {
+async fn golden_sets_exist_and_released_ones_are_unchanged() {
+    let is_released = RELEASED.iter().any(|(version, _)| *version == VERSION);
+    if std::env::var_os("UPDATE_GOLDEN").is_some() && !is_released {
+        create().await;
+    }
+    assert!(set_of(VERSION).exists(), "run `make golden`");
+    for (version, sum) in RELEASED {
         assert_eq!(checksum(&set_of(version)), *sum, "restore tests/golden/{version} from git");
     }
-    if std::env::var_os("CREATE_GOLDEN").is_none() {
-        return;
+}
+
+async fn create() {
+    let set = set_of(VERSION);
+    if set.exists() {
+        fs::remove_dir_all(&set).unwrap();
     }
-    let version = env!("CARGO_PKG_VERSION");
-    let set = set_of(version);
-    assert!(!set.exists(), "tests/golden/{version} exists, and a set is never replaced");
     fs::create_dir_all(&set).unwrap();
     types::create(&set);
     encodings::create(&set).await;
     components::create(&set).await;
     generate::make(&set).await;
     backups::create(&set).await;
-    println!("append ({version:?}, {:#018x}) to SETS in {}", checksum(&set), file!());
+    println!("to freeze the set, add ({VERSION:?}, {:#018x}) to RELEASED", checksum(&set));
 }

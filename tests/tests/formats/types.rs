@@ -17,7 +17,7 @@ use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
 use crate::tracer::{ROOT, Schema, trace};
-use crate::{pack, read, sets};
+use crate::{archive, read, sets};
 
 /// Everything that is encoded on its own. Append new kinds at the end.
 #[derive(Serialize, Deserialize)]
@@ -145,7 +145,7 @@ fn every_serialized_type_is_frozen() {
     let mut declared = vec![];
     for name in ["core", "protocol", "net", "store", "node"] {
         let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../host/{name}/src"));
-        for (file, text) in pack::files(&sources) {
+        for (file, text) in archive::files(&sources) {
             let Some(module) = file.strip_suffix(".rs") else { continue };
             let items = syn::parse_file(str::from_utf8(&text).unwrap()).unwrap().items;
             let path = |ty| format!("aspen_{name}::{}::{ty}", module.replace('/', "::"));

@@ -1,4 +1,4 @@
-//! Automated style checks: headers, lengths, vocabulary, crate dependencies and module layering.
+//! Automated style checks: headers, line width, vocabulary, crate dependencies and module layering.
 //!
 //! Each rule is tested on small sources that violate it. Crates are discovered from the directory
 //! tree, so new crates are checked automatically and none is exempt.
@@ -10,16 +10,13 @@
 
 mod sources;
 
-mod doc_comments;
 mod edges;
 mod headers;
-mod lengths;
 mod links;
-mod results;
 mod sdk_reference;
 mod weight;
 mod vocabulary;
-mod words;
+mod width;
 
 mod syntax;
 

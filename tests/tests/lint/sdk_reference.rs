@@ -1,7 +1,7 @@
 //! Generates the reference pages of the three guest SDKs from their sources.
 //!
 //! Guarantees that the pages are current and that every public function is documented. Run with
-//! `UPDATE_REFERENCE=1` to rewrite them. Out of scope: parsing TypeScript and Python in general;
+//! `UPDATE_GOLDEN=1` to rewrite them. Out of scope: parsing TypeScript and Python in general;
 //! the extraction relies on the SDKs' formatting.
 
 use std::fs;
@@ -89,11 +89,11 @@ fn check(title: &str, pattern: &str, modules: &[(&str, &[&str])], extract: fn(&s
         }
     }
     let path = format!("docs/reference/sdk-{language}.md");
-    if std::env::var("UPDATE_REFERENCE").is_ok_and(|value| value == "1") {
+    if std::env::var("UPDATE_GOLDEN").is_ok_and(|value| value == "1") {
         fs::write(root().join(&path), &page).unwrap();
     }
     let current = fs::read_to_string(root().join(&path)).unwrap();
-    assert!(current == page, "{path} is out of date; rerun with UPDATE_REFERENCE=1");
+    assert!(current == page, "{path} is out of date; run `make golden`");
 }
 
 fn rust(text: &str) -> Module {

@@ -5,6 +5,8 @@
 //! `Project::watch` kills the build with all of its subprocesses. Out of scope: which files are
 //! sources (`aspen_toolchain::sources`).
 
+#![allow(unsafe_code, reason = "restores the umask between fork and exec")]
+
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

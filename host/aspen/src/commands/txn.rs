@@ -44,7 +44,7 @@ Statements:
   unchanged PREFIX since N                         no key in the range changed after revision N
   unchanged FROM..TO since N
   if KEY value|version|create|mod|lease =|!=|<|> X
-  set KEY VALUE [ttl 30s | lease S:N | keep]       operations, in order
+  put KEY VALUE [ttl 30s | lease S:N | keep]       operations, in order
   get KEY
   delete KEY
   expire KEY never | keep | ttl 30s | lease S:N
@@ -60,7 +60,7 @@ quotes: \\x00 is a byte and \\\\ is a backslash.
 
 Example:
   # Buy the last item if it is still in stock and its price has not changed
-  aspen txn 'if stock/42 value = 1' 'read price/42 mod 7' 'set stock/42 0' 'set order/9 42'";
+  aspen txn 'if stock/42 value = 1' 'read price/42 mod 7' 'put stock/42 0' 'put order/9 42'";
 
 /// Maximum input size in bytes. It allows for the largest transaction with every byte escaped as
 /// `\xNN`, plus keywords.

@@ -15,6 +15,8 @@
 //!
 //! Out of scope: compatibility between releases. Only [`VersionFn`] must never change.
 
+#![allow(unsafe_code, reason = "defines a C interface")]
+
 use std::ffi::{c_char, c_void};
 use std::marker::PhantomData;
 use std::mem::ManuallyDrop;

@@ -3,6 +3,8 @@
 //! The store appears to the client as a [`Transport`] to a single node. Guarantees that a library
 //! of another version is rejected before it is used. Out of scope: finding the library.
 
+#![allow(unsafe_code, reason = "calls into a shared library")]
+
 use std::ffi::CStr;
 use std::mem::ManuallyDrop;
 use std::os::unix::ffi::OsStrExt;
@@ -40,7 +42,7 @@ impl Embedded {
             Status::Ok => text.parse().map_err(internal),
             Status::InvalidArgument => Err(Error::new(ErrorKind::InvalidArgument, text)),
             Status::FailedPrecondition => Err(Error::new(ErrorKind::FailedPrecondition, text)),
-            Status::Abandoned => Err(internal(text)),
+            Status::Abandoned | Status::Panicked => Err(internal(text)),
         }?;
         let transport =
             LibraryTransport { node, store: Arc::downgrade(&store), request, checks: 0.into() };

@@ -3,6 +3,8 @@
 //! Implements [`aspen_bindings::abi`]. Guarantees that no entry point waits for the store: all work
 //! runs on this library's threads. Out of scope: forked processes, which the caller must detect.
 
+#![allow(unsafe_code, reason = "exports a C interface")]
+
 use std::ffi::{OsStr, c_char};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;

@@ -4,6 +4,8 @@
 //! wasmtime's allocator. A call evicts the least recently used instance if necessary, and waits
 //! only if every slot is running a call.
 
+#![allow(unsafe_code, reason = "moves idle instances between threads")]
+
 use std::sync::Arc;
 
 use aspen_core::sync::{Condvar, Mutex};

@@ -3,6 +3,8 @@
 //! Guarantees that a component is checked, instrumented and compiled, in that order, and that all
 //! replicas agree on whether it can run. Compilation is skipped if the code is cached on disk.
 
+#![allow(unsafe_code, reason = "loads compiled code")]
+
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;

@@ -4,6 +4,8 @@
 //! of scope: the writes themselves (`overlay.rs`) and the functions that the guest calls
 //! (`imports.rs`).
 
+#![allow(unsafe_code, reason = "holds a pointer to the view during a call")]
+
 use std::ptr::NonNull;
 use std::sync::Arc;
 

@@ -11,7 +11,7 @@
 //! change is intended, increment `PROFILE_VERSION` in `profile.rs` and regenerate the file:
 //!
 //! ```text
-//! ASPEN_GOLDEN=write cargo nextest run -p aspen-functions golden
+//! make golden
 //! ```
 //!
 //! New cases may be added to a profile, but changing existing lines requires a new version.
@@ -242,12 +242,12 @@ fn check(level: Level, fresh_instances: bool) {
     let (version, old) = expected();
     let new = run(level, fresh_instances);
     let different = differences(&old, &new);
-    let is_writing = env::var("ASPEN_GOLDEN").is_ok_and(|value| value == "write");
+    let is_writing = env::var_os("UPDATE_GOLDEN").is_some();
     assert!(
         different.is_empty() || (is_writing && version != PROFILE_VERSION),
         "{level:?}: outcomes differ from profile {version}, so replicas of different versions \
-         would diverge. If this is intended, increment PROFILE_VERSION and run with \
-         ASPEN_GOLDEN=write. {different}"
+         would diverge. If this is intended, increment PROFILE_VERSION and run `make golden`. \
+         {different}"
     );
     if is_writing && fresh_instances {
         let mut text = format!("profile {PROFILE_VERSION}\n");

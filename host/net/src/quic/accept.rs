@@ -24,7 +24,6 @@ use tracing::debug;
 
 use super::{
     close::{CloseCode, ConnectionEnd},
-    lock::lock,
     reader::FrameReader,
     serve::{self, InFlight},
     silent_dials::SilentDials,

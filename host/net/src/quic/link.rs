@@ -10,10 +10,11 @@
 use std::{
     collections::HashMap,
     pin::pin,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
+use aspen_core::sync::Mutex;
 use bytes::Bytes;
 use iroh::endpoint::{Connection, SendStream};
 use tokio_real::{
@@ -26,7 +27,6 @@ use tokio_real::{
 use super::{
     close::{CloseCode, ConnectionEnd, is_graceful_close},
     dial,
-    lock::lock,
     outbox::Outbox,
     reader::FrameReader,
     traversal::protocol,

@@ -7,16 +7,17 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 
+use aspen_core::sync::Mutex;
 use iroh::endpoint::QuicTransportConfig;
 use tokio_real::sync::watch;
 use tokio_real::time::{Instant, timeout};
 
 use super::endpoint::Endpoints;
 use super::traversal::Traversal;
-use super::{close::ConnectionEnd, dial, link::Link, lock::lock, silent_dials::SilentDials};
+use super::{close::ConnectionEnd, dial, link::Link, silent_dials::SilentDials};
 use crate::error::NetError;
 use crate::limits::{DIAL_TIMEOUT, IDLE_TIMEOUT};
 use crate::peer::{PeerAddr, PeerId};

@@ -10,11 +10,9 @@
 //! frame holds its share of that budget until it is written or dropped. In addition, the main
 //! stream may hold the unwritten part of one lone frame.
 
-use std::{
-    mem,
-    sync::{Arc, Mutex},
-};
+use std::{mem, sync::Arc};
 
+use aspen_core::sync::Mutex;
 use bytes::Bytes;
 use futures::FutureExt;
 use iroh::endpoint::{Connection, SendStream};
@@ -25,7 +23,7 @@ use tokio_real::{
     time::timeout,
 };
 
-use super::{close::ConnectionEnd, lock::lock};
+use super::close::ConnectionEnd;
 use crate::frame::{Frame, FrameKind, encode_frames};
 use crate::limits::{FRAME_BYTES_MAX, SMALL_BODY_BYTES_MAX, STREAM_BYTES_MAX, WRITE_STALL_MAX};
 

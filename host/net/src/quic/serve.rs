@@ -5,11 +5,9 @@
 //! tasks stop when the connection closes. While a request is unanswered, the peer receives a frame
 //! every [`KEEP_ALIVE_INTERVAL`], so that it can distinguish a slow node from a dead one.
 
-use std::{
-    panic::AssertUnwindSafe,
-    sync::{Arc, Mutex},
-};
+use std::sync::Arc;
 
+use aspen_core::sync::Mutex;
 use bytes::Bytes;
 use iroh::endpoint::{Connection, SendStream};
 use tokio_real::{
@@ -22,7 +20,6 @@ use tracing::debug;
 
 use super::{
     close::{CloseCode, ConnectionEnd},
-    lock::lock,
     outbox::{Outbox, is_bulk, share},
     reader::FrameReader,
     silent_dials::SilentDials,
@@ -75,7 +72,7 @@ pub(super) async fn run(
 ) {
     let connection = CloseOnDrop(connection);
     let in_flight = InFlight::new(REQUESTS_IN_FLIGHT_MAX, STREAM_BYTES_MAX);
-    let (outbox, active_at, activated) = (Outbox::new(), Instant::now().into(), Notify::new());
+    let (outbox, active_at, activated) = (Outbox::new(), Mutex::new(Instant::now()), Notify::new());
     let state =
         StreamState { from, purpose, handler, outbox, in_flight, active_at, activated, tenant };
     let state = Arc::new(state);

@@ -21,9 +21,10 @@ use aspen_core::panic::contain;
 use aspen_core::state::Resident;
 use aspen_core::view::{HostError, View};
 use aspen_protocol::{Consistency, ErrorReply};
+use aspen_store::Runtime;
 use bytes::Bytes;
 use futures::future::join_all;
-use tokio::task::JoinHandle;
+use openraft::AsyncRuntime;
 use tokio::time::{Instant, sleep};
 
 use crate::limits::{COMPILE_AHEAD_WAIT, PARTS_POLL, PARTS_WAIT};
@@ -179,14 +180,8 @@ pub async fn check(node: &LocalNode, bytes: Bytes) -> Result<(), ErrorReply> {
         })
     };
     // The parsers have not seen this input before.
-    let checked = run_blocking(|| contain(check)).await;
+    let checked = Runtime::spawn_blocking(|| contain(check)).await;
     drop(waiting);
     let checked = checked.map_err(|error| ErrorReply::Unavailable { reason: error.to_string() })?;
     checked.unwrap_or(Err(ErrorReply::BadComponent { reason: "the compiler crashed".into() }))
-}
-
-/// Runs `work` off the async threads, or inline in the single-threaded simulator.
-#[cfg_attr(madsim, expect(deprecated, reason = "madsim warns that it does not block"))]
-pub fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
-    tokio::task::spawn_blocking(work)
 }

@@ -13,9 +13,10 @@ use aspen_core::limits::UPLOAD_PART_BYTES_MAX;
 use aspen_core::view::{Alias, AliasTarget, HostError};
 use aspen_protocol::request::{CallLog, CallLogs, Component, Describe, SwitchProfile};
 use aspen_protocol::{ComponentInfo, ComponentPart, Consistency, ErrorReply};
+use aspen_store::Runtime;
 use futures::future::join_all;
+use openraft::AsyncRuntime;
 
-use crate::functions::compile_ahead::run_blocking;
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, local_replica, synced_leader};
 
@@ -86,7 +87,7 @@ pub async fn describe(
         return Err(ErrorReply::NotFound { what: format!("component {component}") });
     };
     let functions = node.functions().clone();
-    let checked = run_blocking(move || functions.describe(&bytes)).await;
+    let checked = Runtime::spawn_blocking(move || functions.describe(&bytes)).await;
     match checked {
         Ok(Ok(manifest)) => Ok(manifest),
         Ok(Err(error)) => Err(ErrorReply::BadComponent { reason: error.to_string() }),

@@ -10,8 +10,6 @@ use std::time::Duration;
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement};
 use aspen_protocol::PROTOCOL_VERSION;
-use aspen_store::Raft;
-use openraft::async_runtime::WatchReceiver;
 use snafu::ResultExt;
 use tokio::time::{sleep, timeout};
 

@@ -109,7 +109,13 @@ pub fn bootstrap_node(map: &PlacementMap, shard: ShardId) -> Option<NodeId> {
 pub fn is_copied(node: &LocalNode, replica: &Replica) -> bool {
     let has_learner = || {
         let metrics = replica.raft.server_metrics();
-        metrics.borrow_watched().membership_config.membership().learner_ids().next().is_some()
+        metrics
+            .borrow_watched()
+            .membership_config
+            .membership()
+            .non_write_voter_ids()
+            .next()
+            .is_some()
     };
     replica.id != ShardId::SYSTEM && node.leads(replica.id) && has_learner()
 }

@@ -47,7 +47,7 @@ async fn log_changes(
         if entry != logged_members && members.get_joint_config().len() == 1 {
             logged_members = entry;
             let voters = names(members.voter_ids());
-            let learners = names(members.learner_ids());
+            let learners = names(members.non_write_voter_ids());
             info!("{shard}: the voters are [{voters}] and the learners are [{learners}]");
         }
         if changes.changed().await.is_err() {

@@ -102,12 +102,12 @@ mod tests {
 
     use super::*;
 
-    fn entry(payload: EntryPayload<Proposal, u64, BasicNode>) -> RaftEntry {
+    fn entry(payload: EntryPayload<Proposal, openraft::Membership<u64, BasicNode>>) -> RaftEntry {
         let leader_id = LeaderId { term: 2, node_id: 3 };
         RaftEntry { log_id: LogId { leader_id, index: 0x0405 }, payload }
     }
 
-    fn members() -> EntryPayload<Proposal, u64, BasicNode> {
+    fn members() -> EntryPayload<Proposal, openraft::Membership<u64, BasicNode>> {
         let nodes = BTreeMap::from([(1, BasicNode::new("aa@1:2")), (2, BasicNode::new("bb@3:4"))]);
         EntryPayload::Membership(Membership::new(vec![BTreeSet::from([1])], nodes).unwrap())
     }

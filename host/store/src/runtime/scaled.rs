@@ -113,6 +113,14 @@ impl Instant for ScaledInstant {
         Self(Instant::now())
     }
 
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        Instant::checked_add(&self.0, scaled(duration)).map(Self)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        Instant::checked_sub(&self.0, scaled(duration)).map(Self)
+    }
+
     fn elapsed(&self) -> Duration {
         Instant::elapsed(&self.0)
     }

@@ -8,7 +8,7 @@ use aspen_tests::history::{History, Outcome, Recorder, Workload};
 use futures::future::{join_all, try_join_all};
 
 use crate::check::{self, Check, Result};
-use crate::cluster::{PATIENCE, SHARDS};
+use crate::hosts::{PATIENCE, SHARDS};
 use crate::site::{Site, Status, Worker};
 
 /// The number of operations after which a shard's workers switch to new registers.

@@ -7,7 +7,7 @@ use aspen_client::{Client, Invocation, Subscription, TransactionBuilder, Val};
 use futures::future::{try_join, try_join_all};
 
 use crate::check::{Check, Result};
-use crate::cluster::PATIENCE;
+use crate::hosts::PATIENCE;
 use crate::site::{Site, Worker};
 
 const PREFIX: &str = "live/";

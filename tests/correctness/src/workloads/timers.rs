@@ -8,7 +8,7 @@ use aspen_client::{Client, KeyRange, TimerFilter, Val};
 use futures::future::try_join_all;
 
 use crate::check::{Check, Result};
-use crate::cluster::PATIENCE;
+use crate::hosts::PATIENCE;
 use crate::site::{Site, Worker};
 
 pub async fn run(site: &Site<'_>) -> Result<Vec<Check>> {

@@ -1,0 +1,57 @@
+//! Functions, tables and cross-shard transactions through a leader failure, and what nodes log.
+
+use aspen_testbed::{output, wait_for};
+
+use crate::{deploy, start};
+
+#[test]
+fn tables_and_transactions_survive_a_killed_leader() {
+    let mut cluster = start(4);
+    deploy(&cluster, "users");
+    let user = |name| format!(r#"{{name: "{name}", email: "{name}@example.org", city: "Oslo"}}"#);
+    let tags = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    for tag in tags {
+        assert_eq!(cluster.run(&["call", "users", "add", tag, &user("ada")]).unwrap(), "1");
+    }
+    let puts = tags.map(|tag| format!("put key/{tag} {tag}"));
+    output(cluster.command(&["txn"]).args(puts)).unwrap();
+
+    let leader = cluster.leader().unwrap();
+    let follower = (leader + 1) % 3;
+    let logged_before = cluster.log(follower).len();
+    cluster.kill(&[leader]).unwrap();
+    for tag in tags {
+        assert_eq!(cluster.run(&["get", &format!("key/{tag}")]).unwrap(), tag);
+        let duplicate = cluster.run(&["call", "users", "add", tag, &user("ada")]).unwrap_err();
+        assert!(duplicate.to_string().contains("unique index by_email"), "{duplicate}");
+        assert_eq!(cluster.run(&["call", "users", "add", tag, &user("ben")]).unwrap(), "2");
+    }
+    for event in ["s0: the leader is", &format!("node n{} ", leader + 1)] {
+        wait_for(event, || Ok(cluster.log(follower)[logged_before..].contains(event))).unwrap();
+    }
+
+    cluster.restart(leader).unwrap();
+    cluster.wait_for_equal_replicas().unwrap();
+    assert!(cluster.log(leader).contains("was not shut down cleanly"));
+    cluster.run(&["table", "check", "account"]).unwrap();
+    cluster.run(&["cluster", "verify"]).unwrap();
+}
+
+#[test]
+fn healthy_cluster_logs_its_members_and_no_errors_during_a_rolling_restart() {
+    let mut cluster = start(2);
+    for node in 0..3 {
+        cluster.node(node).unwrap().stop().unwrap();
+        cluster.run(&["put", "key", "value"]).unwrap();
+        cluster.restart(node).unwrap();
+        cluster.node(node).unwrap().wait_until_ready().unwrap();
+        cluster.wait_for_equal_replicas().unwrap();
+    }
+    cluster.stop().unwrap();
+    for log in (0..3).map(|node| cluster.log(node)) {
+        for event in ["nodes are [n1 n2 n3]", "s1: the voters are [n1 n2 n3]", "is shutting down"] {
+            assert!(log.contains(event), "{event}");
+        }
+        assert!(!log.contains("ERROR"));
+    }
+}

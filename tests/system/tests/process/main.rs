@@ -1,0 +1,48 @@
+//! End-to-end tests of the `aspen` binary: command output, exit codes, and servers that are killed
+//! or run out of disk space.
+//!
+//! `server` manages the processes; every other file covers one group of commands.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::unreachable,
+    reason = "a test fails by a panic, also in its helper functions"
+)]
+
+mod access;
+mod address;
+mod backup;
+mod building;
+mod changes;
+mod compile_bombs;
+mod conformance;
+mod documents;
+mod examples;
+mod fidelity;
+mod follow;
+mod directory;
+mod functions;
+mod isolation;
+mod javascript;
+mod membership;
+mod metrics;
+mod operations;
+mod placement;
+mod python;
+mod recovery;
+mod python_sdk;
+mod results;
+mod reload;
+mod restore;
+mod policies;
+mod server;
+mod service;
+mod session;
+mod status;
+mod tables;
+mod testing;
+mod text;
+mod top;
+mod txn;
+mod verify;

@@ -1,0 +1,105 @@
+//! Runs the Python package's tests (`host/bindings/python/tests`) against a real cluster.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use aspen_tests::guests;
+use aspen_tests::typed::table_fixture;
+
+use crate::server::{ASPEN, path, reported, require};
+use crate::txn::Node;
+
+pub const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../host/bindings/python");
+
+const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/python-tools/bin");
+
+/// Fails unless a compatible version of Python is installed.
+pub fn require_python() {
+    let new_enough = "import sys; sys.exit(sys.version_info < (3, 10))";
+    let found = Command::new("python3").args(["-c", new_enough]).status();
+    require(found.is_ok_and(|status| status.success()), "Python 3.10 or later")
+}
+
+/// Runs a Python program and asserts success.
+fn python(args: &[&str], packages: &Path, ticket: &Path) {
+    let mut command = Command::new("python3");
+    command.args(args).current_dir(PACKAGE);
+    command.env("PYTHONPATH", packages).env("ASPEN_CONNECT", ticket);
+    command.env("ASPEN_COMPONENTS", ticket);
+    let (code, output, errors) = reported(command.output().unwrap());
+    assert_eq!(code, 0, "{args:?}: {output}{errors}");
+}
+
+#[test]
+fn process_python_package_passes_its_tests() {
+    require_python();
+    let node = Node::start(3);
+    node.with_client(table_fixture::load);
+    for name in ["bank", "echo"] {
+        let file = node.dir.join(name);
+        std::fs::write(&file, guests::component(name)).unwrap();
+        node.ok(&["upload", path(&file), "--name", name]);
+    }
+    let packages = tempfile::tempdir().unwrap();
+    assemble(packages.path());
+    python(&["-B", "-m", "unittest", "discover", "-s", "tests"], packages.path(), &node.dir);
+    python(&["-B", "unasync.py", "--check"], packages.path(), &node.dir);
+    let gunicorn = Path::new(TOOLS).join("gunicorn");
+    require(gunicorn.exists(), "gunicorn");
+    python(&["-B", "tests/prefork.py", path(&gunicorn)], packages.path(), &node.dir);
+    let uvicorn = Path::new(TOOLS).join("uvicorn");
+    require(uvicorn.exists(), "uvicorn");
+    let env = [("PYTHON", Path::new(TOOLS).join("python")), ("PYTHONPATH", packages.path().into())];
+    run_shop("python", &node.dir, &env);
+}
+
+/// Assembles all language packages in a directory, using the libraries built for this test.
+pub fn assemble(directory: &Path) {
+    let script = Path::new(PACKAGE).join("../package.py");
+    let built = PathBuf::from(ASPEN).with_file_name("deps");
+    let mut command = Command::new("python3");
+    command.arg(script).arg("--unpacked").arg(built).arg(directory);
+    let (code, _, errors) = reported(command.output().unwrap());
+    assert_eq!(code, 0, "{errors}");
+    // Node.js resolves packages relative to the test files.
+    let mut command = Command::new("cp");
+    command.arg("-R").arg(Path::new(PACKAGE).join("../nodejs/tests"));
+    assert!(command.arg(directory.join("node_modules/aspen")).status().unwrap().success());
+}
+
+/// Runs the `shop` example with its service implemented in the given language.
+pub fn run_shop(language: &str, ticket: &Path, env: &[(&str, PathBuf)]) {
+    let script = Path::new(PACKAGE).join("../../../examples/shop/run.sh");
+    let mut command = Command::new("sh");
+    command.arg(script).arg(language).env("ASPEN", ASPEN).env("ASPEN_CONNECT", ticket);
+    let env = env.iter().map(|(name, value)| (name, value));
+    let (code, output, errors) = reported(command.envs(env).output().unwrap());
+    assert_eq!(code, 0, "{output}{errors}");
+}
+
+#[test]
+fn process_python_package_type_checks() {
+    let mypy = Path::new(TOOLS).join("mypy");
+    require(mypy.exists(), "mypy");
+    let shop = "../../../examples/shop/server.py";
+    let mut command = Command::new(mypy);
+    command.args([
+        "--strict",
+        "--cache-dir=/dev/null",
+        "python/aspen",
+        "tests",
+        "unasync.py",
+        "../package.py",
+        shop,
+    ]);
+    let (code, output, errors) =
+        reported(command.current_dir(PACKAGE).env("MYPYPATH", "python").output().unwrap());
+    assert_eq!(code, 0, "{output}{errors}");
+    // Check the type hints. Pyright is configured in pyrightconfig.json.
+    let pyright = Path::new(crate::javascript::TOOLS).join(".bin/pyright");
+    require(pyright.exists(), "pyright");
+    let mut command = Command::new(pyright);
+    command.args(["python/aspen", "tests"]).current_dir(PACKAGE);
+    let (code, output, errors) = reported(command.output().unwrap());
+    assert_eq!(code, 0, "{output}{errors}");
+}
